@@ -55,7 +55,7 @@ class IsSound:
             self._replicas = [actor for actor in actors.values() if isinstance(actor, Metadata)]
         applied = [replica.applied for replica in self._replicas]
         origin = max([replica.sessions.origin for replica in self._replicas], default=0)
-        if origin not in (0, self._origin):  # the file system was begun anew
+        if origin not in (0, self._origin):  # the file system was begun again
             self._origin = origin
             self._index = 0
         index = max(applied, default=-1)
@@ -116,7 +116,7 @@ class KeepsCopies:
                 self._states[name] = state
                 self._held[name] = {*_held_by(server), *server.damaged()}
                 is_changed = True
-        if metadata is not None and metadata.sessions.origin not in (0, self._origin):  # it was begun anew
+        if metadata is not None and metadata.sessions.origin not in (0, self._origin):  # it was begun again
             self._origin = metadata.sessions.origin
             self._index = 0
             self._next_inode = 0

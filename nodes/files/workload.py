@@ -160,7 +160,7 @@ class FilesWorkload(Workload):
 
     @property
     def _is_replaced(self) -> bool:
-        """Whether the file system was begun anew since this user has made the folders. Then any file may be gone."""
+        """Whether the file system was begun again since this user has made the folders. Then any file may be gone."""
         return self._origin != self._files.origin
 
     async def _make_folders(self) -> None:

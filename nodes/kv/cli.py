@@ -649,5 +649,6 @@ def _run(work: Work, flags: StoreFlags | TimedFlags, timeout: str = TIMEOUT, *, 
             await kv.close()
 
     with warnings.catch_warnings():  # the client warns of a range that can hold no key
+        warnings.filterwarnings("default", ".*can hold no")
         warnings.showwarning = lambda message, *_place, **_more: say(f"warning: {message}")
         run(joined, flags.topology, flags.folder)

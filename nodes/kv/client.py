@@ -70,7 +70,7 @@ class KvClient:
 
     @property
     def origin(self) -> int | None:
-        """A number that changes when the client finds the store begun anew; None before the first answer."""
+        """A number that changes when the client finds the store begun again; None before the first answer."""
         return self._session.origin
 
     # --- changes
@@ -155,7 +155,7 @@ class KvClient:
         """Return a revision, and all items of a range as of that revision, however many pages the range has.
 
         A watch finds the changes that were made between the pages. Raises `Compacted` if there were too many changes,
-        or if the store was begun anew meanwhile.
+        or if the store was begun again meanwhile.
         """
         page = await self.range(key, end)
         origin = self.origin
@@ -223,7 +223,7 @@ class KvClient:
         when replicas die.
 
         Raises `Compacted` if the store no longer has the changes since `start`: the client came too late or is too
-        slow, or the store was restored, recovered or begun anew.
+        slow, or the store was restored, recovered or begun again.
         """
         self._warn_if_empty(key, end)
         watch = op.WatchFrom(key, end, start)

@@ -250,7 +250,7 @@ async def observe(client: KvClient, name: bytes) -> AsyncIterator[op.Item | None
     last: op.Item | None = None
     while True:
         found: op.Found = await client.question(op.Oldest(*places(name)))
-        # Before the `yield`, during which the store may be begun anew.
+        # Before the `yield`, during which the store may be begun again.
         watcher = Watcher(client._session, op.WatchFrom(*places(name), found.revision + 1))
         if is_first or found.item != last:
             is_first = False

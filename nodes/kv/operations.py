@@ -89,7 +89,7 @@ class StoreFull(Refused):
 
 
 class Compacted(Refused):
-    """The changes that a watch asks for were compacted, or the store was begun anew.
+    """The changes that a watch asks for were compacted, or the store was begun again.
 
     Read the present state again, and watch from its revision. `detail` is the first revision at which a watch can
     start.

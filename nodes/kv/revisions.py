@@ -1,4 +1,4 @@
-"""The judges `kv.revisions` and `kv.lease_ids`, for trials in which a store goes back in time, or begins anew.
+"""The judges `kv.revisions` and `kv.lease_ids`, for trials in which a store goes back in time, or begins again.
 
 After `recover` and `restore`, no revision and no fencing token may be given twice, and no watch may go on. After
 `discard` revisions begin again, but the id of a lease is still never given twice.

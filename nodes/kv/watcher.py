@@ -1,6 +1,6 @@
 """The client's side of a watch: its place in the store's log, which moves on with each answer.
 
-A revision alone is no place, since a store that is begun anew counts from 1 again. So a watcher also remembers the
+A revision alone is no place, since a store that is begun again counts from 1 again. So a watcher also remembers the
 store's origin (`zactor.replication.origin`), and ends with `Compacted` when another store answers. `watches.py` has the
 store's side.
 """
@@ -92,7 +92,7 @@ class Watcher:
 
 def begun_anew() -> op.Compacted:
     """Return the refusal of a watch whose place is in a store that is gone."""
-    return op.Compacted("the store was begun anew, and its revisions count from 1: read what is there, and go on", "1")
+    return op.Compacted("the store was begun again, and its revisions count from 1: read what is there, and go on", "1")
 
 
 def _revision_in(answer: bytes) -> int:

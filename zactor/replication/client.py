@@ -5,7 +5,7 @@ new request may make it twice. So the client numbers its submits within a sessio
 replicas recognise the repetition (`sessions.py`; Raft thesis 6.3). A number means nothing in another session. So if the
 session is lost after a change was sent, the client raises `OutcomeUnknown`, and does not try again.
 
-A group may begin anew while the client lives (`origin.py`). The client then gets `OtherGroup`, forgets its session and
+A group may begin again while the client lives (`origin.py`). The client then gets `OtherGroup`, forgets its session and
 the indices that it has seen, and goes on with the new group. A new client learns the origin in the same way.
 
 The client has no event loop of its own: it asks and sleeps through a `Caller`. Changes that begin in the same turn of
@@ -186,13 +186,13 @@ class SessionClient:
     as `ConnectionLost`, takes the place of `Unavailable`.
 
     `origin` identifies the group that has answered last, and is None before the first answer. It changes when the group
-    was begun anew, as by `down --delete-state`. All numbers that the former group gave mean nothing then.
+    was begun again, as by `down --delete-state`. All numbers that the former group gave mean nothing then.
     """
 
     origin: int | None = None
     _seen = 0  # the highest index of this group that the owner has noted
     _seen_before = 0  # the same of the former groups
-    _marks: tuple[Mark, ...] = ()  # changes wait for these
+    _marks: dict[Mark, None] | None = None  # changes wait for these
 
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self._door = door  # recorded checkpoints have this name
@@ -237,7 +237,7 @@ class SessionClient:
         """Ask any replica for changes. Return b"" if the replica has none within `wait_s`.
 
         One attempt may take longer than `give_up_s`. So that time begins only when every replica has failed.
-        Raises `OtherGroup` if the group was begun anew: the place of the watch means nothing there.
+        Raises `OtherGroup` if the group was begun again: the place of the watch means nothing there.
         """
         wait_s = to_seconds(wait_s)
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9), origin=self.origin or 0)
@@ -252,7 +252,7 @@ class SessionClient:
             except OtherGroup as error:
                 self._meet(message.origin, error.origin)
                 if not is_first:
-                    raise OtherGroup("the group was begun anew, so this watch cannot go on", error.detail) from None
+                    raise OtherGroup("the group was begun again, so this watch cannot go on", error.detail) from None
                 is_first = False
                 message = replace(message, origin=error.origin)  # type: ignore[type-var]
             except RETRIED as error:
@@ -526,7 +526,7 @@ class _Change:
         self._body = body
         self._submit: _Submit | None = None
         self._place = 0
-        self._marks = client._marks  # the change is not sent before these know their places
+        self._marks = dict(client._marks) if client._marks else None  # the change waits until these know their places
         if self._marks:
             for mark in self._marks:
                 mark.hold(self)
@@ -535,9 +535,9 @@ class _Change:
 
     def release(self, mark: Mark) -> None:
         """Note that a mark holds this change back no more. Send the change if that was the last such mark."""
-        if mark not in self._marks:
-            return  # the change was cancelled, or has failed
-        self._marks = tuple([each for each in self._marks if each is not mark])
+        if not self._marks:
+            return  # the change was cancelled
+        del self._marks[mark]
         session = self._client._session
         if not self._marks and session is not None and session.has_capacity():
             self._join(session)
@@ -597,7 +597,7 @@ class _Change:
             self._let_go()
 
     async def _wait_for_marks(self) -> None:
-        for mark in self._marks:
+        for mark in list(self._marks or ()):
             with suppress(Failure):  # the owner of the mark is told, and the change has attempts of its own
                 await mark.place()
 
@@ -628,7 +628,7 @@ class _Change:
     def _let_go(self) -> None:
         submit = self._submit
         self._submit = None
-        self._marks = ()
+        self._marks = None
         if submit is not None:
             submit.let_go()
 
@@ -691,7 +691,8 @@ class Mark:
         self._target = route.current
         self._first: Awaitable[bytes] | None = client._door.ask(self._target, self._query, route.first_attempt_s)
         self._others = [client._door.ask(each, self._query, MARK_S) for each in route.others]
-        client._marks += (self,)
+        client._marks = client._marks or {}
+        client._marks[self] = None
 
     def hold(self, change: _Change) -> None:
         """Let a change be sent when the place is known."""
@@ -745,7 +746,8 @@ class Mark:
     def _end(self) -> None:
         for answer in self._others:
             forget(answer)
-        self._client._marks = tuple([each for each in self._client._marks if each is not self])
+        assert self._client._marks, "it has this mark"
+        del self._client._marks[self]
         for change in self._held:
             change.release(self)
         self._held = []

@@ -71,7 +71,7 @@ class OtherGroup(Refused):
 
 
 class OpenSession(Message[int], repeated=True):
-    """Begins a session. The answer is its id, which is never given twice, not even by a group that begins anew.
+    """Begins a session. The answer is its id, which is never given twice, not even by a group that begins again.
 
     Raises `OtherGroup` if an `origin` is given, and the group has another.
     """

@@ -331,7 +331,7 @@ class Reads:
     def _watch(self, message: Watch, until_ns: int, later: AnswerReceiver) -> None:
         applied = self._parts.log_service.applied
         if applied < message.at_least and (refusal := self._former_watch):
-            because = f"this store has not come to revision {message.at_least}, so it was begun anew"
+            because = f"this store has not come to revision {message.at_least}, so it was begun again"
             later.fail(refusal(f"{because}: read what is there, and go on", str(applied + 1)))
             return
         self._watch_token += 1

@@ -121,7 +121,7 @@ class FilesClient:
 
     @property
     def origin(self) -> int | None:
-        """A number that changes when the client finds the file system begun anew; None before the first answer."""
+        """A number that changes when the client finds the file system begun again; None before the first answer."""
         return self._metadata.origin
 
     # --- content

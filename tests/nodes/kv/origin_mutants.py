@@ -41,7 +41,9 @@ SHARED = (
         "await self._mark.place()",
         "await Mark(self._session, _ASK_REVISION, _revision_in).place()",
     ),
-    Mutant("a later change overtakes a watch from now", CLIENT, "self._marks = client._marks", "self._marks = ()"),
+    Mutant(
+        "a later change overtakes a watch from now", CLIENT, "dict(client._marks) if client._marks else None", "None"
+    ),
     Mutant(
         "`changed` ends with the first part of its search",
         WATCHER,

@@ -81,7 +81,7 @@ def test_a_watch_of_the_former_store_is_compacted(town: Town, later_count: int, 
     if has_asked:
         town.get(lambda kv: kv.get(b"key"), "old")
 
-    with pytest.raises(op.Compacted, match="begun anew"):
+    with pytest.raises(op.Compacted, match="begun again"):
         town.get(lambda kv: anext(watch), "old")
 
 
@@ -90,7 +90,7 @@ def test_a_revision_of_the_former_store_starts_no_watch_and_delays_no_read(town:
     town.begin_anew()
 
     assert town.get(lambda kv: kv.get(b"key", level="session"), "old") is None
-    with pytest.raises(op.Compacted, match="begun anew"):
+    with pytest.raises(op.Compacted, match="begun again"):
         town.get(lambda kv: anext(kv.watch(b"key", start=revision + 1)), "old")
 
 
@@ -129,7 +129,7 @@ def test_a_client_that_knows_no_origins_is_protected_too(town: Town) -> None:
         stage.ask(town.leader(), Submit(session=session, sequence=1, acknowledged_below=1, bodies=(b"",)))
     town.stores()
     for name in town.names:
-        with pytest.raises(op.Compacted, match="begun anew"):
+        with pytest.raises(op.Compacted, match="begun again"):
             stage.ask(name, Watch(body=encode(("watch", b"key", None, revision + 1)), at_least=revision))
 
 

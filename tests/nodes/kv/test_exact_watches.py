@@ -78,7 +78,7 @@ def test_a_watch_that_nobody_reads_holds_no_change_back_for_good(town: Town) -> 
     town.get(begin_watch)
 
     assert town.get(lambda kv: kv.put(b"key", b"")).revision == 2
-    assert town.stage.actor("user")._client._session._marks == ()
+    assert not town.stage.actor("user")._client._session._marks
 
 
 def test_no_number_of_other_changes_hides_one(monkeypatch: pytest.MonkeyPatch, town: Town) -> None:
