@@ -184,6 +184,18 @@ def test_a_retry_lets_a_step_make_its_next_attempt_now(jobs, capsys, is_named):
     assert "jobs:waits" not in capsys.readouterr().out
 
 
+def test_a_retry_says_that_a_node_of_0_4_keeps_its_pauses(jobs, capsys):
+    async def unchanged(*_given):
+        return RunStatus("running", attempt=2, next_attempt_ns=1 << 62)
+
+    jobs.ask = jobs.status = unchanged
+
+    assert not asyncio.run(cli._retry(jobs, "jobs:fails", None, 5, as_json=False))
+    assert "jobs runs an older zactor" in capsys.readouterr().err
+    with pytest.raises(Refused, match="jobs runs an older zactor"):
+        act(jobs, RETRY, wanted(status="running"))
+
+
 @pytest.mark.parametrize("retries", [0, 99], ids=["parked", "failing"])
 def test_a_filter_sees_the_whole_error_or_says_that_it_is_cut(jobs, capsys, retries):
     for key, tenant in {"long": "x" * 9000, "endless": "x" * 12_000}.items():

@@ -55,7 +55,7 @@ def save(
     try:
         home, lock = find_running(topology, home_folder)
     except NotRunning:
-        stopped = stopped_topology(topology) or _last_accepted(topology, home_folder)
+        stopped = _last_accepted(topology, home_folder) or stopped_topology(topology)
         if stopped is None:
             raise
         home = home_for(stopped, home_folder)

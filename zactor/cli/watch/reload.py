@@ -75,7 +75,8 @@ class _Reload:
         began_ns = time.time_ns()
         remove_bytecode(order.saved)
         try:
-            wanted = of_files(given_file(Path(order.file), order.overrides, order.http_port), began_ns)
+            given = given_file(Path(order.file), order.overrides, order.http_port)
+            wanted = of_files(msgspec.structs.replace(given, is_rehearsal=self._home.is_rehearsal), began_ns)
         except TopologyError as problem:
             print(problem)
             raise Refused("nothing was changed") from None

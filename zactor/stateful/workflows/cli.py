@@ -41,7 +41,7 @@ from zactor.stateful.entities.cli_shards import check_started
 from zactor.stateful.entities.client import raise_for_damage
 from zactor.stateful.feeds.cli import follow
 from zactor.stateful.limits.cli import pause, resume
-from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, RunAction
+from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, RunAction, has_kept_pause, too_old
 from zactor.stateful.workflows.cli_runs import counted_runs, say_no_match, show_run, statuses_of_runs
 from zactor.stateful.workflows.history import PARKED, REFUSED
 from zactor.stateful.workflows.messages import GetResult, ResumeRun, RunStatus
@@ -329,6 +329,8 @@ async def _retry(
         is_failing = parked is None and found.attempt > 0
         if is_failing and not is_dry:
             found = await client.ask(address, RETRY.message(found.started_ns // 1000), timeout_s)
+            if has_kept_pause(found):
+                raise too_old(address)
     except Refused as problem:
         say(f"{one_line(address)}: {problem}")
         return False

@@ -42,6 +42,9 @@ SEARCH_S_MIN = 300.0
 LOG_S = 5.0
 """Seconds between two lines of progress in a file. On a terminal each batch replaces the line before."""
 
+SKEW_NS_MAX = 60 * 10**9
+"""The most that the clock of a node is taken to be ahead."""
+
 _GONE = "gone"
 _FAILED = "failed"
 
@@ -56,6 +59,17 @@ class RunAction(NamedTuple):
 
 CANCEL = RunAction("cancel", (RUNNING, PARKED), lambda started_us: CancelFoundRun(started_us=started_us))
 RETRY = RunAction("retry", (PARKED, RUNNING), lambda started_us: RetryFoundRun(started_us=started_us))
+
+
+def has_kept_pause(retried: RunStatus) -> bool:
+    """Return whether a step still waits for its next attempt after a retry, as on a node of 0.4.0."""
+    return retried.next_attempt_ns > time.time_ns() + SKEW_NS_MAX
+
+
+def too_old(address: str) -> Refused:
+    """Return the error for a run whose node cannot do what a command asks."""
+    node, _, _ = address.partition(":")
+    return Refused(f"{node} runs an older zactor; first: zactor restart {node}")
 
 
 class OtherWork:
@@ -150,14 +164,15 @@ class ManyRuns:
         self._clear_progress()
         error: BaseException | None = None
         for run, answer in zip(batch, answers, strict=True):
-            if isinstance(answer, RunStatus):
+            if isinstance(answer, RunStatus) and self._action is RETRY and has_kept_pause(answer):
+                error = too_old(run.address)
+            elif isinstance(answer, RunStatus):
                 self._outcomes[answer.status] += 1
                 show_run(run.address, answer, as_json=self._as_json)
             elif isinstance(answer, NoSuchEntity):
                 self._outcomes[_GONE] += 1
             elif isinstance(answer, Unhandled):
-                node, _, _ = run.address.partition(":")
-                error = Refused(f"{node} runs an older zactor; first: zactor restart {node}")
+                error = too_old(run.address)
             elif isinstance(answer, ActorFailed):
                 self._outcomes[_FAILED] += 1
                 say(f"{one_line(run.address)}: {answer}")
