@@ -153,6 +153,17 @@ def test_an_export_names_the_packages_that_the_image_lacks(project: Project, mor
     assert [line.partition("PACKAGES=")[2] for line in said.err if "PACKAGES" in line] == [packages] * bool(packages)
 
 
+def test_the_export_of_a_unit_names_the_extra_that_its_python_lacks(project: Project) -> None:
+    for module in ("live.telemetry", "plugins.libraries"):
+        project.patch.setattr(f"zactor.{module}.installed_version", lambda each: None if each.extras else "")
+    project.put("t.yaml", f"{GREETER}\nenv: {{OTEL_TRACES_EXPORTER: otlp}}")
+
+    said = project.zactor("export", "systemd", "t.yaml")
+
+    assert said.code == 0
+    assert any(line.startswith("zactor: the unit cannot start yet: t asks for spans") for line in said.err)
+
+
 def test_the_advice_knows_the_extras_of_the_image() -> None:
     assert f'"/source[{",".join(image.EXTRAS)}]"' in (Path(__file__).parents[2] / "configs/Containerfile").read_text()
 

@@ -57,6 +57,7 @@ from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
 from zactor.live.commandline import hide_overrides
 from zactor.live.net.curve import new_secret
+from zactor.live.telemetry import missing_sdk
 from zactor.servers.http.tokens import is_token
 from zactor.topology.instances import workflows_in
 from zactor.topology.model import Topology
@@ -330,6 +331,7 @@ def systemd(
     checked = [_tried(lambda: check_hosts(topology)), _tried(lambda: check_export(home, topology, SYSTEMD))]
     found = [*service.problems(), *(line for refused, _ in checked for line in refused)]
     warnings = [line for _, lines in checked for line in lines]
+    warnings += _lacking_for_spans(topology)
     if service.variables and system and output is None:
         found.append("this unit needs a second file with secrets; name a folder, such as -o /etc/systemd/system")
     _refuse(found)
@@ -356,6 +358,16 @@ def systemd(
         place.unlink(missing_ok=True)
     for line in (*warnings, *service.warnings()):
         say(line)
+
+
+def _lacking_for_spans(topology: Topology) -> list[str]:
+    """Return a warning if a topology on this computer asks for spans, which this Python cannot export."""
+    try:
+        for process in () if topology.hosts else topology.processes:
+            missing_sdk(topology.name, process.environment)
+    except UserError as problem:
+        return [f"the unit cannot start yet: {problem}"]
+    return []
 
 
 @app.command()

@@ -22,6 +22,9 @@ ATTEMPTS = 5
 PAUSE_S_MAX = 300
 """A save that fails is begun so often, with at most this pause. The bound is needed, since a failed save may stay."""
 
+ATTEMPTS_S_MAX = 2 * 3600
+"""Seconds within which systemd counts the attempts. Once they are used up, it refuses the timer, too, for that long."""
+
 _SURROUNDINGS = ("WorkingDirectory=", "Environment=", "EnvironmentFile=")
 """The lines of the topology's unit that a save needs, to reach the same hosts in the same way."""
 
@@ -86,8 +89,7 @@ class SaveUnits(systemd.SystemdService):
             f"After={systemd.name_of(self._topology)}",
             # The manager of a user does not know this target.
             *(["Wants=network-online.target", "After=network-online.target"] if self._user and needs_network else []),
-            "# The attempts of one save do not count against the next save.",
-            f"StartLimitIntervalSec={period_s // 2}",
+            f"StartLimitIntervalSec={min(ATTEMPTS_S_MAX, period_s // 2)}",
             f"StartLimitBurst={ATTEMPTS}",
             "\n[Service]",
             "Type=oneshot",
