@@ -19,7 +19,7 @@ def foreign_origin(head: SaveHead, name: str, cluster: str) -> str:
     if head.topology != name:
         return f"{head.topology} ({head.file}), and not of {name}"
     if are_unrelated(head.cluster, cluster):
-        return f"another {name} ({head.file}), or of this one before its state began anew"
+        return f"another {name} ({head.file}), or of this one before its state was lost or replaced"
     return ""
 
 
