@@ -759,6 +759,12 @@ class GetEntry(QuestionById, frozen=True, tag="entry"):
     name: Path = ""
 
 
+class GetWay(QuestionById, frozen=True, tag="way"):
+    """Look up the names in `way`, which slashes divide, each in the folder before. Answer: `Way`."""
+
+    way: Path
+
+
 class GetEntries(QuestionById, frozen=True, tag="entries"):
     """List the entries of a folder whose names follow `after`, sorted. Answer: `Entries`."""
 
@@ -786,7 +792,7 @@ class GetDated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
 StateQuestion: TypeAlias = (
     GetStat | GetContent | GetPage | GetKeys | GetSpace | GetProblems | GetPinned | GetUsage | GetShares | GetSnapshots
 )
-IdQuestion: TypeAlias = GetEntry | GetEntries | GetFile | GetLock
+IdQuestion: TypeAlias = GetEntry | GetWay | GetEntries | GetFile | GetLock
 Question: TypeAlias = StateQuestion | IdQuestion | GetDated
 
 
@@ -795,6 +801,12 @@ class Page(msgspec.Struct, frozen=True, array_like=True, tag="page"):
 
     items: tuple[Stat, ...]
     more: bool
+
+
+class Way(msgspec.Struct, frozen=True, array_like=True, tag="way"):
+    """The answer to `GetWay`: what each name has, up to the first that is no folder."""
+
+    steps: tuple[Found, ...]
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag="entries"):
@@ -902,7 +914,7 @@ class Snapshots(msgspec.Struct, frozen=True, array_like=True, tag="snapshots"):
 
 
 Answer: TypeAlias = (
-    Stat | Content | Page | Space | Problems | Dated | Usage | Shares | Snapshots | Found | Entries | LockState
+    Stat | Content | Page | Space | Problems | Dated | Usage | Shares | Snapshots | Found | Way | Entries | LockState
 )
 
 decode_operations = decoder(tuple[Operation, ...])

@@ -212,6 +212,8 @@ class RequestsById:
                 return self._found_by_id(query.id, index)
             case op.GetEntry():
                 return self._found(self._resolve(op.Place(query.id, query.name)), index)
+            case op.GetWay():
+                return self._way(query, index)
             case op.GetEntries():
                 page = self._tree.page_of(self._folder(query.id), query.after, PAGE_SIZE_MAX)
                 return op.Entries(self._found_by_id(query.id, index), page)
@@ -219,6 +221,17 @@ class RequestsById:
                 return self.content(query.id, query.version, index)
             case op.GetLock():
                 return self._lock_state(query.id, query.lock, index)
+
+    def _way(self, query: op.GetWay, index: int) -> op.Way:
+        steps = []
+        folder = query.id
+        for name in query.way.split("/"):
+            found = self._found(self._resolve(op.Place(folder, name)), index)
+            steps.append(found)
+            if found.stat is None or found.stat.kind != "folder":
+                break
+            folder = found.stat.id
+        return op.Way(tuple(steps))
 
     def content(self, lasting_id: int, version: int | None, index: int) -> op.Found:
         """Return a version of a file with its chunks: the inode `version`, also without a name, or the present one."""

@@ -4,7 +4,8 @@ Each answer names the index of the log that it shows. All kept answers have one 
 confirms all of them, and any other drops them. That serves two ends:
 
 - Without `--cache`, a system call must see all that was done before it. But the kernel looks up each name of a path by
-  itself. Only the first step of such a *walk* must ask: the answers that it confirms are as new as the call.
+  itself. Only the first step of such a *walk* must ask: the answers that it confirms are as new as the call. It
+  also asks for the folders that the last walk has gone through, since any change has dropped those answers.
 - With `--cache`, answers serve for so long after they were last confirmed. A missing name is always asked for.
 """
 
@@ -14,12 +15,15 @@ import errno
 import time
 
 from ..messages import FileGone, OtherEra
-from ..operations import Entries, Found, GetEntries, GetEntry, Stat
+from ..operations import Entries, Found, GetEntries, GetEntry, GetWay, Stat, Way
 from .nodes import Node
 from .remote import Remote, Seen
 
 ANSWERS_MAX = 200_000
 """The most answers that are kept, in about 60 MB. A full table is cleared."""
+
+WAY_MAX = 8
+"""The most names of one question. Together they fit into a path."""
 
 
 class Answers:
@@ -31,6 +35,7 @@ class Answers:
         self._kept: dict[tuple[int, str], Found] = {}  # by folder and name, and by id and ""
         self._state = (0, 0, 0)  # of all kept answers: era, `Remote.changes`, index
         self._confirmed_s = 0.0
+        self._last_steps: dict[int, Stat] = {}  # by folder: the folder in it that was looked up last
 
     @property
     def valid_s(self) -> float:
@@ -55,9 +60,13 @@ class Answers:
         remote = self._remote
         asked_s = time.monotonic()
         changes = remote.changes
+        way = self._likely_way(node.id, name)
         async with remote.calling(node):
             try:
-                found = await remote.metadata.query(GetEntry(node.era, node.id, name), Found)
+                if len(way) > 1:
+                    steps = (await remote.metadata.query(GetWay(node.era, node.id, "/".join(way)), Way)).steps
+                else:
+                    steps = (await remote.metadata.query(GetEntry(node.era, node.id, name), Found),)
             except OtherEra:
                 self._end_era(node.era)
                 raise
@@ -65,10 +74,28 @@ class Answers:
                 if self.cache_s:  # after ESTALE the kernel walks the path again, past its cache
                     raise OSError(errno.ESTALE, "the folder was removed", str(node)) from None
                 raise
-        seen = Seen(found, changes)
+        seen = Seen(steps[0], changes)
         if self.learn(seen, asked_s):
-            self._keep((node.id, name), found)
+            self._keep((node.id, name), steps[0])
+            for step_name, step in zip(way[1:], steps[1:], strict=False):
+                self._keep((step.folder, step_name), step)
         return seen
+
+    def note_step(self, folder: Node, stat: Stat) -> None:
+        """Remember that a walk has found `stat` in a folder. With a cache the kernel remembers that itself."""
+        if stat.kind == "folder" and not self.cache_s:
+            if len(self._last_steps) >= ANSWERS_MAX:
+                self._last_steps.clear()
+            self._last_steps[folder.id] = stat
+
+    def _likely_way(self, folder: int, name: str) -> list[str]:
+        """Return `name`, and the folders that have followed it in the last walk."""
+        way = [name]
+        step = self._last_steps.get(folder)
+        if step is not None and step.name == name:
+            while len(way) < WAY_MAX and (step := self._last_steps.get(step.id)) is not None:
+                way.append(step.name)
+        return way
 
     async def entries(self, folder: Node) -> tuple[Found, list[Stat]]:
         """Return a folder and all its entries, and keep an answer for each."""

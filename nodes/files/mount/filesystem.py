@@ -50,6 +50,9 @@ CHECK_S = 1.0
 RETRY_S = 5.0
 """Seconds for which the mount waits for the kernel's second attempt at an `open`."""
 
+OPEN_TO_ALL = 0o666
+"""The bits of a mode with which each user may read and write."""
+
 
 class MountOptions(NamedTuple):
     """The flags of `zactor fs mount`."""
@@ -410,6 +413,9 @@ class MountedFiles:
         assert folder is not None, "a file is in a folder"
         stat = None if file.size else (await self.answers.ask(folder, file.place.name)).found.stat
         if stat is None or stat.kind != "file" or stat.special:
+            raise stale(file.node)
+        is_allowed = file.settings.owner in (0, stat.owner) or stat.mode & OPEN_TO_ALL == OPEN_TO_ALL
+        if self.options.allows_others and not is_allowed:  # the kernel has checked no mode of that file
             raise stale(file.node)
         self._unlist(file)
         self._open.setdefault(stat.id, []).append(file)

@@ -69,6 +69,7 @@ class MountedNames:
                 break
             with suppress(FileNotFoundError):
                 return self.show(await self._files.hold(folder, name, seen, thread))
+        self._answers.note_step(folder, stat)
         file = self._files.version_of(seen)
         if file is not None:
             await self._files.take(file, seen)

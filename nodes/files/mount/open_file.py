@@ -216,6 +216,8 @@ class OpenFile:
         """Write at `offset`, or with None at the end. Return how many bytes the local disk has taken."""
         start = self.size if offset is None else offset
         self._check_size(start + len(content))
+        if offset is None and self.size == self.stat.size == 0 and self.place is None and self.reservation is None:
+            self.discard()  # an empty log that was emptied stays the same for those who follow it
         if offset is None and self.change != "rewrite":
             self._tail = self._tail or self._new_draft()
             written = os.pwrite(self._tail.fileno(), content, start - self.stat.size)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import time
@@ -37,6 +38,27 @@ async def test_a_new_file_has_its_lasting_id_from_the_open_on(m, flags):
     await write(m.b, "/f", b"two")
 
     assert (await m.b.walk("/f")).stat.id == (await m.files.stat("/f")).id == lasting_id
+
+
+@with_mounts
+async def test_two_mounts_that_make_a_database_at_once_show_one_id_from_the_start(m):
+    handles = await asyncio.gather(*(mount.open("/db", os.O_RDWR | os.O_CREAT) for mount in (m.a, m.b)))
+
+    assert (await m.a.fstat(handles[0])).stat.id == (await m.b.fstat(handles[1])).stat.id
+
+
+@pytest.mark.parametrize(("owner", "mode", "is_joined"), [(7, 0o600, True), (8, 0o666, True), (8, 0o644, False)])
+@with_mounts
+async def test_a_new_empty_file_joins_one_that_was_faster_only_if_its_user_could_open_that(m, owner, mode, is_joined):
+    mount = m.mount(allows_others=True)
+    await mount.status("/")
+    handle = await mount.files.create(mount.files.nodes.root, "f", NEW, Settings(0o644, 7))
+    await m.b.names.make(m.b.files.nodes.root, "f", "file", Settings(mode, owner))
+
+    if is_joined:
+        await close(mount, handle)
+    else:
+        assert await errno_of(close(mount, handle)) == errno.ESTALE
 
 
 @pytest.mark.parametrize("flags", [NEW, APPEND])
@@ -194,6 +216,16 @@ async def test_a_write_that_the_kernel_has_cut_is_stored_in_one_piece(m, monkeyp
 
 
 @with_mounts
+async def test_an_empty_log_is_followed_although_its_writer_has_emptied_it(m):
+    await m.files.create("/log")
+    follower = await m.b.open("/log", os.O_RDONLY)
+
+    await write(m.a, "/log", b"line", APPEND | os.O_TRUNC)
+
+    assert await m.b.read(follower, 0, 9) == b"line"
+
+
+@with_mounts
 async def test_a_spool_can_be_read_and_extended_after_its_removal(m):
     handle = await written(m.a, "/spool", b"one ", os.O_RDWR | os.O_CREAT | os.O_APPEND)
     await m.a.sync(handle)
@@ -215,6 +247,13 @@ async def test_a_walk_asks_once_while_nothing_changes_and_still_sees_each_change
 
     await m.files.put(b"three", "/a/b/f")
     assert (await m.a.status("/a/b/f")).size == 5
+    assert m.count(Query) == asked + 3, "one question for all folders, and one for the file"
+
+    await m.files.rename("/a/b", "/a/\r")
+    assert await errno_of(m.a.status("/a/b/f")) == errno.ENOENT
+    for content in (b"other", b"name"):
+        await m.files.put(content, "/a/\r/f")
+        assert (await m.a.status("/a/\r/f")).size == len(content)
 
 
 @with_mounts
