@@ -304,6 +304,38 @@ soon cat b/tmp/mine
 [ "$(stat -c %i b/tmp/mine)" = "$ino" ]
 """
 
+WITH_A_KEY = r"""
+zactor down
+unshare --net sleep 999 &
+other=$!
+soon sh -c "[ \\$(readlink /proc/$other/ns/net) != $(readlink /proc/self/ns/net) ]"
+ip link add here type veth peer name there netns $other
+ip address add 10.9.0.1/24 dev here
+ip link set here up
+nsenter -t $other -n sh -ec 'ip address add 10.9.0.2/24 dev there; ip link set there up; ip link set lo up'
+echo 'hosts: {a: {address: 10.9.0.1, ports: 5000..5099}}' >> disk.yaml
+zactor up -d disk.yaml > /dev/null
+
+# The user's computer, in this story's namespace alone: a home, and the usual /dev/fuse, which udev opens to all.
+mount -t tmpfs -o mode=755 home /home
+mknod -m 666 /home/fuse c 10 229
+mount --bind /home/fuse /dev/fuse
+install -d -o 65534 -m 700 /home/ann /home/ann/disk /home/ann/run
+zactor key new ann -o /home/ann/ann.key
+chown 65534 /home/ann/ann.key
+ann() {
+    nsenter -t $other -n setpriv --reuid 65534 --regid 65534 --clear-groups \
+        env -C /home/ann HOME=/home/ann XDG_RUNTIME_DIR=/home/ann/run "$@"
+}
+ann zactor fs mount -t ann.key disk > ann.log 2>&1 &
+mounted=$!
+soon grep -q 'mounted on' ann.log
+ann sh -ec 'echo one > disk/f; flock disk/f sh -c "echo two >> disk/f"; mv disk/f disk/g'
+[ "$(zactor fs get /g - | xargs)" = 'one two' ]
+ann fusermount3 -u disk
+wait $mounted
+"""
+
 BAD_INPUT = r"""
 mount_on b
 mount_on c --local-locks
@@ -386,6 +418,12 @@ def test_sqlite_flock_tail_make_and_random_calls_work_from_several_mounts(tmp_pa
 
 def test_the_kernel_enforces_the_modes_and_a_restore_makes_descriptors_stale(tmp_path):
     run_story(tmp_path, USERS_AND_RESTORE, replicas=1, capacity="256MiB")
+
+
+def test_a_user_who_is_not_root_mounts_from_another_network_with_a_key(tmp_path):
+    if ROOT.is_relative_to("/home") or not all(each.stat().st_mode & 0o001 for each in (ROOT, *ROOT.parents)):
+        pytest.skip("needs a checkout outside of /home, which another user can read")
+    run_story(tmp_path, WITH_A_KEY, replicas=1, capacity="256MiB")
 
 
 def test_errors_reach_the_program_and_a_mount_outlives_its_topology_and_its_own_death(tmp_path):
