@@ -55,7 +55,7 @@ from ..operations import (
     TakeSnapshot,
     Usage,
 )
-from .download import ReadState, replays_0_3, replays_0_4
+from .download import ReadState, replays_0_3
 from .metadata import MetadataClient, NewFile, PutTarget
 from .reader import Reader as Reader
 from .small_files import SmallFiles
@@ -197,7 +197,7 @@ class FilesClient:
     async def _store(self, source: Source, file: PutTarget, size: int | None, progress: Progress | None) -> Stat:
         """Write the bytes of a put or an append to the file servers, and commit them as `file`."""
         reader = SourceReader(source, self._metadata.keep_alive)
-        if size is None and isinstance(source, bytes | bytearray | memoryview) and not replays_0_4(self._caller):
+        if size is None and isinstance(source, bytes | bytearray | memoryview):
             size = memoryview(source).nbytes  # or the put would reserve a whole chunk
         if size is None or size <= SMALL_SIZE_MAX:
             head = await reader.read(SMALL_SIZE_MAX + 1)

@@ -18,7 +18,7 @@ import msgspec
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.message import Ref
 from zactor.replication.client import Caller, RetryBudget, forget
-from zactor.replication.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
+from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.storage.disk import Disk
 
 from ..chunks import bad_block, block_count, seal_crc, unpack_checksums
@@ -224,12 +224,6 @@ def replays_0_3(caller: Caller) -> bool:
     """Return whether the caller is replayed from a recording of 0.3.0 or before, whose reads had other rules."""
     cell = getattr(caller, "_cell", None)  # only an actor is replayed
     return cell is not None and replays_rules_of_0_3(Disk(cell))
-
-
-def replays_0_4(caller: Caller) -> bool:
-    """Return whether the caller is replayed from a recording of 0.4.0 or before."""
-    cell = getattr(caller, "_cell", None)
-    return cell is not None and replays_rules_of_0_4(Disk(cell))
 
 
 def _piece_requests(chunks: Iterable[Chunk], start: int, end: int) -> Iterator[PieceRequest]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, encode
-from zactor.replication.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
+from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.messages import Query
 
 from ..operations import AllowIds, AllowSharing, SetClock
@@ -41,23 +41,19 @@ class FormatUpgrade:
 
     def ask(self) -> None:
         """Begin an attempt, unless one is running or none is needed."""
-        if not self._is_asking and (self._lacks_ids() or self._lacks_sharing()):
+        actor = self._actor
+        if self._is_asking or actor.namespace.superblock.era:
+            return
+        if not replays_rules_of_0_3(actor.disk):
             self._is_asking = True
             self._run_later(0.0, self._ask_now)
 
-    def _lacks_ids(self) -> bool:
-        return not self._actor.namespace.superblock.era and not replays_rules_of_0_4(self._actor.disk)
-
-    def _lacks_sharing(self) -> bool:
-        is_unknown = self._actor.namespace.superblock.sharing is Sharing.UNKNOWN
-        return is_unknown and not replays_rules_of_0_3(self._actor.disk)
-
     async def _ask_now(self) -> None:
         """Propose the latest upgrade that all replicas know."""
-        wants_ids = self._lacks_ids()
-        if wants_ids and await self._all_know(ASK_IDS, "0.5"):
+        lacks_sharing = self._actor.namespace.superblock.sharing is Sharing.UNKNOWN
+        if await self._all_know(ASK_IDS, "0.5"):
             self._actor.propose(encode((AllowIds(), SetClock(self._actor.wall_ns()))), self._on_outcome)
-        elif (self._lacks_sharing() or not wants_ids) and await self._all_know(ASK_SHARING, "0.4"):
+        elif lacks_sharing and await self._all_know(ASK_SHARING, "0.4"):
             self._actor.propose(encode((AllowSharing(),)), self._on_outcome)
         else:
             self._is_asking = False
