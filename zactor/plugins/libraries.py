@@ -63,7 +63,6 @@ LIBRARIES = (
     Library("anycrc", "anycrc", "2.1", "2.1", ("s3",)),
     Library("pydantic-ai-slim", "pydantic_ai", "2.82", "2.82", ("pydantic-ai",), below="3"),
     Library("fsspec", "fsspec", "2025.3", "2026.9", ("fsspec",)),
-    Library("mfusepy", "mfusepy", "3.2", "3.2", ("mount",), below="4"),
     Library("opentelemetry-sdk", "opentelemetry.sdk.trace", "1.30", "1.46", ("otel",)),
     Library(
         "opentelemetry-exporter-otlp-proto-http", "opentelemetry.exporter.otlp.proto.http", "1.30", "1.46", ("otel",)
