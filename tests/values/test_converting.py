@@ -94,6 +94,7 @@ RIGHT: list[tuple[Any, str, Any]] = [
     (list[dt.timedelta], '["PT2S"]', [dt.timedelta(seconds=2)]),
     (list[Annotated[str, pydantic.AfterValidator(str.lower)]], '["Ada"]', ["ada"]),
     (Checked, '{"limit": 5}', Checked(5)),
+    (list[Annotated[Duration, pydantic.Field(gt=0)]], '["2s"]', [2 * SECOND]),
 ]
 
 WRONG: list[tuple[Any, str, str]] = [
@@ -228,7 +229,6 @@ def test_a_number_without_its_unit_keeps_its_meaning_where_it_passed() -> None:
         (Sequence[dt.timedelta], '["2s"]', [dt.timedelta(seconds=2)]),
         (list[float | str], '["inf"]', [float("inf")]),
         (Allow, "{}", Allow()),
-        (list[Annotated[Duration, pydantic.Field(gt=0)]], '["2s"]', [2 * SECOND]),
     ],
     ids=str,
 )

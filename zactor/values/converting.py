@@ -16,11 +16,12 @@ import datetime
 import enum
 import functools
 import re
+import types
 import typing
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -42,6 +43,7 @@ from zactor.values.shapes import (
     names_of,
     pair_types,
     resolved,
+    types_in,
     types_of,
     unit_of,
 )
@@ -100,50 +102,36 @@ class Converter:
 
     def value(self, annotation: Any, plain: Any, path: FieldPath = ()) -> Any:
         """Convert a plain value to a type. Raises `WrongValueError`, and all else that a user's validator raises."""
-        if self.tolerated is None or _was_checked(annotation):
-            return self._converted(annotation, plain, path)
-        return self._tolerantly(annotation, plain, path)
-
-    def _converted(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
-        if _is_standard(annotation):
-            try:
-                return self._by_msgspec(annotation, plain, path, has_words=self.is_written)
-            except WrongValueError as wrong:
-                if _ANY_KEY not in wrong.path[len(path) :] or len(plain) > SEARCHED_MAX:
-                    raise
-                # msgspec has not named the key of the wrong item. The code below finds the key.
-        kind = resolved(annotation)
-        own = class_of(kind)
-        if rules.has_rules(annotation) or rules.is_checked_dataclass(kind):
-            return self._with_rules(annotation, plain, path)
-        if (arms := union_arms(kind)) != (kind,):
-            return self._one_of(arms, plain, path)
-        if is_model(own):
-            return self._by_pydantic(own, plain, path)
-        if unit_in(annotation) is not None or (self.is_written and isinstance(plain, list) and _is_array_like(own)):
-            return self._by_msgspec(annotation, plain, path)
-        if has_named_fields(own):
-            return self._object(kind, plain, path)
-        if is_collection(own):
-            return self._collection(annotation, plain, path)
-        return self._by_msgspec(annotation, plain, path)
-
-    def _tolerantly(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
-        """Convert a part that zactor 0.4.0 left to msgspec. If only msgspec takes the part, tolerate the error."""
-        assert self.tolerated is not None
+        traits = _traits_of(annotation)
         try:
-            return self._converted(annotation, plain, path)
+            if traits.is_standard:
+                try:
+                    return self._by_msgspec(annotation, plain, path, has_words=self.is_written and traits.has_words)
+                except WrongValueError as wrong:
+                    if _ANY_KEY not in wrong.path[len(path) :] or len(plain) > SEARCHED_MAX:
+                        raise
+                    # msgspec has not named the key of the wrong item. Going through the items finds the key.
+            return traits.convert(self, annotation, plain, path)
         except WrongValueError as wrong:
-            try:
-                value = msgspec.convert(digits_kept(plain, annotation), annotation, str_keys=True, dec_hook=_custom)
-            except (msgspec.ValidationError, TypeError):
-                raise wrong from None
-            self.tolerated.append(wrong)
-            return value
+            if traits.was_checked:
+                raise
+            return self._in_spite_of(wrong, annotation, plain)
+
+    def _in_spite_of(self, wrong: WrongValueError, annotation: Any, plain: Any) -> Any:
+        """Convert a part as zactor 0.4.0 did, by msgspec alone, and tolerate the error. Or else raise the error."""
+        if self.tolerated is None:
+            raise wrong
+        try:
+            value = msgspec.convert(digits_kept(plain, annotation), annotation, str_keys=True, dec_hook=_custom)
+        except (msgspec.ValidationError, TypeError):
+            raise wrong from None
+        self.tolerated.append(wrong)
+        return value
 
     # --- unions, objects and collections
-    def _one_of(self, arms: tuple[Any, ...], plain: Any, path: FieldPath) -> Any:
+    def _one_of(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         """Convert a value to the first type of a union that takes it. If none does, raise the most useful error."""
+        arms = union_arms(resolved(annotation))
         if plain is None and type(None) in arms:
             return None
         others = [arm for arm in arms if arm is not type(None)]
@@ -173,8 +161,11 @@ class Converter:
         of_tags = {(*path, tag.field) for tag in tags}
         raise max(errors, key=lambda each: (each.path not in of_tags, len(each.path)))
 
-    def _object(self, kind: Any, plain: Any, path: FieldPath) -> Any:
+    def _object(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        kind = resolved(annotation)
         own = class_of(kind)
+        if self.is_written and isinstance(plain, list) and _is_array_like(own):
+            return self._by_msgspec(annotation, plain, path)
         if not isinstance(plain, dict):
             plain = self._checked(dict, kind, floats(plain), path)
         _check_tag(own, plain, path, is_required=not self.is_written)
@@ -185,10 +176,13 @@ class Converter:
             if field.name not in plain:
                 if field.is_required:
                     raise WrongValueError(place, "missing field")
-            elif self.tolerated is not None and field.type != hints_of(own)[field.attribute]:  # a type variable
-                values[field.attribute] = self._tolerantly(field.type, plain[field.name], place)
-            else:
+                continue
+            try:
                 values[field.attribute] = self.value(field.type, plain[field.name], place)
+            except WrongValueError as wrong:
+                if field.type == hints_of(own)[field.attribute]:  # else it stands for a type variable
+                    raise
+                values[field.attribute] = self._in_spite_of(wrong, field.type, plain[field.name])
         try:
             return _without_init(own, values) if self.is_written and dataclasses.is_dataclass(own) else own(**values)
         except (ValueError, TypeError) as refusal:  # of `__post_init__`
@@ -227,11 +221,11 @@ class Converter:
                 self._key(key, name, path): self.value(item, each, (*path, str(name))) for name, each in plain.items()
             }
         else:
-            types = _item_types(kind, len(plain))
-            required_count = len(types) - len(getattr(own, "_field_defaults", ()))
-            if not required_count <= len(plain) <= len(types):
-                raise WrongValueError(path, f"expected an array of length {len(types)}")
-            items = [self.value(types[index], each, (*path, index)) for index, each in enumerate(plain)]
+            declared = _item_types(kind, len(plain))
+            required_count = len(declared) - len(getattr(own, "_field_defaults", ()))
+            if not required_count <= len(plain) <= len(declared):
+                raise WrongValueError(path, f"expected an array of length {len(declared)}")
+            items = [self.value(declared[index], each, (*path, index)) for index, each in enumerate(plain)]
         try:
             if is_row(own):
                 return own(*items)
@@ -255,14 +249,20 @@ class Converter:
         except Exception as problem:  # also of a validator that has never run before, or of a missing pydantic
             if self.tolerated is None:
                 raise
-            kind = resolved(annotation)
-            if rules.is_checked_dataclass(kind):
-                value = self._object(kind, plain, path)
+            if rules.is_checked_dataclass(annotation):
+                value = self._object(annotation, plain, path)
             else:
                 value = self.value(_without_rules(annotation), plain, path)
             unchecked = WrongValueError(path, f"checking its rules has raised {type(problem).__name__}")
             self.tolerated.append(problem if isinstance(problem, WrongValueError) else unchecked)
             return value
+
+    def _model(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        return self._by_pydantic(class_of(resolved(annotation)), plain, path)
+
+    def _single(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
+        """Convert a value without parts, such as a quantity, a path or a `Decimal`."""
+        return self._by_msgspec(annotation, plain, path, has_words=_traits_of(annotation).has_words)
 
     def _by_pydantic(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         adapter, reads_plain = rules.adapter_for(annotation)
@@ -271,6 +271,8 @@ class Converter:
                 return adapter.validate_python(self.value(_without_rules(annotation), plain, path))
             if self.is_written:
                 plain = _PartMapper(self._for_pydantic, self._known_keys).mapped(annotation, plain, path)
+            elif isinstance(plain, str) and not plain.isdigit() and _traits_of(annotation).unit is not None:
+                plain = self._from_words(annotation, plain, path)
             elif self.has_decimals:
                 plain = digits_kept(plain, annotation)
             return rules.validated(annotation, plain)
@@ -310,8 +312,9 @@ class Converter:
 
     def _from_words(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         """Turn a quantity, a timedelta or a word such as `inf` into a value that msgspec takes."""
-        kind = resolved(annotation)
-        unit = unit_in(annotation)
+        traits = _traits_of(annotation)
+        kind = traits.own
+        unit = traits.unit
         try:
             if unit is not None:
                 return plain if self.is_code and type(plain) in (int, Nanoseconds) else unit.parse(plain)
@@ -351,18 +354,19 @@ class _PartMapper:
 
     def mapped(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         """Return a plain value of the same shape. Raises whatever `leaf` and `keys` raise."""
-        kind = resolved(annotation)
-        own = class_of(kind)
-        if len(arms_of(kind)) > 1:
-            return self._in_union(arms_of(kind), plain, path)
-        if unit_of(annotation) is not None:
+        traits = _traits_of(annotation)
+        own = traits.own
+        if own in (typing.Union, types.UnionType):
+            return self._in_union(arms_of(resolved(annotation)), plain, path)
+        if traits.unit is not None or not isinstance(plain, dict | list):
             return self._leaf(annotation, plain, path)
+        kind = resolved(annotation)
         if isinstance(plain, dict) and is_model(own):
             return _model_with_digits(own, plain)
         if isinstance(plain, dict) and has_named_fields(own):
             plain = _by_wire_names(own, plain) if self._keys is None else self._keys(kind, plain, path)
-            types = {each.name: each.type for each in fields_in(kind, has_all=True)}
-            return {key: self.mapped(types.get(key, Any), item, (*path, key)) for key, item in plain.items()}
+            declared = {each.name: each.type for each in fields_in(kind, has_all=True)}
+            return {key: self.mapped(declared.get(key, Any), item, (*path, key)) for key, item in plain.items()}
         if isinstance(plain, dict) and is_collection(own) and issubclass(own, Mapping):
             _, item_type = pair_types(kind)
             return {key: self.mapped(item_type, item, (*path, key)) for key, item in plain.items()}
@@ -415,14 +419,14 @@ def lacks_whole_number(error: Exception) -> bool:
 
 
 def _with_digits(annotation: Any, plain: Any, _path: FieldPath) -> Any:
-    return str(plain) if isinstance(plain, Decimal) and resolved(annotation) is Decimal else floats(plain)
+    return str(plain) if isinstance(plain, Decimal) and _traits_of(annotation).own is Decimal else floats(plain)
 
 
 def _model_with_digits(model: Any, plain: dict[str, Any]) -> dict[str, Any]:
     """Return the input for a model with the digits of its decimals. pydantic converts everything else."""
-    types = {key: field.annotation for name, field in model.model_fields.items() for key in (name, field.alias)}
+    declared = {key: field.annotation for name, field in model.model_fields.items() for key in (name, field.alias)}
     return {
-        key: digits_kept(item, types.get(key, Any)) if isinstance(item, Decimal | list | dict) else item
+        key: digits_kept(item, declared.get(key, Any)) if isinstance(item, Decimal | list | dict) else item
         for key, item in plain.items()
     }
 
@@ -540,14 +544,6 @@ def _was_checked(annotation: Any) -> bool:
 
 def _is_standard(annotation: Any) -> bool:
     """Return whether a type has only standard types and enums as parts, so that `msgspec.convert` alone can read it."""
-    try:
-        return _is_standard_type(annotation)
-    except TypeError:  # the metadata has no hash, or msgspec cannot tell the types of a union apart
-        return False
-
-
-@functools.lru_cache(maxsize=4096)
-def _is_standard_type(annotation: Any) -> bool:
     kind = resolved(annotation)
     own = class_of(kind)
     is_enum = isinstance(own, type) and issubclass(own, enum.Enum)
@@ -555,5 +551,51 @@ def _is_standard_type(annotation: Any) -> bool:
         return False
     if rules.has_rules(annotation):
         return False
-    msgspec.msgpack.Decoder(annotation)
+    try:
+        msgspec.msgpack.Decoder(annotation)
+    except TypeError:  # msgspec cannot tell the types of a union apart
+        return False
     return own is typing.Literal or all(part is Ellipsis or _is_standard(part) for part in typing.get_args(kind))
+
+
+class _Traits(NamedTuple):
+    """The facts of a type that each value would else find out again. None may depend on the order of a union's types,
+    since `int | str` equals `str | int`.
+    """
+
+    own: Any
+    unit: Unit | None
+    is_standard: bool
+    has_words: bool
+    """Whether a part of the type is a quantity, a float, a `Decimal` or a `timedelta`."""
+    was_checked: bool
+    convert: Callable[[Converter, Any, Any, FieldPath], Any]
+
+
+def _traits_of(annotation: Any) -> _Traits:
+    try:
+        return _traits(annotation)
+    except TypeError:  # the metadata has no hash, so the type cannot be cached
+        return _traits.__wrapped__(annotation)
+
+
+@functools.lru_cache(maxsize=4096)
+def _traits(annotation: Any) -> _Traits:
+    kind = resolved(annotation)
+    own = class_of(kind)
+    unit = unit_in(annotation)
+    convert = Converter._single
+    if rules.has_rules(annotation) or rules.is_checked_dataclass(kind):
+        convert = Converter._with_rules
+    elif union_arms(kind) != (kind,):
+        convert = Converter._one_of
+    elif is_model(own):
+        convert = Converter._model
+    elif unit is None and has_named_fields(own):
+        convert = Converter._object
+    elif unit is None and is_collection(own):
+        convert = Converter._collection
+    is_standard = _is_standard(annotation)
+    parts = types_in(annotation) if is_standard else [kind]
+    has_words = unit is not None or any(each in (float, Decimal, datetime.timedelta) for each in parts)
+    return _Traits(own, unit, is_standard, has_words, _was_checked(annotation), convert)
