@@ -27,7 +27,9 @@ from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.remote import sources
 from zactor.plugins import kept_code, kept_imports, loaded_code, registry, undeployed
 from zactor.plugins.apart import apart, before_import
+from zactor.plugins.import_path import ImportPath
 from zactor.plugins.kept_code import DamagedCode, KeptCode, archive_of
+from zactor.topology.imports import with_import_path
 from zactor.topology.model import Env, Topology
 from zactor.tracing.variables import SETUP
 from zactor.upgrades.code_check import new_code_of
@@ -60,6 +62,14 @@ def test_python_files_are_kept_but_no_data_environments_or_homes(tmp_path: Path)
         "app.py",
         "deep/b.py",
     ]
+
+
+def test_a_command_keeps_the_modules_on_the_path_of_the_program_that_has_launched(tmp_path: Path) -> None:
+    topology = project(tmp_path / "deploy", {"app.py": "import lone", "../src/lone.py": "", "../src/no.py": ""})
+
+    launched = with_import_path(topology, ImportPath((str(tmp_path / "src"),), ()))
+
+    assert (kept_names(topology), kept_names(launched)) == (["app.py"], ["../src/lone.py", "app.py"])
 
 
 def test_modules_beside_the_project_and_on_pythonpath_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,6 +19,7 @@ from zactor.errors import UserError
 from zactor.launchers.remote import sources
 from zactor.launchers.remote.sources import Shipment, origins_of
 from zactor.plugins import kept_code, registry, shipped
+from zactor.plugins.import_path import ImportPath
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.plugins.loaded_code import is_of_library
 from zactor.plugins.module_names import folders_for, module_names
@@ -91,6 +92,8 @@ class _ProjectFiles(Shipment):
         paths = (each.environment.get("PYTHONPATH", "") for each in topology.processes)
         parts = os.pathsep.join([*dict.fromkeys(paths), os.environ.get("PYTHONPATH", "")]).split(os.pathsep)
         self._path = [Path(os.path.abspath(each)) for each in parts if each]
+        launched = (each.import_path for each in topology.processes if each.import_path)
+        self._program = next(launched, ImportPath((), ()))
         nodes = {each.node: each for process in topology.processes for each in process.instances}.values()
         names = (name for each in nodes for name in (each.kind, *each.settings.values()) if isinstance(name, str))
         for name in dict.fromkeys((*names, topology.env.values.get(SETUP, ""))):
@@ -121,13 +124,17 @@ class _ProjectFiles(Shipment):
 
     def _add_module(self, top: str) -> None:
         """Add a module or package that is not installed as a library, but found in the user's folders."""
-        for path in _users_parts(top, [*_modules_in(top, (*self._path, self.folder)), *origins_of(top)]):
+        for path in _users_parts(top, [*_modules_in(top, (*self._path, self.folder)), *self._origins(top)]):
             if path.is_dir():
                 self._add_tree(path, path)
                 for file in [each for each in self.files if each.is_relative_to(path)]:
                     self._add_named(file, [path.parent])
             elif path.suffix == ".py":
                 self._add_named(path, [path.parent])
+
+    def _origins(self, top: str) -> list[str | Path]:
+        """Return the places of a module, also on the path of a program that has launched the topology."""
+        return [*_modules_in(top, self._program.before), *origins_of(top), *_modules_in(top, self._program.after)]
 
     def _add_named(self, path: Path, roots: Iterable[Path]) -> None:
         self._named.append(path)
@@ -157,7 +164,7 @@ class _ProjectFiles(Shipment):
             known |= names
             added |= dict.fromkeys(each for path in waiting for each in _added_folders(path, self.files[path]))
             for name in sorted(names):
-                for path in _users_parts(name, [*origins_of(name), *_modules_in(name, (*self._path, *added))]):
+                for path in _users_parts(name, [*self._origins(name), *_modules_in(name, (*self._path, *added))]):
                     if not any(map(path.is_relative_to, self._walked)):
                         self._add_if_small(path)
 
