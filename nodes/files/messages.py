@@ -186,7 +186,7 @@ class FileGone(NotFound):
 
 
 class OtherEra(Refused):
-    """The id is from before the file system was restored or made anew, and may name another file now (ESTALE)."""
+    """The id is from before the file system was restored or replaced, and may name another file now (ESTALE)."""
 
 
 class LockLost(Refused):

@@ -640,7 +640,7 @@ class Content(msgspec.Struct, frozen=True, array_like=True, tag="content"):
 class Found(msgspec.Struct, frozen=True, array_like=True, tag="found"):
     """A file, folder or link in the folder with the id `folder`, as it was at the log's `index`. None: there is none.
 
-    `era` changes when the file system is restored or made anew. `chunks` is filled only for readers.
+    `era` changes when the file system is restored or replaced. `chunks` is filled only for readers.
     """
 
     era: Size

@@ -86,7 +86,7 @@ class RequestsById:
 
     def _check_era(self, era: int) -> None:
         if era not in (0, self._superblock.era):
-            raise OtherEra("the file system was restored or made anew since the file was found; open it again")
+            raise OtherEra("the file system was restored or replaced since the file was found; open it again")
 
     def _make(self, change: op.MakeEntry, time_ns: int) -> op.Stat:
         resolved = self._free_place(change.place)

@@ -15,7 +15,7 @@ may delete bytes that a file still needs. Three rules ensure that:
     open_files.py    open puts with their chains, and the pins of readers
     servers.py       the file servers, their free space, and the chunks that each should have
     lifetimes.py     when a file without a name becomes garbage; the references to shared content
-    ../locks.py      the locks of mounts
+    locks.py         the locks of mounts
     inodes.py        the chunks of each file, for readers and for the repair planner
 
 `changes.py` has the changes that touch several parts, `sharing.py` copies and appends, `folder_snapshots.py` the
@@ -35,7 +35,6 @@ from zactor.moved.members import MEMBERS_OF_A_NAMESPACE, keep_former_members
 from zactor.replication.statemachine import Entry, frozen_snapshot
 
 from .. import operations as op
-from ..locks import LockTable
 from ..messages import CHUNKS_MAX, NotUpgraded, TooMany
 from . import queries, snapshots
 from .by_id import RequestsById
@@ -43,6 +42,7 @@ from .changes import ContentChanges, NameChanges
 from .folder_snapshots import FolderSnapshots
 from .inodes import Inodes
 from .lifetimes import FileLifetimes
+from .locks import LockTable
 from .open_files import FreedChunk, Pins, Writes
 from .servers import ServerTable
 from .sharing import SharingChanges

@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from zactor.backoff import Backoff
 
-from ..locks import LockTable
 from ..messages import TooMany
+from ..metaserver.locks import LockTable
 from ..operations import Done, DropLocks, FileLock, GetLock, Guard, LockState, SetLock
 from .filesystem import MountedFiles
 from .nodes import Node
@@ -188,7 +188,7 @@ class MountLocks:
 
     # --- what a lock shows
     async def _show_newest(self, descriptor: Descriptor, lock: FileLock, seen: Seen) -> list[Node]:
-        """Move a descriptor to the version in `seen`. Return the nodes that the kernel must read anew.
+        """Move a descriptor to the version in `seen`. Return the nodes that the kernel must read again.
 
         A lock of fcntl(2) belongs to a process, so all descriptors of that process move. SQLite counts on that.
         """

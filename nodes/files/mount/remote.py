@@ -86,7 +86,7 @@ class Remote:
     def check_era(self, era: int, subject: object) -> None:
         """Raise ESTALE for what was found before a restore. The root has the era 0, and is never stale."""
         if era and era != self.era:
-            raise OSError(errno.ESTALE, "the file system was restored or made anew", str(subject))
+            raise OSError(errno.ESTALE, "the file system was restored or replaced", str(subject))
 
     def guard(self, era: int) -> Guard:
         """Return the guard for a change to what was found in `era`. Raises EIO if the mount has lost its locks."""

@@ -8,7 +8,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from nodes.files import locks
 from nodes.files import operations as op
 from nodes.files.invariants import ids_lead_to_their_files
 from nodes.files.messages import (
@@ -26,7 +25,7 @@ from nodes.files.messages import (
     ReadOnly,
     TooMany,
 )
-from nodes.files.metaserver import snapshots
+from nodes.files.metaserver import locks, snapshots
 from nodes.files.metaserver.tables import ROOT
 from tests.nodes.files.conftest import System
 from tests.nodes.files.machine import CLIENT, restored

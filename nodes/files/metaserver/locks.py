@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import msgspec
 
-from .messages import TooMany
-from .operations import FileLock
+from ..messages import TooMany
+from ..operations import FileLock
 
 FILE_LOCKS_MAX = 1_024
 """The most locks on one file. Each request searches all of them."""
