@@ -258,5 +258,7 @@ def test_a_field_can_be_dropped_without_a_return_only_on_a_disk_without_releases
     assert [is_return(history.store, wanted, fields) for fields in ([], ["Ticket.row"])] == [False, True]
 
     history.add(dropping("a"))
-    with pytest.raises(UserError, match="add --back"):
-        is_return(history.store, wanted, ["Ticket.row"])
+    for flag in ("--accepted", "--back"):
+        with pytest.raises(UserError, match=f"add {flag}"):
+            is_return(history.store, wanted, ["Ticket.row"])
+        history.add(dropping("a b"))

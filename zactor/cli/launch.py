@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
+from zactor.cli.deploys.returning import with_advice_on_consent
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
 from zactor.cli.shared_terminal import put_between_nodes, terminal_of
 from zactor.cli.takeover import OrphanedRun
@@ -307,7 +308,8 @@ async def _serve(
             sys.stderr.write(f"zactor: {topology.name} was stopped before it was ready\n")
             code = FAILED
     except StartFailed as problem:
-        sys.stderr.write(f"zactor: {harmless(problem.explained(topology.name, shown(home.run_folder(run))))}\n")
+        explained = problem.explained(topology.name, shown(home.run_folder(run)))
+        sys.stderr.write(f"zactor: {harmless(with_advice_on_consent(explained, home))}\n")
         code = FAILED
         if not is_inline(topology):  # else a blocked `on_start` would hold this command for its `stop_timeout`
             left_s = max(started_s + startup_s - time.monotonic(), 0.0)

@@ -136,7 +136,10 @@ class Version:
         kind = dice.choice(list(NAMES))
         unused = {kind: [each for each in NAMES[kind] if each not in self.nodes | ran.nodes] for kind in NAMES}
         ways = ["add", "remove", "rename", "rename", "replicas", "setting", "field", "field"]
-        match dice.choice(ways + ["variable"] * 4 * bool(self.region)):
+        former = [(each.was, each.kind) for each in ran.nodes.values() if each.was in unused[each.kind]]
+        match dice.choice(ways + ["variable"] * 4 * bool(self.region) + ["add a former name"] * 3 * len(former)):
+            case "add a former name":
+                self.nodes[former[0][0]] = Node(former[0][1])
             case "add" if unused[kind]:
                 self.nodes[dice.choice(unused[kind])] = Node(kind)
             case "remove" if len(self.nodes) > 1:

@@ -10,6 +10,7 @@ import typer
 from zactor.cli.backups.losses import doubt_of_older_save, say_origin
 from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.common import DEFAULT_FILE, FAILED, say
+from zactor.cli.deploys.returning import with_advice_on_consent
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, counted, read_save
 from zactor.launchers.backup.coverage import uncovered, with_known_state
@@ -53,7 +54,7 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
         say(f"the save has nothing of {listing(empty)}, which would be empty")
     verdict = _try_code(folder, head, files, saved, wanted)
     for text in (*verdict.warnings, *verdict.objections):
-        say(text)
+        say(text if head.faults is not None else with_advice_on_consent(text, None))
     if verdict.objections:
         raise typer.Exit(FAILED)
     if verdict.tried:

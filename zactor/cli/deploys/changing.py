@@ -6,11 +6,12 @@ from pathlib import Path
 
 from zactor.cli.common import say, shown
 from zactor.cli.deploys.plain import change_running, show_changes
+from zactor.cli.deploys.returning import misplaced_drop
 from zactor.cli.deploys.starting import UpFlags
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.environment import check_launcher, warn_of_launcher
-from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile, file_of
+from zactor.launchers.releases.store import ReleaseStore
 
 
 def change(wanted: WantedRelease, home: Home, lock: LockFile, timeout_s: float, flags: UpFlags) -> int:
@@ -23,7 +24,7 @@ def change(wanted: WantedRelease, home: Home, lock: LockFile, timeout_s: float, 
         warn_of_launcher(home, lock, topology)
     if not (flags.is_whole or wanted.is_kept):
         if flags.dropped:
-            raise UserError("--drop-field is for a return; add --back, or --code if you have reverted your files")
+            raise misplaced_drop(ReleaseStore(home, say))
         plain = show_changes if flags.is_dry else change_running
         return plain(wanted, home, lock, timeout_s, consent=flags.consent, may_erase=flags.yes)
     from zactor.cli.deploys.deploying import Deploy

@@ -14,12 +14,13 @@ from zactor.cli.deploys.wanted import WantedRelease, known_instances
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import is_named
-from zactor.launchers.releases.store import DONE, ReleaseStore
+from zactor.launchers.releases.store import DONE, ReleaseStore, release_before
 from zactor.launchers.state.memory import Consent, StateMemory, read_memory
 from zactor.topology.resizes import placed, predecessors
 from zactor.upgrades.state_checks import ReturnVerdict, state_checks
 
 _FIELD = re.compile(r"\w+\.\w+")
+_LOST_FIELD = re.compile(r"(\w+\.\w+) is stored, and the class has no such field")
 
 
 def check_field_names(fields: Collection[str]) -> None:
@@ -27,6 +28,24 @@ def check_field_names(fields: Collection[str]) -> None:
     for field in fields:
         if not _FIELD.fullmatch(field):
             raise UserError(f"--drop-field takes a class and its field, such as Paid.currency, not {field!r}")
+
+
+def with_advice_on_consent(refusal: str, home: Home | None) -> str:
+    """Add a way on to the refusal of a stored field, if no release tells whether a return has dropped that field.
+
+    A save of 0.4.0 has no consents, nor has a state folder that was copied.
+    """
+    lost = _LOST_FIELD.search(refusal)
+    if lost is None or (home is not None and any(each.outcome == DONE for each in ReleaseStore(home, say).releases())):
+        return refusal
+    return f"{refusal}\nif a return has dropped that field, repeat it: {command_name()} up --drop-field {lost[1]}"
+
+
+def misplaced_drop(store: ReleaseStore) -> UserError:
+    """Return the error for a `--drop-field` that is part of no return."""
+    flag = "--back" if release_before(store.releases()) else "--accepted"
+    hint = f"add {flag}; new code drops a field by an `upgrade`"
+    return UserError(f"nothing was changed: --drop-field is for a return to code that has run: {hint}")
 
 
 def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[str]) -> bool:
@@ -51,8 +70,7 @@ def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[st
     # The files from which an operator has gone back have run, too. To load them again is a step forward.
     found = found and latest is not None and not latest.has_returned
     if dropped and not found:
-        hint = "add --back; new code drops a field by an `upgrade`"
-        raise UserError(f"nothing was changed: --drop-field is for a return to the code of an earlier release: {hint}")
+        raise misplaced_drop(store)
     return found
 
 
@@ -67,9 +85,7 @@ def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None
     for name, node in topology.nodes.items():
         if node.was != name and node.was in nodes:
             if node.was in known and not is_named(topology, node.was, (*consent.adopt, *consent.discard)):
-                text = (
-                    f"a later release has given the state of {name} to {node.was}, and the earlier one has both nodes"
-                )
+                text = f"a later release has given the state of {name} to {node.was}, and both are nodes again"
                 hint = f"restore a save from before, or leave it: {command_name()} up --back --adopt-state {node.was}"
                 raise Refused(f"nothing was changed: {text}; {hint}")
             node = nodes[name] = replace(node, was="")
@@ -127,9 +143,6 @@ def check_return(
     """
     verdict = ReturnVerdict()
     consents: set[tuple[str, str]] = set()
-    earlier = (
-        "the code" if wanted.present is not None and ReleaseStore(home, say).latest() is None else "the earlier code"
-    )
     for part in wanted.by_code(names):
         own = [each for process in part.processes for each in process.instances if each.name in names]
         consents.update((field, _node_in(each.name)) for each in own for field in each.dropped_fields or ())
@@ -147,7 +160,7 @@ def check_return(
     losses = {field: f"{field} is stored in {', '.join(places)}" for field, places in sorted(verdict.losses.items())}
     unasked = {field for field in losses for place in verdict.losses[field] if (field, _node_in(place)) not in consents}
     if lost := sorted(unasked.difference(dropped)):
-        problems += [f"{losses[field]}, and {earlier} has no such field" for field in lost]
+        problems += [f"{losses[field]}, and the earlier code has no such field" for field in lost]
         flags = shlex.join(word for field in (*dropped, *lost) for word in ("--drop-field", field))
         problems.append(f"to lose these values: {up} {flags}")
     if problems:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -12,7 +11,14 @@ from msgspec.structs import replace
 from zactor.cli.common import say
 from zactor.cli.deploys.partial import without_code
 from zactor.cli.deploys.releasing import warn_after_return
-from zactor.cli.deploys.returning import as_stored, check_field_names, check_leftovers, check_return, is_return
+from zactor.cli.deploys.returning import (
+    as_stored,
+    check_field_names,
+    check_leftovers,
+    check_return,
+    is_return,
+    with_advice_on_consent,
+)
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, command_name
@@ -30,8 +36,6 @@ from zactor.topology.placement import is_inline
 
 RETURN_S = 30.0
 """The timeout of the check of a return, which for a topology that is down asks no node."""
-
-_LOST_FIELD = re.compile(r"(\w+\.\w+) is stored, and the class has no such field")
 
 
 class UpFlags(NamedTuple):
@@ -135,12 +139,7 @@ def check_stored(
         for part in wanted.by_code():
             state_checks().check_stored(home, part, consent, say, may_erase=may_erase)
     except Refused as refusal:
-        lost = _LOST_FIELD.search(str(refusal))
-        if lost is None or any(each.outcome == DONE for each in store.releases()):
-            raise
-        # A save of 0.4.0 has no consents, nor has a state folder that was copied.
-        hint = f"if a return has dropped that field, repeat its consent: {command_name()} up --drop-field {lost[1]}"
-        raise Refused(f"{refusal}\n{hint}") from None
+        raise Refused(with_advice_on_consent(str(refusal), home)) from None
 
 
 def after_takeover(wanted: Topology, running: Topology, changes: Sequence[NodeChange]) -> Topology:
