@@ -164,3 +164,12 @@ def test_the_way_back_over_an_upgrade_is_a_save(project: Project) -> None:
     for words in ("down", "restore before --yes", "up -d --back"):
         project.zactor(words)
     assert put(project) == [2, 2, 2]
+
+
+def test_a_save_into_a_stream_takes_the_state_of_a_renamed_durable_actor(project: Project) -> None:
+    put(project)
+    project.edit("topology.yaml", "ledger: {", "book: {was: ledger, ")
+    for words in ("up --code", "save - > save.tar", "down", "restore - --yes < save.tar", "up -d"):
+        project.zactor(words)
+
+    assert project.ask("book Put") == 2

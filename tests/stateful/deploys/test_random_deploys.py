@@ -237,11 +237,12 @@ class Operator:
             self.marks[mark] += words in said
 
     def restore_on_an_empty_disk(self, version: Version) -> None:
-        self.project.zactor("save ../save")
+        save = self.dice.choice(("../save", f"file://{self.project.folder.parent}/save.tar"))
+        self.project.zactor(f"save {save}")
         self.quickly("down")
         shutil.rmtree(self.project.folder)
         self.write(version)
-        self.project.zactor("restore ../save")
+        self.project.zactor(f"restore {save}")
         self.up(version, "", [TWO_STATES])
         for address in self.idle if "boxes" in version.nodes else ():
             assert self.ask(address)[0] == "2", address

@@ -40,7 +40,8 @@ END = bytes(2 * tarfile.BLOCKSIZE)
 BUFFER_SIZE = 64 << 10
 """Bytes that `tarfile` reads at a time. It copies the rest of its buffer for each header."""
 
-_LIST_OF_A_HOME = "nodes"
+_LISTS_OF_A_HOME = ("nodes", "left.json")
+"""The files that say which durable actors a process's journals have, and which of these were renamed or moved since."""
 
 _COMPRESSIONS = {b"\x1f\x8b\x08": "gzip", b"BZh": "bz2", b"\xfd7z": "lzma"}
 """The modules that read compressed streams, by the first bytes. A Python may have been built without them.
@@ -72,7 +73,7 @@ class TarSaveWriter:
             return
         outlined = self._outline / path
         outlined.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if outlined.name == STATE_NOTE or (path.startswith(DURABLE) and outlined.name == _LIST_OF_A_HOME):
+        if outlined.name == STATE_NOTE or (path.startswith(DURABLE) and outlined.name in _LISTS_OF_A_HOME):
             content = b"".join(pieces)
             outlined.write_bytes(content)
             pieces = SizedPieces(len(content), [content])
