@@ -17,7 +17,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from itertools import groupby
 from typing import Any, Generic, TypeVar
 
-from zactor.actor import Actor
 from zactor.errors import Failure
 from zactor.message import Ref, encode
 from zactor.replication.client import GIVE_UP_S, RETRIED, Caller, SessionClient, forget
@@ -206,11 +205,13 @@ class KvClient:
 
     def _warn_if_empty(self, key: bytes, end: bytes | None) -> None:
         because = empty_range(key, end)
-        if because and isinstance(self.door, Actor):
-            cell = self.door._cell  # a user's setting may hide `log`
-            cell.kernel.log("warning", cell, "empty_range", {"because": because})
-        elif because:
+        if not because:
+            return
+        cell = getattr(self.door, "_cell", None)  # of an actor, whose `log` a user's setting may hide
+        if cell is None:
             warnings.warn(because, stacklevel=3)
+        else:
+            cell.kernel.log("warning", cell, "empty_range", {"because": because})
 
     # --- watches
     def watch(

@@ -161,6 +161,12 @@ def test_a_range_that_can_hold_no_key_gets_a_warning(key: bytes, end: bytes | No
         getattr(DirectCaller().client, method)(key, end)
 
 
+def test_an_actor_has_that_warning_in_its_log(town: Town) -> None:
+    town.get(lambda kv: kv.range(b"z", b"a"))
+
+    assert len(town.stage.logged("empty_range")) == 1
+
+
 def test_a_token_ends_with_its_lease(town: Town) -> None:
     async def story(kv: KvClient) -> None:
         expired, released = Election(b"a", await kv.hold(1.0)), Election(b"b", await kv.hold(60.0))
