@@ -105,7 +105,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     (folder / "shop.py").write_text(SHOP)
     (folder / "shop.env").write_text("URL=first\n")
     (folder / "password").write_text("one\n")
-    with Launched(folder, TOPOLOGY % free_port()) as launched:
+    with Launched(folder, TOPOLOGY % free_port(), "--quiet") as launched:
         assert "loading" not in launched.ready().text()
         yield folder
 

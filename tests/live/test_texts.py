@@ -93,7 +93,8 @@ def test_what_is_printed_is_in_the_logs_with_the_node_that_did_it(tmp_path: Path
     ]
     assert "printed last:" in why
     assert "from a thread" in why
-    assert ("counting shelf 4\n" in launched.text()) == bool(options)
+    assert launched.text().count("counting shelf 4\n") == 1
+    assert ("] counting shelf 4\n" in launched.text()) != bool(options)  # inline, it is the program's own print
 
 
 def test_what_comes_past_python_is_in_the_logs_with_its_process_and_steers_no_terminal(tmp_path: Path) -> None:

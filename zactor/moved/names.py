@@ -70,9 +70,11 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.cli.commands.save": {"zactor.cli.backups.saving": "LOST_S"},
     "zactor.cli.apply": {"zactor.cli.deploys.plain": "change_running show_changes"},
     "zactor.cli.checks": {"zactor.cli.retired": "warn"},
+    "zactor.cli.common": {"zactor.units": "AMOUNT_MAX UNITS=_FORMATS"},
+    "zactor.cli.screen": {"zactor.system.terminal": "CYAN DIM"},
     "zactor.cli.doctor": {"zactor.system.sockets": "SOCKET_PATH_MAX"},
     "zactor.cli.commands.help": {"zactor.cli.retired": "FIRST SURE LIKELY about"},
-    "zactor.cli.logs": {"zactor.cli.loglines": "LEVEL_STYLES", "zactor.cli.retired": "moment_ns span_of"},
+    "zactor.cli.logs": {"zactor.debug.event_text": "LEVEL_STYLES", "zactor.cli.retired": "moment_ns span_of"},
     "zactor.cli.metrics": {"zactor.live.http": "TEXT REQUEST_SIZE_MAX REQUEST_S"},
     "zactor.cli.nodes": {"zactor.cli.commands.ps": "CELL_LENGTH_MAX"},
     "zactor.cli.upgrades": {

@@ -231,7 +231,8 @@ nodes:
     assert "broken did not come up" in launched.text()
     assert "bad: " in launched.text()
     assert "no such luck" in launched.text()
-    assert "Traceback" not in launched.text()
+    assert "\nTraceback" not in launched.text()
+    assert "\n    Traceback" in launched.text()  # that of the actor, below its event
     assert processes_here() == {}
 
 
