@@ -205,7 +205,7 @@ def test_parked_runs_are_listed_and_retried(depot):
     (depot.place.folder / "a").touch()
     depot.zactor("workflow retry shipping:a")
     eventually(lambda: depot.zactor("workflow list --status done") == "shipping:a: done")
-    assert "shipping:a is not parked: it is done" in refusal(depot, "workflow retry shipping:a")
+    assert "no step waits for its next attempt: it is done" in refusal(depot, "workflow retry shipping:a")
     assert "there is no run shipping:c" in refusal(depot, "workflow retry shipping:c")
     assert "add --all" in refusal(depot, "workflow retry shipping")
 
