@@ -100,7 +100,7 @@ def test_a_return_takes_each_state_from_the_name_that_has_it_now(history, releas
 @pytest.mark.parametrize(
     ("words", "expected"), [("c<b", "c<a"), ("c", "c<a"), ("d<c", "d<a"), ("a c", "a c"), ("e", "e")]
 )
-def test_the_files_get_their_state_back_after_two_returns(history: History, words: str, expected: str) -> None:
+def test_the_files_get_their_state_back_after_two_returns(history: History, capsys, words: str, expected: str) -> None:
     for each in ("a", "b<a", "c<b"):
         history.add(of(each))
     for states in "cb":
@@ -109,6 +109,7 @@ def test_the_files_get_their_state_back_after_two_returns(history: History, word
     history.has_states("a")
 
     assert formers(history.forward(of(words))) == expected
+    assert ("c starts empty: the state that it had has gone to a" in capsys.readouterr().err) == (words == "a c")
 
 
 @pytest.mark.parametrize(("kind", "expected"), [("hello.greeter", "a<b"), ("other", "a")])

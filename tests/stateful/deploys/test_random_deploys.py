@@ -296,7 +296,9 @@ def operate(seed: int) -> dict[str, int]:
         for index in reversed(range(target, len(versions) - 1)):
             operator.go_back(versions[index + 1], versions[index])
         last = replace(versions[-1], region=versions[target].region)
-        if dice.random() < 0.25 and last != versions[target]:  # the last files know only the last rename
+        has_all_states = set(last.states.values()) <= set(operator.stored.values())
+        # Forward again. The last files know only the last rename.
+        if dice.random() < 0.25 and last != versions[target] and has_all_states:
             operator.up(versions[-1], "--code", [TWO_STATES, NEW_REPLICAS])
             operator.go_back(last, versions[target])
         operator.restore_on_an_empty_disk(versions[target])

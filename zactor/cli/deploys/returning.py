@@ -168,7 +168,12 @@ def check_return(
     for line in verdict.erased:
         say(line)
     for field in dropped:
-        say(f"{losses[field]}: these values are dropped" if field in losses else f"no value of {field} is stored now")
+        if field in losses:
+            say(f"{losses[field]}: these values are dropped")
+        elif verdict.warnings:  # some state may not have been read
+            say(f"no value of {field} was found; any that are stored are dropped")
+        else:
+            say(f"no value of {field} is stored now")
 
 
 def _node_in(place: str) -> str:

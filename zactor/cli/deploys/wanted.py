@@ -92,7 +92,7 @@ class WantedRelease(msgspec.Struct):
         store = ReleaseStore(home, say)
         if not self.is_kept and before is not None and self.topology.nodes.keys() - before.nodes.keys():
             known = known_instances(home, before if is_running else None)
-            self.topology = renamed_again(self.topology, before, store.releases(), known)
+            self.topology = renamed_again(self.topology, before, store.releases(), known, say)
         self.topology = with_dropped_of(before, with_consents(self.topology, store.consents()))
 
     def end_consents(self) -> None:

@@ -10,7 +10,7 @@ that a state has had, the last one counts that has a state now.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from msgspec.structs import replace
 
@@ -40,11 +40,16 @@ def renamed_back(topology: Topology, later: Sequence[Release], known: Collection
 
 
 def renamed_again(
-    topology: Topology, before: Topology, releases: Sequence[Release], known: Collection[str]
+    topology: Topology,
+    before: Topology,
+    releases: Sequence[Release],
+    known: Collection[str],
+    warn: Callable[[str], None],
 ) -> Topology:
     """Return the topology of a file, in which a node that comes back takes its state from a node that goes.
 
-    That is so after a return, and after a revert of the file. `before` is the topology that has run last.
+    That is so after a return, and after a revert of the file. `before` is the topology that has run last. `warn` gets a
+    text for a node whose state stays with another node.
     """
     nodes = dict(topology.nodes)
     free = before.nodes.keys() - nodes.keys() - {node.was for node in nodes.values()}
@@ -54,6 +59,8 @@ def renamed_again(
             if holder in free and before.nodes[holder].kind == node.kind:
                 free.remove(holder)
                 nodes[name] = replace(node, was=holder)
+            elif holder:
+                warn(f"{name} starts empty: the state that it had has gone to {holder} by a rename")
     return replace(topology, nodes=nodes)
 
 
