@@ -65,11 +65,11 @@ class MountedNames:
             stat = seen.found.stat
             if stat is None:
                 return self._look_up_new(folder, name, self._files.new_files.get(place, new), thread)
+            self._answers.note_step(folder, stat)
             if not is_retry or stat.kind != "file" or stat.special:
                 break
             with suppress(FileNotFoundError):
                 return self.show(await self._files.hold(folder, name, seen, thread))
-        self._answers.note_step(folder, stat)
         file = self._files.version_of(seen)
         if file is not None:
             await self._files.take(file, seen)
