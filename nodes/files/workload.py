@@ -105,6 +105,7 @@ class FilesWorkload(Workload):
     slips: bool = False
     shares: bool = False
 
+    _late_answers = ("create", "get")
     model = "names"
 
     _origin: int | None = None

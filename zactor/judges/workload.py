@@ -50,6 +50,9 @@ class Workload(Actor):
     beside_group: ClassVar[tuple[str, ...]] = ()
     """The functions that a node outside of the replicated group answers. A simulated `recover` loses no such call."""
 
+    _late_answers: ClassVar[tuple[str, ...]] = ()
+    """The functions whose client cleans up before it returns the answer. The state may be replaced meanwhile."""
+
     last_client: ClassVar[str] = ""
     """The kind of another workload, which runs alone when the faults are over and these clients have gone.
 

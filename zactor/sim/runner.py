@@ -498,8 +498,9 @@ class _Run:
     def _judge(self) -> None:
         judges = [name for name in self._trial.judges if name not in self._invariants]
         rewinds = self._procedures.rewinds
-        beside = workload_kind(self._topology).beside_group
-        apart = list(timelines(self._seen.history.operations(), rewinds, beside)) if rewinds else []
+        kind = workload_kind(self._topology)
+        operations = self._seen.history.operations()
+        apart = list(timelines(operations, rewinds, kind.beside_group, kind._late_answers)) if rewinds else []
         found = self._seen.judge(judges, Path(self._topology.folder), apart)
         if found is not None:
             name, verdict = found

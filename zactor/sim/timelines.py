@@ -32,19 +32,28 @@ class LostSpan(NamedTuple):
 
 
 def timelines(
-    operations: Sequence[Operation], rewinds: Sequence[Sequence[LostSpan]], beside: Collection[str] = ()
+    operations: Sequence[Operation],
+    rewinds: Sequence[Sequence[LostSpan]],
+    beside: Collection[str] = (),
+    late: Collection[str] = (),
 ) -> Iterator[list[Operation]]:
     """Yield the operations that still count on each timeline: a `recover` or `restore` begins a new timeline.
 
     `rewinds` has, for each such command, the spans that are lost after it. `beside` names the functions that nodes
-    outside a recovered group answer, whose operations are not lost.
+    outside a recovered group answer, whose operations are not lost. `late` names the functions whose answer may be of
+    the timeline before, if the command came during the operation.
     """
     ends_ns = [losses[-1].end_ns for losses in rewinds]
     for losses, end_ns in zip([(), *rewinds], [*ends_ns, NEVER_NS], strict=True):
         found = [_until(each, end_ns) for each in operations if each.invoked_ns < end_ns]
         for loss in losses:
             found = list(_without(found, loss, () if loss.is_whole else beside))
+            found = [_unknown(each) if each.call.function in late and _spans(each, loss) else each for each in found]
         yield found
+
+
+def _spans(operation: Operation, loss: LostSpan) -> bool:
+    return operation.outcome == "ok" and operation.invoked_ns < loss.end_ns <= (operation.ended_ns or 0)
 
 
 def _until(operation: Operation, end_ns: int) -> Operation:
