@@ -39,6 +39,8 @@ class IsSound:
 
     def __init__(self) -> None:
         self._metadata: Metadata | None = None
+        self._inodes = range(0)  # that the file system has given
+        self._former_inodes = range(0)  # that a discarded file system had given
         self._origin = 0
         self._index = 0
         self._held: dict[str, _ServerState] = {}
@@ -58,6 +60,7 @@ class IsSound:
         if origin not in (0, self._origin):  # the file system was begun again
             self._origin = origin
             self._index = 0
+            self._former_inodes = self._inodes
         index = max(applied, default=-1)
         if index < self._index:
             return None
@@ -68,7 +71,7 @@ class IsSound:
         problem = None
         if is_changed:
             self._chunks = list(chunks_of(metadata.namespace))
-            problem = _unsound(metadata.namespace)
+            problem = _unsound(metadata.namespace) or self._repeated_inode(metadata.namespace)
         if is_changed or held != self._held:
             problem = problem or chunks_are_sealed(self._chunks, servers)
             problem = problem or ids_are_given_once(metadata.namespace, self._new_chunks(held))
@@ -76,6 +79,16 @@ class IsSound:
         self._index = index
         self._held = held
         return problem
+
+    def _repeated_inode(self, namespace: Namespace) -> str | None:
+        """Note the inodes that are given. Return a text if the next one is an inode of a discarded file system."""
+        superblock = namespace.superblock
+        if not superblock.fence:
+            return None  # no leader has set the next inode yet
+        self._inodes = range(superblock.first_inode, superblock.next_inode)
+        if superblock.next_inode in self._former_inodes:
+            return f"inode {superblock.next_inode:x} is the next one to be given, and a discarded file system had it"
+        return None
 
     def _new_chunks(self, held: dict[str, _ServerState]) -> list[tuple[str, int]]:
         """Return the server and the id of each chunk in the buckets whose digests have changed since the last call."""

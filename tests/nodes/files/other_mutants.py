@@ -14,6 +14,12 @@ ON_HOSTS = (
     ),
 )
 
+DISCARDS = (
+    Mutant(
+        "each file system has the same inodes", "nodes/files/metaserver/superblock.py", "origin >> ORIGIN_SHIFT", "0"
+    ),
+)
+
 _OTHERS = '        """Refuse a step whose target or source an earlier step has taken."""\n'
 
 SLIPS = (
