@@ -486,3 +486,10 @@ def test_all_parts_of_a_namespace_package_are_kept(tmp_path: Path, monkeypatch: 
     monkeypatch.syspath_prepend(tmp_path / first)
 
     assert kept_names(topology) == sorted(name for name in files if "site-packages" not in name)
+
+
+def test_a_folder_that_files_names_is_kept_also_if_it_is_hidden(tmp_path: Path) -> None:
+    kept = ["../far/a.py", ".steps/b.py", "app.py"]
+    topology = project(tmp_path / "deploy", dict.fromkeys([*kept, ".other/c.py"], ""))
+
+    assert kept_names(replace(topology, files=("../far", ".steps"))) == kept

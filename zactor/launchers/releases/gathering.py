@@ -147,7 +147,8 @@ class _ProjectFiles(Shipment):
         """Add the modules that lie outside of the kept folders: those that are imported, and those among `files`."""
         self._roots |= {each: each for each in self._path if not is_of_library(os.path.join(each, ""))}
         for path in (Path(os.path.abspath(self.folder / each)) for each in patterns):
-            if path.is_dir() and not path.is_relative_to(self.folder):
+            is_apart = any(part.startswith(".") for part in Path(os.path.relpath(path, self.folder)).parts)
+            if path.is_dir() and is_apart:  # outside of the topology's folder, or hidden
                 self._add_tree(path, path)
         if not all(any(map(root.is_relative_to, self._walked)) for root in self._roots):  # else no source is parsed
             for path in self._named:
