@@ -287,4 +287,4 @@ class ExternalWorkers:
 def frames_of(message: Opaque) -> Frames:
     """Return a message or an answer for an external program: the body with all nested arrays, and then the bulk."""
     body, blobs = inlined(message.body, message.blobs)
-    return [bytes(body), *blobs]
+    return [bytes(body), *map(bytes, blobs)]

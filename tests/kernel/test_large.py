@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import sys
+from collections.abc import AsyncIterator
 from typing import Any
 
 import msgspec
@@ -35,7 +36,7 @@ from tests.kernel.large import (
     pair,
 )
 from tests.kernel.raw import RawClient
-from zactor import Actor, AskTimeout, ConnectionLost, Message, NotBegun, Overloaded, TooLarge, on
+from zactor import Actor, ActorFailed, AskTimeout, ConnectionLost, Message, NotBegun, Overloaded, Stream, TooLarge, on
 from zactor.kernel.connections import link as links
 from zactor.kernel.connections.fragments import ABANDON, FRAGMENT, Departure, content_of
 from zactor.kernel.connections.fragments import LARGE as HEAD
@@ -46,6 +47,7 @@ from zactor.kernel.formats.wire import BULK, MAIL, decode_frame, split
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, first_id
 from zactor.sim.virtual import LATENCY_NS, Virtual
+from zactor.testing import Stage
 from zactor.topics import Interest
 from zactor.values.bulk import BULK_BYTES_MAX, take_apart
 from zactor.values.codec import encoded
@@ -470,7 +472,7 @@ def test_a_sender_that_stalls_does_not_keep_others_out(monkeypatch: pytest.Monke
 
 
 def test_an_actor_with_a_full_mailbox_still_gets_a_large_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    class Stage(Actor):
+    class Step(Actor):
         @on
         async def blob(self, message: Blob) -> int:
             await self.sleep(1)
@@ -478,7 +480,7 @@ def test_an_actor_with_a_full_mailbox_still_gets_a_large_answer(monkeypatch: pyt
 
     monkeypatch.setattr(arrivals, "WAITING_BYTES_MAX", MIB)
     virtual, _, _, _ = pair()
-    virtual.add("middle").life.add("stage", Stage)
+    virtual.add("middle").life.add("stage", Step)
     virtual.start()
     outside = virtual.outside("front")
 
@@ -604,3 +606,42 @@ def test_no_part_of_a_kernel_keeps_a_message_that_was_handled(placement: str) ->
     arrived = actor.got.pop().content
 
     assert sys.getrefcount(arrived) == sys.getrefcount(content) == (3 if placement == "local" else 2)
+
+
+# --- what keeps its own limit
+class Rows(Stream[np.ndarray]):
+    size: int
+
+
+def test_an_item_of_a_stream_keeps_its_limit(virtual: Stage) -> None:
+    class Table(Actor):
+        @on(interleave=True)
+        async def rows(self, message: Rows) -> AsyncIterator[np.ndarray]:
+            yield array_of(message.size)
+
+    virtual.add("table", Table, process="back")
+    virtual.allow_failures()
+
+    with pytest.raises(ActorFailed, match="TooLarge: an array has 9437208 bytes; at most 8388608 travel here"):
+        list(virtual.stream("table", Rows(size=LARGE)))
+
+
+@pytest.mark.platform
+@pytest.mark.parametrize("address", ["archive", "archive:1"])
+def test_a_durable_actor_takes_a_large_message_and_says_that_it_keeps_no_large_answer(
+    virtual: Stage, address: str
+) -> None:
+    class Archive(Actor, durable=True, keyed=":" in address):
+        @on
+        def nested(self, message: Nested) -> int:
+            return digest(message)
+
+        @on
+        def get_array(self, message: GetArray) -> np.ndarray:
+            return array_of(message.size)
+
+    virtual.add("archive", Archive, process="back")
+
+    assert virtual.ask(address, SHAPES["list"](array_of(LARGE))) == expected("list")
+    with pytest.raises(TooLarge, match="at most 8,323,072 are kept"):
+        virtual.ask(address, GetArray(size=LARGE))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import tracemalloc
 import types
 from pathlib import Path
 from typing import Any
@@ -19,9 +20,10 @@ from zactor.recording import file
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import RING_BYTES, Mapped, read
 from zactor.recording.recorder import Recorder
-from zactor.recording.values import ElidedPiece
+from zactor.recording.values import ElidedPiece, operation_digest
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest
+from zactor.world import InThread
 
 pytestmark = pytest.mark.costly
 
@@ -223,3 +225,16 @@ def test_what_two_processes_would_refuse_passes_within_one_with_a_warning(
 
     (warning,) = [fields for _, _, event, fields in run.virtual.logs if event == "value_cannot_travel"]
     assert "at most 8388608 travel to another process" in warning["because"]
+
+
+@pytest.mark.parametrize("wrap", [bytes, lambda content: Blob(content=content)])
+def test_the_digest_of_a_call_does_not_copy_large_bulk(wrap: Any) -> None:
+    call = InThread(len, (wrap(bytes(LARGE)),))
+
+    tracemalloc.start()
+    digest = operation_digest(1, call)
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+
+    assert peak < MIB
+    assert digest != operation_digest(1, InThread(len, (wrap(bytes(LARGE + 1)),)))

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from zactor.errors import Failure
+    from zactor.kernel.connections.loans import SharedMemory
     from zactor.kernel.connections.rights import Rights
     from zactor.tracing.spans import SpanMaker
 
@@ -64,6 +65,8 @@ class OwnerHooks:
     """Returns the rights of a connection, if that connection has shown a client key."""
     tell_book: Callable[[str], bool] = lambda _source: False
     """Answers a client that asks for the address book. Returns False if the client may not ask."""
+    shared_memory: SharedMemory | None = None
+    """The memory by which arrays reach other processes of this computer. Only a live world on Linux has it."""
 
     # --- threads
     shared_threads: int = 0

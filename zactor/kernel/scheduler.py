@@ -68,6 +68,7 @@ from zactor.kernel.delivery.incoming import IncomingMail
 from zactor.kernel.delivery.ledger import DeadLetterCounts
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES, Mailroom, show_local_mail
 from zactor.kernel.delivery.peers import Peers
+from zactor.kernel.delivery.sharing import Sharing
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.metrics import Measures
 from zactor.kernel.queries.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
@@ -160,6 +161,7 @@ class Kernel:
         "routing",
         "sequence",
         "serving",
+        "sharing",
         "shipped",
         "slow",
         "stopping",
@@ -247,6 +249,7 @@ class Kernel:
         self.cycles = Cycles(self)
         self.backlogs = Backlogs(self)
         self.arrivals = LargeArrivals(self)
+        self.sharing = Sharing(self)
         self.jobs = JobCounts(self)
         self.held = HeldMessages(self)
         self.left_threads = LeftThreads(self)
@@ -442,6 +445,9 @@ class Kernel:
         if (queue or self.held.touched) and self.hooks.can_be_killed:
             self.held.look()
         peers = self.peers
+        released = self.sharing.released
+        if released:  # before the flush, so that a release shares the frame of the answer
+            self.sharing.post_releases()
         if peers.due:
             peers.flush()
         if waits.commits:
@@ -454,7 +460,7 @@ class Kernel:
         if self.tap is not None:
             self.tap.flush()
         self.busy_ns += now_ns - began_ns
-        more = bool(queue or routes or peers.due or waits.commits)
+        more = bool(queue or routes or peers.due or waits.commits or released)
         self.armed = more
         return more
 

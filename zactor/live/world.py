@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import random
 import sys
 import threading
@@ -30,7 +31,9 @@ from zactor.live.calls import SHARED_THREADS, LibraryCalls
 from zactor.live.logs import USER_MARK, Lines
 from zactor.live.net.sockets import Sockets
 from zactor.live.rawclock import clocks, raw_ns
+from zactor.live.shared_memory import SWITCH, LiveSharedMemory
 from zactor.system.machine import steady_clock_id
+from zactor.system.support import IS_LINUX
 from zactor.values.event_names import BY_USER
 from zactor.world import Call, InThread, Operation, PortOperation, Read, Recordings, Write
 from zactor.world import CallCancelled as CallCancelled
@@ -146,6 +149,13 @@ class LiveWorld:
             curve,
             server,
         )
+        self._shared_memory: LiveSharedMemory | None = None
+        if IS_LINUX and os.environ.get(SWITCH) != "no":
+            self._shared_memory = LiveSharedMemory(
+                self.sockets.carries_descriptors, lambda: self.kernel.armed, self._ring
+            )
+            self.sockets.take_descriptor = self._shared_memory.borrowed.add
+        self.hooks.shared_memory = self._shared_memory
         self._book_server = BookServer(self)
         self.hooks.crowded = self.sockets.crowded
         self.sockets.refused = self.kernel.peers.mend
@@ -260,6 +270,8 @@ class LiveWorld:
         if self._ports is not None:
             self._ports.close()
         self.sockets.close()
+        if self._shared_memory is not None:
+            self._shared_memory.close()
         if self.disk is not None:
             self.disk.close()
         await asyncio.sleep(0)  # let cancelled tasks end

@@ -20,14 +20,14 @@ import msgspec
 
 from zactor.errors import Failure
 from zactor.kernel.tap import digest_of
-from zactor.message import Keyed, Ref, encode
+from zactor.message import MESSAGE_SIZE_MAX, Keyed, Message, Ref, encode
 from zactor.recording.objects import NotRecordable as NotRecordable
 from zactor.recording.objects import Placeholder, attributes_of, error_of, with_attributes
 from zactor.recording.objects import find_class as find_class
 from zactor.seams.seam import Seam
 from zactor.system.checksum import crc32c
 from zactor.values import classes, codec, models, stored
-from zactor.values.shapes import is_model, is_struct, names_of
+from zactor.values.shapes import byte_fields, is_model, is_struct, names_of
 from zactor.values.times import has_text
 from zactor.world import Append, Call, InThread, Iterate
 
@@ -113,7 +113,10 @@ def operation_digest(number: int, operation: Any) -> int:
             function = operation.function
             name = getattr(function, "__qualname__", type(function).__qualname__)  # `functools.partial` has none
             keywords = getattr(operation, "keywords", {}).items()
-            return digest_of((number, kind.__name__, name, operation.values, *keywords))
+            values: Any = operation.values
+            if not _NEVER_LARGE.issuperset(map(type, values)):
+                values = tuple(map(_without_large_bulk, values))
+            return digest_of((number, kind.__name__, name, values, *keywords))
         data = getattr(operation, "data", b"")
         if len(data) > PIECE_BYTES:
             fields = (operation.file, getattr(operation, "offset", 0))
@@ -121,6 +124,19 @@ def operation_digest(number: int, operation: Any) -> int:
     except TypeError:  # the actor writes something other than bytes, which the disk refuses
         pass
     return digest_of((number, kind.__name__, operation))
+
+
+_NEVER_LARGE = frozenset((type(None), bool, int, float, str))
+
+
+def _without_large_bulk(value: Any) -> Any:
+    """Return an argument for a digest. Large `Bulk` counts by its length, since encoding it takes seconds."""
+    if isinstance(value, bytes):
+        return len(value) if len(value) > MESSAGE_SIZE_MAX else value
+    if isinstance(value, Message):
+        size = sum(len(getattr(value, name)) for name in byte_fields(value.__class__))
+        return (value.wire, size) if size > MESSAGE_SIZE_MAX else value
+    return value
 
 
 @functools.lru_cache(1024)

@@ -10,6 +10,7 @@ import socket
 import stat
 import struct
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,7 +36,27 @@ _SO_ATTACH_FILTER = 26
 _DROP = array.array("B", struct.pack("HBBI", 6, 0, 0, 0))  # linux/filter.h: the program `ret #0`
 _DROP_ALL = struct.pack("HP", 1, _DROP.buffer_info()[0])
 
+_descriptor = struct.Struct("i")
+_DESCRIPTORS_BYTES = 64  # room for a header and a few descriptors; one read brings those of one `sendmsg`
+_CLOSE_ON_EXEC = int(getattr(socket, "MSG_CMSG_CLOEXEC", 0))  # only Linux has it
+
 _open_folders: dict[str, int] = {}
+
+
+# --- descriptors that travel by Unix sockets
+def with_descriptor(descriptor: int) -> list[tuple[int, int, bytes]]:
+    """Return the argument of `sendmsg` that gives the peer a copy of a descriptor."""
+    return [(socket.SOL_SOCKET, socket.SCM_RIGHTS, _descriptor.pack(descriptor))]
+
+
+def receive_with_descriptors(connected: socket.socket, size: int, take: Callable[[int], None]) -> bytes:
+    """Read like `recv`, and call `take` with each descriptor that has come, which `take` must close."""
+    data, extras, _, _ = connected.recvmsg(size, _DESCRIPTORS_BYTES, _CLOSE_ON_EXEC)
+    for level, kind, content in extras:
+        if (level, kind) == (socket.SOL_SOCKET, socket.SCM_RIGHTS):
+            for (descriptor,) in _descriptor.iter_unpack(content[: len(content) - len(content) % _descriptor.size]):
+                take(descriptor)
+    return data
 
 
 # --- addresses of Unix sockets

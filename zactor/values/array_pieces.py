@@ -81,6 +81,17 @@ def bytes_of(array: Any) -> bytes:
     return content
 
 
+def as_bytes(piece: bytes | memoryview) -> bytes:
+    """Return a piece that has arrived as `bytes`. A view of shared memory is copied."""
+    if isinstance(piece, bytes):
+        return piece
+    if len(piece) < HUGE_BYTES_MIN:
+        return bytes(piece)
+    buffer = new_buffer(len(piece))
+    buffer.write(piece)
+    return buffer.getvalue()
+
+
 def _in_new_buffer(piece: ArrayPiece) -> bytes:
     buffer = new_buffer(piece.size)
     with buffer.getbuffer() as target:

@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.errors import TooLarge
 from zactor.values import arrays
-from zactor.values.array_pieces import ALIGNMENT, ArrayPiece
+from zactor.values.array_pieces import ALIGNMENT, ArrayPiece, as_bytes
 from zactor.values.nested_arrays import current_piece, mentions_piece
 from zactor.values.packing import packed
 from zactor.values.plain import Pack, Unkeepable, encoded
@@ -124,7 +124,7 @@ def unsplit(value: Any, blobs: tuple[bytes, ...]) -> Any:
     """Put the pieces of bulk back into a value that was just decoded. Raises ValueError if the pieces do not fit."""
     kind = value.__class__
     if kind is bytes and len(blobs) == 1:
-        return blobs[0]
+        return as_bytes(blobs[0])
     fields = bulk_fields(kind)
     if not fields and arrays.is_array(value):
         return arrays.filled(value, blobs)
@@ -132,6 +132,8 @@ def unsplit(value: Any, blobs: tuple[bytes, ...]) -> Any:
         blobs = tuple(arrays.filled(getattr(value, name), blobs) for name in fields)
     elif len(fields) != len(blobs):
         raise ValueError(f"{len(blobs)} pieces of bulk came for {type(value).__name__}, which has {len(fields)}")
+    else:
+        blobs = tuple(map(as_bytes, blobs))
     for name, blob in zip(fields, blobs, strict=True):
         msgspec.structs.force_setattr(value, name, blob)
     return value

@@ -35,9 +35,9 @@ FRAGMENT_BYTES = 1 << 20
 PIECES_BYTES_MAX = BULK_BYTES_MAX + MESSAGE_SIZE_MAX
 """The most bytes that a receiver accepts in the pieces of a message. The gaps between nested arrays come on top."""
 
-_Size = Annotated[int, msgspec.Meta(ge=0)]
+Sizes = Annotated[list[Annotated[int, msgspec.Meta(ge=0)]], msgspec.Meta(max_length=4 * FRAME_LETTERS)]
 Checksum = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
-_head = decoder(tuple[Annotated[list[_Size], msgspec.Meta(max_length=4 * FRAME_LETTERS)], bytes])
+_head = decoder(tuple[Sizes, bytes])
 _checksum = decoder(Checksum)
 
 
@@ -53,6 +53,8 @@ class TransferBlobs(list[Any]):
     """The blobs of a frame of a transfer, which no recording needs. The last frame has the `whole` message."""
 
     whole: WholeMessage | None = None
+    file: Any = None
+    """An object whose `fileno()` has to travel with the frame: see `loans.py`."""
 
 
 def content_of(kind: str, body: object, blob_count: int = 0) -> bytes:

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING
 from msgspec import Raw, Struct
 
 from zactor.errors import TooLarge
-from zactor.kernel.connections.fragments import Departure, frame_of
+from zactor.kernel.connections.fragments import FRAGMENT_BYTES, Departure, WholeMessage, frame_of
+from zactor.kernel.connections.loans import LentBlock, SharedDeparture, SharedPieces
 from zactor.kernel.connections.window import WINDOW_FRAMES, Window
 from zactor.kernel.formats.wire import (
     ANSWERS,
@@ -87,7 +88,8 @@ class ClosedFrame(Struct, gc=False):
     size: int
     last_ask: int  # the id of the lane's last ask, up to this frame
     repeats: int  # the messages among them that their protocol repeats
-    departure: Departure | None = None  # of a large message, which is alone in its frame; `size` is what has not left
+    departure: Departure | SharedDeparture | None = None
+    """The way of a large or shared message, which is alone in its frame. `size` is then what has not left."""
 
 
 class SentFrame(Struct, gc=False):
@@ -380,7 +382,7 @@ class Lane:
         """Add a letter, and return its size; `numbers` are id, cause, root and HLC. Raises `TooLarge`, TypeError."""
         batch = self.batch
         large_pieces: tuple[bytes, ...] = ()
-        if blobs and is_large(body, blobs):
+        if blobs and (isinstance(blobs, SharedPieces) or is_large(body, blobs)):
             large_pieces = blobs
             blobs = (b"",) * len(blobs)
             if batch.letters:
@@ -405,15 +407,26 @@ class Lane:
     def _close_large(self, pieces: tuple[bytes, ...]) -> int:
         """Close the open frame, which has the letter of a large message. Return the size of the message."""
         closed = self._sealed()
-        closed.departure = Departure(closed.content, pieces, closed.size)
+        letter_bytes = closed.size
         closed.blobs = list(pieces)
         closed.size += sum(map(len, pieces))
+        if isinstance(pieces, SharedPieces):
+            message = WholeMessage(closed.content, pieces, pieces.checksums)
+            closed.departure = SharedDeparture(pieces.block, message, closed.size)
+        else:
+            closed.departure = Departure(closed.content, pieces, letter_bytes)
         self.keep(closed, is_last=True)
         return closed.size
 
+    def post_empty_block(self, block: LentBlock) -> None:
+        """Add a frame that lends a block of shared memory without a message."""
+        if self.batch.letters:
+            self.close()
+        self.keep(ClosedFrame(EMPTY, [], 0, 0, self.last_ask, 0, SharedDeparture(block)), is_last=True)
+
     def advance(self, large: ClosedFrame, size: int) -> None:
         """Note that a frame with `size` bytes of a large message has left, and keep the rest to be sent next."""
-        assert large.departure is not None
+        assert isinstance(large.departure, Departure)
         large.departure.advance()
         large.size -= size
         self.keep(large)
@@ -494,8 +507,11 @@ class Lane:
         """Take out the next frame, or return None if the window is full. `keep` puts a frame back."""
         if len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes:
             self.acknowledge(acknowledged)
-            is_full = len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes
             departure = self.frames[0].departure if self.frames else None
+            window_bytes = self.window.bytes
+            if isinstance(departure, Departure):  # one fragment fills a small window, and the sides would take turns
+                window_bytes += FRAGMENT_BYTES
+            is_full = len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= window_bytes
             if is_full and not (departure is not None and departure.is_abandoned):  # that frame frees the receiver
                 return None
         if not whole_frames:

@@ -20,7 +20,7 @@ from zactor.kernel.cell import Cell
 from zactor.kernel.connections.fragments import ABANDON, FRAGMENT, LARGE, Arrival
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.formats.wire import BULK, Frame, targets_of
-from zactor.message import UNDECODABLE, encode
+from zactor.message import MESSAGE_SIZE_MAX, UNDECODABLE, encode
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -73,8 +73,7 @@ class LargeArrivals:
             self._kernel.peers.lose(link, f"a large message of {link.process} was refused: {because}")
             return
         if transfer is not None and not transfer.arrival.is_whole:
-            if not self._has_room_for(link):
-                self.held_back[link] = None
+            self.hold_back_if_full(link)
             self.look_soon()
             return
         self._transfers.pop(link, None)
@@ -83,7 +82,7 @@ class LargeArrivals:
             ask = arrival.frame.letters[0].ask
             if ask is not None:  # its time has run since the transfer began
                 ask.left_ns = max(0, ask.left_ns - (link.heard_ns - transfer.began_ns))
-            self._deliver(link, arrival.frame, arrival.pieces, arrival.checksums)
+            self.deliver(link, arrival.frame, arrival.pieces, arrival.checksums)
         self._let_go_on()
 
     def _continued(self, link: PeerLink, frame: Frame, blobs: Sequence[bytes]) -> _Transfer | None:
@@ -103,7 +102,7 @@ class LargeArrivals:
             transfer.idle_looks = 0
         return transfer
 
-    def _deliver(self, link: PeerLink, frame: Frame, pieces: Sequence[bytes], checksums: Sequence[int]) -> None:
+    def deliver(self, link: PeerLink, frame: Frame, pieces: Sequence[bytes], checksums: Sequence[int]) -> None:
         """Pass on a whole message, as `Peers.receive` does with a frame."""
         kernel = self._kernel
         letter = frame.letters[0]
@@ -119,10 +118,17 @@ class LargeArrivals:
             kernel.incoming.take(link, frame, size, pieces)
         else:
             kernel.incoming.take_allowed(link, link.rights, frame, size, pieces)
+        if size <= MESSAGE_SIZE_MAX:  # it came in shared memory, and counts like any message of its size
+            return
         for cell, bytes_before in before.items():
             if (added := cell.bytes - bytes_before) > 0:
                 kernel.held_bytes -= added
                 self.waiting[cell] = self.waiting.get(cell, 0) + added
+
+    def hold_back_if_full(self, link: PeerLink) -> None:
+        """Acknowledge no further bulk of a link until there is room for its next large message."""
+        if not self._has_room_for(link):
+            self.held_back[link] = None
 
     def freed(self, cell: Cell) -> int:
         """Note that messages have left a mailbox. Return how many of their bytes were counted here."""

@@ -17,6 +17,7 @@ from zactor.kernel.asking.cancelling import given_up, take_out
 from zactor.kernel.asking.numbered import unless_durable
 from zactor.kernel.cell import RemoteAsk
 from zactor.kernel.connections.link import PeerLink
+from zactor.kernel.connections.loans import RELEASE
 from zactor.kernel.formats.wire import (
     CHAIN_LENGTH_MAX,
     CREDIT,
@@ -65,6 +66,7 @@ class ControlLetters:
             CREDIT: kernel.streams.on_credit,
             LEFT_THREADS: kernel.left_threads.on_notice,
             "$beat": kernel.peers.heartbeats.on_beat,
+            RELEASE: kernel.sharing.on_release,
             "$bye": kernel.peers.on_bye,
             DROPPED: kernel.subscribing.on_dropped,
             PUBLISHED: kernel.subscribing.on_published,

@@ -186,7 +186,9 @@ class Mailroom:
                 lane = link.lanes[BULK]
                 if wait is not None:
                     wait.flags |= LARGE_ASK
-            blobs = copied_pieces(pieces) if pieces else ()
+            blobs: tuple[bytes, ...] = ()
+            if pieces:
+                blobs = kernel.sharing.blobs_for([link], body, pieces) if lane.number == BULK else copied_pieces(pieces)
             if layout is not None:
                 kind += layout.mark
                 if kind not in lane.kinds:
@@ -248,7 +250,7 @@ class Mailroom:
                     layout = None if ask.message is None else answer_layout(ask.message)
                 if pieces and is_large(body, pieces):
                     _check_large(link, "it", size_of(body, pieces))
-                blobs = copied_pieces(pieces) if pieces else ()
+                blobs = kernel.sharing.blobs_for([link], body, pieces) if pieces else ()
                 large_bytes = link.answer("$reply", sender, numbers, body, blobs, load, layout)
             except Exception as problem:  # it is too large, or has a value that cannot be encoded
                 error = unsendable_answer(sender, problem, cell, ask.message)

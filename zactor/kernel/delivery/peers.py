@@ -38,6 +38,7 @@ from zactor.kernel.connections.link import (
     SessionLost,
     objection_to_large,
 )
+from zactor.kernel.connections.loans import SHARED
 from zactor.kernel.delivery.busy import BusyPeers
 from zactor.kernel.delivery.greetings import Greetings
 from zactor.kernel.delivery.heartbeats import FailureDetector
@@ -239,6 +240,9 @@ class Peers:
             if is_bulk and frame.names and frame.names[0] in TRANSFER_KINDS:
                 kernel.arrivals.take(link, frame, blobs)
                 return True
+            if is_bulk and frame.names and frame.names[0] == SHARED:
+                kernel.sharing.take(link, frame)
+                return True
             if kernel.tap is not None:
                 kernel.tap.received(link.process, link.heard_ns, data, blobs)
             letters = frame.letters
@@ -263,7 +267,7 @@ class Peers:
         if problem == OVERRUN:
             detail = f"{lane.withheld_bytes:,} bytes on {LANES[lane.number]} without an acknowledgement"
             self.note_rejection(link.name, "beyond its window", detail)
-            self.lose(link, f"{link.process} sends more than this process has room for")
+            self.lose(link, f"{link.process} goes on sending while this process is full")
             return
         known = f"frame {frame.sequence} on {LANES[lane.number]} does not follow {lane.received}"
         self.note_rejection(link.name, "frame out of place", known)
@@ -498,6 +502,7 @@ class Peers:
             self.sources.pop(source, None)
         self._kernel.backlogs.forget(link)
         self._kernel.arrivals.forget(link)
+        self._kernel.sharing.forget(link)
         self._kernel.watching.forget(link.process)
         self._turn_away(lost.waiters, reason, error)
         if lost.waiting:

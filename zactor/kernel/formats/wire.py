@@ -29,6 +29,7 @@ from zactor.message import (
     decoder,
 )
 from zactor.tracing.w3c import STATE_AT, TRACE_SIZE_MAX
+from zactor.values.array_pieces import as_bytes
 from zactor.values.bulk import LETTER_BYTES as LETTER_BYTES
 from zactor.values.bulk import split as split
 from zactor.values.bulk import split_answer as split_answer
@@ -50,7 +51,7 @@ BUNDLES_PROTOCOL = 5
 """The first version that has bundles of calls and of answers."""
 
 LARGE_PROTOCOL = 6
-"""The first version that has large messages (`fragments.py`), and nested arrays beside the body."""
+"""The first version that has large messages (`fragments.py`), shared memory, and nested arrays beside the body."""
 
 ENDLESS_NS = 1 << 61
 """A deadline of 73 years or more means "no deadline". Streams have such asks, which their readers cancel."""
@@ -190,11 +191,14 @@ def forwards_bulk(actor: type) -> bool:
 def opaque_parts(actor: type, body: msgspec.Raw, blobs: tuple[bytes, ...]) -> tuple[msgspec.Raw, tuple[bytes, ...]]:
     """Return body and pieces for an `Opaque` that an actor of this class gets.
 
-    Gateways and users' code may read the body, so it holds the nested arrays where they fit. A balancer only forwards.
+    Gateways and users' code may read the body, so it holds the nested arrays where they fit. A balancer only forwards,
+    and may get views of shared memory.
     """
-    if not blobs or forwards_bulk(actor) or is_large(body, blobs):
+    if not blobs or forwards_bulk(actor):
         return body, blobs
-    return inlined(body, blobs)
+    if not is_large(body, blobs):
+        body, blobs = inlined(body, blobs)
+    return body, tuple(map(as_bytes, blobs))
 
 
 # --- letters and frames

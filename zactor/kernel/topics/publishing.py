@@ -251,9 +251,14 @@ class Publishing:
                 continue
             route.dropped += 1
             route.last_dropped = mail.id
-        blobs = copied_pieces(pieces) if takers else ()
+        blobs_by_link: dict[PeerLink | None, tuple[bytes, ...]] = {}
+        sharing = self._kernel.sharing
+        for group in sharing.groups_of([route.link for route, _ in takers if route.link is not None]):
+            is_bulk = is_too_long or lane_of(mail.message) == BULK
+            blobs = sharing.blobs_for(group, msgspec.Raw(body), pieces) if is_bulk else copied_pieces(pieces)
+            blobs_by_link |= dict.fromkeys(group, blobs)
         for route, lane in takers:
-            self._post(route, lane, mail, body, blobs)
+            self._post(route, lane, mail, body, blobs_by_link[route.link])
             route.sent += 1
             self._kernel.unsent -= 1
 

@@ -17,14 +17,15 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from zactor.backoff import Backoff
-from zactor.kernel.formats.wire import CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
+from zactor.kernel.formats.wire import BULK, CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
 from zactor.live.net import addresses, transport, zmtp
 from zactor.live.net.openfiles import AT_ONCE, CLOSED_S, PLENTY, is_full, raise_limit
 from zactor.live.net.transport import HIGH_WATER_FRAMES, LINGER_MS, PARTS_MAX, Owner
 from zactor.system.polling import HUP, IN, OUT, Poller
-from zactor.system.sockets import QUIET, peer_pid, reachable
+from zactor.system.sockets import QUIET, peer_pid, reachable, receive_with_descriptors, with_descriptor
 
 SCHEME = "ipc://"
 
@@ -44,6 +45,12 @@ ACCEPTS_MAX = 64
 """Most connections that are accepted before the existing connections are read again."""
 
 
+class _WithFile(list[bytes | memoryview]):
+    """The pieces of a message, and the `file` whose descriptor leaves with the first of them."""
+
+    file: Any = None
+
+
 class UnixConnection(ABC):
     """One Unix socket that speaks ZMTP, with its queue of unsent messages. `source` is its name for the kernel."""
 
@@ -56,6 +63,7 @@ class UnixConnection(ABC):
         self._is_stuck = False  # the system's buffer is full
         self._has_sent = False  # at least one byte of a message has left
         self._is_closed = False
+        self._takes_descriptors = True  # until the lane is known: a plain `recv` would discard them
         self._timer: asyncio.TimerHandle | None = None
 
     def _begin(self, connected: socket.socket, kind: bytes, identity: bytes = b"") -> None:
@@ -69,6 +77,10 @@ class UnixConnection(ABC):
     # --- out
     def send(self, frame: bytes, blobs: list[bytes]) -> bool:
         """Send a message, or queue it until the socket has capacity. Return False if the queue is full."""
+        if blobs.__class__ is not list and (file := getattr(blobs, "file", None)) is not None:
+            pieces = _WithFile(zmtp.message([frame, *blobs]))
+            pieces.file = file
+            return self._keep(pieces)
         if self._socket is None or blobs or self._unsent or len(frame) > JOINED_BYTES or not self._is_ready:
             return self._keep([*zmtp.message([frame, *blobs])])
         data = zmtp.header(len(frame)) + frame
@@ -94,7 +106,11 @@ class UnixConnection(ABC):
             while unsent:
                 pieces = unsent[0]
                 whole = 0
-                sent = self._socket.sendmsg(pieces[:PIECES_MAX], (), QUIET)
+                if isinstance(pieces, _WithFile) and pieces.file is not None:
+                    sent = self._socket.sendmsg(pieces[:PIECES_MAX], with_descriptor(pieces.file.fileno()), QUIET)
+                    pieces.file = None
+                else:
+                    sent = self._socket.sendmsg(pieces[:PIECES_MAX], (), QUIET)
                 self._has_sent = True
                 while whole < len(pieces) and len(pieces[whole]) <= sent:
                     sent -= len(pieces[whole])
@@ -123,7 +139,11 @@ class UnixConnection(ABC):
         while self._socket is not None:
             missing = decoder.missing
             try:
-                data = self._socket.recv(min(missing, BUFFER_BYTES) if missing > READ_BYTES else READ_BYTES)
+                size = min(missing, BUFFER_BYTES) if missing > READ_BYTES else READ_BYTES
+                if self._takes_descriptors:
+                    data = receive_with_descriptors(self._socket, size, self._ipc.owner.take_descriptor)
+                else:
+                    data = self._socket.recv(size)
                 messages = decoder.feed(data)
             except BlockingIOError:
                 return
@@ -192,6 +212,7 @@ class Dialled(UnixConnection):
         self._path = path
         self._identity = identity
         self._to = to
+        self._takes_descriptors = to.lane == BULK
         self._pause_ms = transport.RECONNECT_MS
 
     def _keep(self, pieces: list[bytes | memoryview]) -> bool:
@@ -264,6 +285,8 @@ class InboundConnection(UnixConnection):
     def _take_first(self, frame: bytes, blobs: list[bytes]) -> bool:
         self._ipc.report_endings()  # it may come back under the name of a connection that has just ended
         self.source = self._ipc.owner.meet(self._decoder.identity or b"?", self)
+        route = ConnectionRoute.parse(self.source)
+        self._takes_descriptors = route is not None and route.lane == BULK
         is_welcome = self._ipc.owner.take_first(self.source, frame, blobs)
         if is_welcome:
             del self._ipc.unauthenticated[self]

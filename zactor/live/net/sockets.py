@@ -7,6 +7,7 @@ the other side both are ZeroMQ: the inbox is a ROUTER, and each lane a DEALER.
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.wire import BULK, ConnectionRoute
 from zactor.live.net import addresses
-from zactor.live.net.ipc import Ipc
+from zactor.live.net.ipc import Ipc, UnixConnection
 from zactor.live.net.openfiles import CROWDED, PER_CLIENT, PLENTY, count, raise_limit
 from zactor.live.net.transport import LINGER_MS, PARTS_MAX, Outlet, OwnOutlet, Receive, Transport
 
@@ -66,6 +67,7 @@ class Sockets:
         self._writable = writable
         self.take_in = take_in
         self.refused: Callable[[str, str], None] = lambda _process, _because: None
+        self.take_descriptor: Callable[[int], None] = os.close  # of shared memory, just before its frame
         self.is_bound = False
         self._silence_ms = silence_ms
         self._loop = asyncio.get_running_loop()
@@ -112,6 +114,12 @@ class Sockets:
     def rights_of(self, source: str) -> Rights | None:
         """Return the rights of a connection's sender, or None unless the sender is a client with a key file."""
         return None if self._tcp is None else self._tcp.rights_of(source)
+
+    def carries_descriptors(self, process: str) -> bool:
+        """Return whether bulk for a process or client goes by a socket file."""
+        if process in self._endpoints:
+            return not self._endpoints[process][1].startswith(addresses.SCHEME)
+        return isinstance(self._clients.get((process, BULK)), UnixConnection)
 
     def crowded(self) -> str:
         """Return why a further client would need too many open files, or ""."""

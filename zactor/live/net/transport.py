@@ -98,6 +98,7 @@ class Owner(Protocol):
     receive: Receive
     note_rejection: Callable[[str, str, str], None]
     take_in: Callable[..., None]
+    take_descriptor: Callable[[int], None]
     is_bound: bool
 
     def meet(self, identity: bytes, outlet: Outlet | None) -> str: ...

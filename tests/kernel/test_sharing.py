@@ -1,0 +1,518 @@
+"""Shared memory between kernels in virtual time, with the real pool: a receiver's array never changes."""
+
+from __future__ import annotations
+
+import fcntl
+import gc
+import mmap
+import os
+import random
+import resource
+import signal
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from nodes.balancer.actor import Broker
+from tests.kernel.balance import assert_all_balanced
+from tests.kernel.large import (
+    LARGE,
+    MIB,
+    SHAPES,
+    Blob,
+    Camera,
+    Frame,
+    GetArray,
+    GetBytes,
+    Keeper,
+    Reader,
+    Send,
+    array_of,
+    digest,
+    got,
+    noise,
+)
+from tests.kernel.raw import RawClient
+from zactor import ConnectionLost, Message, NotBegun
+from zactor.debug.replay import Replay
+from zactor.kernel.connections.loans import SHARED, SharedHead
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats.wire import BULK
+from zactor.kernel.scheduler import Kernel
+from zactor.live import block_pool
+from zactor.live.block_pool import BlockPool
+from zactor.live.borrowed_blocks import BorrowedBlocks
+from zactor.recording.file import MemoryRecording
+from zactor.recording.recorder import Recorder
+from zactor.sim.virtual import Virtual
+from zactor.system import shared_memory
+from zactor.system.support import IS_LINUX
+from zactor.topics import Interest
+
+pytestmark = [pytest.mark.costly, pytest.mark.skipif(not IS_LINUX, reason="only Linux can seal shared memory")]
+
+
+class Memory:
+    """The shared memory of a virtual process. Descriptors travel with their frames, unless it `drops` them."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.timers: list[Callable[[], None]] = []
+        self.pool = BlockPool(lambda _delay_s, function: self.timers.append(function))
+        self.borrowed = BorrowedBlocks(lambda _delay_s, function: self.timers.append(function))
+        self.reaches = lambda _process: True
+        self.drops = False
+        self.socket_bytes = 0
+        self.seen: dict[int, Any] = {}  # all blocks whose descriptors have come
+        self.remembers = False
+        receive = kernel.receive
+
+        def with_descriptor(source: str, data: bytes, blobs: Any = ()) -> bool:
+            self.socket_bytes += sum(map(len, blobs))
+            file = getattr(blobs, "file", None)
+            if file is not None and not self.drops:
+                self.borrowed.add(os.dup(file.fileno()))
+                if self.remembers:
+                    self.seen[id(file)] = file
+            return receive(source, data, blobs)
+
+        kernel.receive = with_descriptor
+        kernel.hooks.shared_memory = self
+
+    def wake(self) -> None:
+        if not self._kernel.armed:
+            self._kernel.arm()
+
+    def wait(self, looks: int) -> None:
+        for _ in range(looks):
+            timers, self.timers = self.timers, []
+            for function in timers:
+                function()
+
+
+class World:
+    """A camera in `front`, and a keeper in each other process, whose ways have been tried already."""
+
+    def __init__(self, *names: str, drops: bool = False) -> None:
+        self.virtual = virtual = Virtual()
+        self.names = names or ("keeper",)
+        self.kernels = {name: virtual.add(name) for name in ("front", *self.names)}
+        self.memories = {name: Memory(kernel) for name, kernel in self.kernels.items()}
+        self.pool = self.memories["front"].pool
+        self.kernels["front"].life.add("camera", Camera)
+        for name in self.names:
+            self.kernels[name].life.add(name, Keeper)
+            self.memories[name].drops = drops
+        virtual.start()
+        self.outside: Any = virtual.outside("front")
+        for name in self.names:
+            self.warm(name)
+
+    def warm(self, name: str) -> None:
+        for _ in range(2):  # the first one opens the session
+            self.ask(name, filled(0))
+        self.drop(name)
+        self.memories[name].socket_bytes = 0
+
+    def ask(self, name: str, message: Message[Any]) -> Any:
+        answer = self.virtual.result(self.outside.ask(self.outside.to(name), message))
+        self.virtual.run()
+        return answer
+
+    def take(self, name: str = "keeper") -> Any:
+        """Return the last message of a keeper, which forgets it."""
+        actor: Any = self.kernels[name].cells[name].actor
+        return actor.got.pop()
+
+    def drop(self, name: str = "keeper") -> None:
+        actor: Any = self.kernels[name].cells[name].actor
+        actor.got.clear()
+        self.virtual.run()
+
+    def churn(self, count: int = 3) -> None:
+        """Send further arrays, which would overwrite any block that has come back."""
+        for number in range(count):
+            self.ask("keeper", filled(200 + number))
+            self.drop()
+
+    def subscribe(self) -> None:
+        for name in self.names:
+            kernel = self.kernels[name]
+            kernel.subscribing.subscribe(kernel.cells[name], "camera", (Interest(),))
+        self.virtual.run()
+
+
+def filled(value: int, size: int = MIB) -> Frame:
+    return Frame(pixels=np.full(size, value, np.uint8))
+
+
+def blocks_in(pool: BlockPool) -> int:
+    return pool.size // MIB
+
+
+def descriptors() -> int:
+    return len(list(Path("/proc/self/fd").iterdir()))
+
+
+# --- one copy
+@pytest.mark.parametrize("shape", SHAPES)
+def test_a_large_message_arrives_through_a_block_which_is_used_again(shape: str) -> None:
+    world = World()
+    expected = digest(SHAPES[shape](array_of(LARGE)))
+
+    for _ in range(2):
+        assert world.ask("camera", Send(how="ask", shape=shape, size=LARGE)) == expected
+        world.drop()
+
+    assert world.memories["keeper"].socket_bytes == 0
+    assert world.pool.size < 1.5 * LARGE
+    assert_all_balanced(world.virtual)
+
+
+def test_bulk_stays_bytes_and_holds_no_block() -> None:
+    world = World()
+
+    for _ in range(3):
+        world.ask("keeper", Blob(content=noise(3 * MIB)))
+
+    assert [type(each.content) for each in got(world.kernels["keeper"])] == [bytes] * 3
+    assert (blocks_in(world.pool), world.memories["keeper"].socket_bytes) == (3, 0)
+
+
+def test_answers_are_shared_too() -> None:
+    world = World()
+    world.ask("keeper", GetArray(size=MIB))
+    world.memories["front"].socket_bytes = 0
+
+    assert world.ask("keeper", GetArray(size=MIB)).tobytes() == noise(MIB)
+    assert world.ask("keeper", GetBytes(size=3 * MIB)) == noise(3 * MIB)
+    assert type(world.ask("keeper", GetBytes(size=3 * MIB))) is bytes
+    assert world.memories["front"].socket_bytes == 0
+
+
+def test_all_near_subscribers_read_one_block_beside_a_far_one() -> None:
+    world = World("a", "b", "far")
+    world.memories["front"].reaches = lambda process: process != "far"
+    world.kernels["front"].peers.mend("far", "a test")
+    world.subscribe()
+    world.pool.clear()
+
+    world.ask("camera", Send(how="publish", shape="field", size=MIB))
+
+    assert [digest(world.take(name)) for name in world.names] == [digest(Frame(pixels=array_of(MIB)))] * 3
+    assert [world.memories[name].socket_bytes for name in world.names] == [0, 0, MIB]
+    assert blocks_in(world.pool) == 1
+
+
+def test_a_balancer_passes_shared_arrays_on_and_a_handler_of_opaque_gets_bytes() -> None:
+    world = World("middle", "keeper")
+    world.kernels["middle"].life.add("pool", Broker, links={"workers": ["keeper"]})
+    world.kernels["middle"].life.add("reader", Reader)
+    world.virtual.start()
+
+    for number in range(1, 5):
+        assert world.ask("pool", filled(number, LARGE)) == digest(filled(number, LARGE))
+    world.outside.say("reader", filled(9))
+    world.virtual.run()
+
+    assert [int(each.pixels.max()) for each in got(world.kernels["keeper"])] == [1, 2, 3, 4]
+    assert [type(blob) for blob in got(world.kernels["middle"], "reader")[0].blobs] == [bytes, bytes]
+
+
+def test_both_sides_replay_a_shared_message() -> None:
+    virtual = Virtual()
+    kernels = {name: virtual.add(name) for name in ("camera", "keeper")}
+    tapes = {name: MemoryRecording() for name in kernels}
+    for name, kind in (("camera", Camera), ("keeper", Keeper)):
+        Memory(kernels[name])
+        Recorder(kernels[name], tapes[name])
+        kernels[name].life.add(name, kind)
+    virtual.start()
+    outside: Any = virtual.outside("keeper")
+
+    virtual.result(outside.ask(outside.to("camera"), Send(how="ask", shape="two fields", size=MIB, count=4)))
+
+    for name, outputs in (("camera", 5), ("keeper", 4)):
+        outcome = Replay(tapes[name].read(), name).run()
+        assert (outcome.difference, outcome.outputs, outcome.unkept) == (None, outputs, "")
+
+
+# --- an array never changes
+@pytest.mark.parametrize(
+    "part",
+    [
+        lambda array: array[5:9],
+        lambda array: array.view(np.uint16)[::-3],
+        lambda array: memoryview(array)[1:3],
+        lambda array: np.frombuffer(array.data, np.uint8, 4),
+        lambda array: np.lib.stride_tricks.sliding_window_view(array, 2)[0],
+    ],
+)
+def test_any_view_keeps_its_block(part: Callable[[np.ndarray], Any]) -> None:
+    world = World()
+    world.ask("keeper", filled(7))
+    kept = part(world.take().pixels)
+
+    world.churn()
+
+    assert set(kept.tobytes()) == {7}
+    assert blocks_in(world.pool) == 2
+
+
+def test_a_block_that_another_thread_drops_comes_back() -> None:
+    world = World()
+    world.ask("keeper", filled(7))
+    kept = [world.take()]
+
+    thread = threading.Thread(target=kept.clear)
+    thread.start()
+    thread.join()
+    world.virtual.run()
+    world.churn()
+
+    assert blocks_in(world.pool) == 1
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_fork_gives_up_all_that_its_process_holds() -> None:
+    world = World()
+    world.ask("keeper", filled(7))
+    kept = world.take().pixels
+    reading, writing = os.pipe()
+    child = os.fork()
+    if not child:
+        os.read(reading, 1)
+        os._exit(0 if (kept == 7).all() else 1)
+
+    del kept
+    world.virtual.run()
+    world.churn()
+    os.write(writing, b"x")
+
+    assert os.waitpid(child, 0)[1] == 0
+    assert (blocks_in(world.pool), world.memories["keeper"].socket_bytes) == (1, 0)
+    os.close(reading)
+    os.close(writing)
+
+
+@pytest.mark.parametrize("loser", ["front", "keeper"])
+def test_the_blocks_of_a_lost_session_are_given_up(loser: str) -> None:
+    world = World()
+    world.ask("keeper", filled(7))
+    kept = world.take().pixels
+
+    world.kernels[loser].peers.mend("front" if loser == "keeper" else "keeper", "a test")
+    world.virtual.run()
+    assert world.pool.size == 0
+    world.warm("keeper")
+    world.churn()
+
+    assert (kept == 7).all()
+    assert world.memories["keeper"].socket_bytes == 0
+
+
+def test_a_cancelled_ask_returns_its_block() -> None:
+    world = World()
+    first, second = (world.outside.ask(world.outside.to("keeper"), filled(number, LARGE)) for number in (1, 2))
+
+    world.outside.cancel(second)
+
+    with pytest.raises(NotBegun):
+        world.virtual.result(second)
+    world.virtual.result(first)
+    world.drop()
+    world.memories["front"].wait(block_pool.IDLE_LOOKS_MAX)
+    assert world.pool.size == 0
+    assert_all_balanced(world.virtual)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_whatever_happens_each_kept_array_stays(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(block_pool, "POOL_BYTES", 6 * MIB)
+    rng = random.Random(seed)
+    world = World("a", "b")
+    kept: list[tuple[int, np.ndarray]] = []
+
+    for number in range(1, 120):
+        name = rng.choice(world.names)
+        world.outside.say(name, filled(number, rng.randrange(MIB // 2, MIB)))
+        if rng.random() < 0.1:
+            world.virtual.run(seconds=rng.random() / 2000)
+            loser, other = rng.sample(["front", name], 2)
+            world.kernels[loser].peers.mend(other, "a test")
+        world.virtual.run()
+        world.memories[rng.choice(list(world.memories))].wait(rng.randrange(3))
+        while got(world.kernels[name], name):
+            kept.append((number, world.take(name).pixels[rng.randrange(1000) :: 4001]))
+        while len(kept) > rng.randrange(3, 9):
+            kept.pop(rng.randrange(len(kept)))
+        assert all((part == value).all() for value, part in kept)
+        assert world.pool.size <= 6.5 * MIB
+
+    assert 0 < sum(memory.socket_bytes for memory in world.memories.values()) < 60 * MIB
+
+
+# --- the size of the pool
+@pytest.mark.parametrize(("limit", "value"), [("POOL_BYTES", 3 * MIB), ("BLOCKS_MAX", 3)])
+def test_when_the_pool_is_used_up_messages_take_the_socket(
+    limit: str, value: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(block_pool, limit, value)
+    world = World()
+
+    for number in range(5):
+        world.ask("keeper", filled(number))
+
+    assert [set(each.pixels.tobytes()) for each in got(world.kernels["keeper"])] == [{number} for number in range(5)]
+    assert (blocks_in(world.pool), world.memories["keeper"].socket_bytes) == (3, 2 * MIB)
+
+
+def test_an_idle_pool_is_freed_on_both_sides_and_a_kept_array_needs_no_descriptor() -> None:
+    def mapped() -> int:
+        return Path("/proc/self/maps").read_text().count("memfd:zactor")
+
+    world = World()
+    for memory in world.memories.values():
+        memory.wait(block_pool.IDLE_LOOKS_MAX)
+    gc.collect()
+    before = descriptors(), mapped()
+    for number in range(10):
+        world.ask("keeper", filled(number))
+    assert descriptors() == before[0] + 10  # the sender's
+
+    world.drop()
+    for memory in world.memories.values():
+        memory.wait(block_pool.IDLE_LOOKS_MAX)
+
+    assert (descriptors(), mapped()) == before
+    assert not any(memory.timers for memory in world.memories.values())
+
+
+def test_a_container_gives_the_pool_an_eighth_of_its_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shared_memory, "_CGROUPS", tmp_path)
+    (tmp_path / "memory").mkdir()
+    (tmp_path / "memory/memory.limit_in_bytes").write_text(f"{16 * MIB}\n")
+    (tmp_path / "memory.max").write_text("max\n")
+    pool = BlockPool(lambda *_values: None)
+
+    assert [pool.lend(["a"], MIB) is not None for _ in range(3)] == [True, True, False]
+
+
+def test_memory_that_the_system_refuses_costs_no_message() -> None:
+    world = World()
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    assert signal.getsignal(signal.SIGXFSZ) == signal.SIG_IGN
+
+    resource.setrlimit(resource.RLIMIT_FSIZE, (MIB, limits[1]))
+    try:
+        answer = world.ask("keeper", filled(1, 2 * MIB))
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+    assert answer == digest(filled(1, 2 * MIB))
+    assert world.memories["keeper"].socket_bytes == 2 * MIB
+
+
+# --- what a receiver can do with a descriptor
+def test_a_receiver_sees_only_what_was_sent_to_it() -> None:
+    world = World("a", "b")
+    for memory in world.memories.values():
+        memory.remembers = True
+
+    for number in range(1, 9):
+        name = world.names[number % 2]
+        world.ask(name, filled(number))
+        world.drop(name)
+
+        for parity, reader in enumerate(world.names):
+            values = {block.view[1000] for block in world.memories[reader].seen.values()}
+            assert all(value % 2 == parity for value in values)
+
+
+def test_a_receiver_cannot_write_or_shrink_a_block() -> None:
+    world = World()
+    world.memories["keeper"].remembers = True
+    world.ask("keeper", filled(7))
+    (block,) = world.memories["keeper"].seen.values()
+    descriptor = os.open(f"/proc/self/fd/{block.fileno()}", os.O_RDWR)
+
+    for attempt in (
+        lambda: os.pwrite(descriptor, b"x", 1000),
+        lambda: os.ftruncate(descriptor, 0),
+        lambda: mmap.mmap(descriptor, MIB),
+        lambda: fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE),
+    ):
+        with pytest.raises(PermissionError):
+            attempt()
+    with pytest.raises(ValueError, match="WRITEABLE"):
+        world.take().pixels.flags.writeable = True
+    os.close(descriptor)
+
+
+def test_memory_that_could_shrink_is_not_mapped() -> None:
+    descriptor = os.memfd_create("test")
+    os.write(descriptor, bytes(4096))
+    borrowed = BorrowedBlocks(lambda *_values: None)
+
+    borrowed.add(descriptor)
+
+    assert borrowed.read(bytes(16), lambda _is_reusable: None) is None
+
+
+# --- who gets none
+def test_a_way_that_drops_descriptors_carries_all_by_the_socket() -> None:
+    world = World(drops=True)
+
+    assert [world.ask("keeper", filled(number)) for number in range(3)] == [digest(filled(n)) for n in range(3)]
+
+    assert (world.pool.size, world.kernels["keeper"].peers.rejections) == (0, {})
+
+
+def test_a_descriptor_that_gets_lost_later_is_an_error_and_the_next_session_takes_the_socket() -> None:
+    world = World()
+    world.memories["keeper"].drops = True
+
+    with pytest.raises(ConnectionLost):
+        world.ask("keeper", filled(1, 2 * MIB))
+
+    assert world.kernels["keeper"].peers.rejections == {"bad shared message": 1}
+    assert [world.ask("keeper", filled(number)) for number in range(3)] == [digest(filled(n)) for n in range(3)]
+
+
+@pytest.mark.parametrize(("client", "is_shared"), [("plain", True), ("with a key", False), ("older", False)])
+def test_a_client_with_a_key_and_an_older_one_get_no_block(
+    client: str, is_shared: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Rights, "objection", lambda *_values: "")
+    world = World()
+    kernel = world.virtual.add("@client")
+    memory = Memory(kernel)
+    memory.remembers = True
+    if client == "older":
+        kernel.peers.us.protocols = (3, 5)
+    world.virtual.publish()
+    outside: Any = world.virtual.outside("@client")
+    world.virtual.result(outside.ask(outside.to("keeper"), GetArray(size=8)))
+    if client == "with a key":
+        world.kernels["keeper"].peers.links["@client"].rights = Rights("report")
+
+    for _ in range(3):
+        assert len(world.virtual.result(outside.ask(outside.to("keeper"), GetArray(size=MIB)))) == MIB
+
+    assert bool(memory.seen) == is_shared
+
+
+@pytest.mark.parametrize("body", [None, SharedHead(bytes(16), [1], [0], b"x"), SharedHead(bytes(17))])
+def test_a_bad_shared_letter_ends_its_session_alone(body: Any) -> None:
+    world = World()
+    program = RawClient(world.virtual, world.kernels["keeper"])
+    program.hello(expected="keeper")
+
+    program.letter(SHARED, "", body, lane=BULK)
+
+    assert world.kernels["keeper"].peers.rejections == {"bad shared message": 1}
+    assert "@raw" not in world.kernels["keeper"].peers.links

@@ -1,0 +1,109 @@
+"""Memory that one process writes and others read: a sealed memfd of Linux, which has no name in any file system.
+
+The system frees such memory with its last descriptor and mapping, also after `kill -9`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import functools
+import mmap
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+_F_SEAL_FUTURE_WRITE = 0x10  # linux/fcntl.h, since Linux 5.1
+
+_CGROUPS = Path("/sys/fs/cgroup")
+
+
+class Mapping:
+    """A descriptor's memory in this process, until this object and all its views are gone.
+
+    Python's own `mmap` would hold a descriptor for each mapping, and a program may keep thousands of arrays.
+    """
+
+    def __init__(self, descriptor: int, size: int, *, is_writeable: bool) -> None:
+        import ctypes
+
+        self.size = size
+        self._address = 0
+        self._munmap = _library().munmap
+        self._array_class = ctypes.c_ubyte * size
+        protection = mmap.PROT_READ | (mmap.PROT_WRITE if is_writeable else 0)
+        address = _library().mmap(None, size, protection, mmap.MAP_SHARED, descriptor, 0)
+        if address == ctypes.c_void_p(-1).value:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        self._address = address
+
+    def __del__(self) -> None:
+        if self._address:
+            self._munmap(self._address, self.size)
+
+    def new_holder(self) -> Any:
+        """Return a new object with the buffer of this memory. It lives as long as any view that is made of it."""
+        holder: Any = self._array_class.from_address(self._address)
+        holder.mapping = self
+        return holder
+
+
+def create(size: int) -> tuple[int, Mapping]:
+    """Return the descriptor of new memory, and the only mapping that can ever write it. Raises OSError.
+
+    All pages are reserved at once, so a lack of memory is an error here, and no SIGBUS later.
+    """
+    if sys.platform == "linux":
+        import fcntl
+
+        descriptor = os.memfd_create("zactor", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+        try:
+            os.posix_fallocate(descriptor, 0, size)
+            mapping = Mapping(descriptor, size, is_writeable=True)
+            seals = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | _F_SEAL_FUTURE_WRITE | fcntl.F_SEAL_SEAL
+            fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, seals)
+        except OSError:
+            os.close(descriptor)
+            raise
+        return descriptor, mapping
+    else:
+        raise OSError(errno.ENOSYS, "only Linux can seal shared memory")
+
+
+def attach(descriptor: int) -> Mapping:
+    """Map another process's memory for reading. Raises OSError, also if the memory could shrink under the reader."""
+    if sys.platform == "linux":
+        import fcntl
+
+        if not fcntl.fcntl(descriptor, fcntl.F_GET_SEALS) & fcntl.F_SEAL_SHRINK:
+            raise OSError(errno.EINVAL, "the memory is not sealed")
+        return Mapping(descriptor, os.fstat(descriptor).st_size, is_writeable=False)
+    else:
+        raise OSError(errno.ENOSYS, "only Linux can seal shared memory")
+
+
+def memory_limit_bytes() -> int | None:
+    """Return the lowest limit of memory that a container or a unit sets for this process, or None."""
+    files = [_CGROUPS / "memory/memory.limit_in_bytes"]  # version 1, as a container sees it
+    with contextlib.suppress(OSError):
+        for line in Path("/proc/self/cgroup").read_text().splitlines():
+            if line.startswith("0::/"):
+                group = Path(line.removeprefix("0::/"))
+                files += [_CGROUPS / each / "memory.max" for each in (group, *group.parents)]
+    limits = []
+    for file in files:
+        with contextlib.suppress(OSError, ValueError):  # "max" is no limit
+            limits.append(int(file.read_text()))
+    return min(limits, default=None)
+
+
+@functools.cache
+def _library() -> Any:
+    import ctypes
+
+    library = ctypes.CDLL(None, use_errno=True)
+    library.mmap.restype = ctypes.c_void_p
+    library.mmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_long)
+    library.munmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t)
+    return library
