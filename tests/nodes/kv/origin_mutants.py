@@ -60,5 +60,6 @@ RAFT = (
         MEMBER,
         " or core.leadership is not service.leadership:",
         ":",
+        may_survive=True,  # with `--set operator.pause=30ms` a few seeds find it
     ),
 )
