@@ -112,6 +112,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "zactor.stateful.durable.timers": "FULL_NS",
         "zactor.kernel.cell": "Deed=Effect Effect",
     },
+    "zactor.values.words": {"zactor.values.converting": "Leaf Path=FieldPath"},
     "zactor.view.document": {"zactor.stateful.workflows.viewer.runs_page": "runs_document"},
     "zactor.stateful.entities.cli_shards": {
         "zactor.cli.commands.lifecycle": "refuse_entities",
