@@ -68,6 +68,7 @@ def test_no_wire_name_changes_and_each_new_one_is_noted(golden):
         for package in (zactor, nodes)
         for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")
         if "-" not in found.name  # compiled files
+        if found.name != "zactor.launchers.backup.sftp"  # it needs paramiko, and has no message
         for module in [importlib.import_module(found.name)]
         for each in vars(module).values()
         if isinstance(each, type) and issubclass(each, Message | Failure) and each.__module__ == module.__name__

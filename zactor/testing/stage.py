@@ -21,6 +21,7 @@ from zactor.actor import Actor, describe
 from zactor.clients.tracebacks import attach_traceback
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
+from zactor.kernel.actors.failure_watching import watch_received_failures, watch_unasked_failures
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
@@ -94,7 +95,7 @@ class Stage(ClientCalls):
         self._unasked = UnaskedFailures()
         self._backend = backend(self, self._story)
         self._outside = self.client(OUTSIDE)
-        self._outside._cell().kernel.hooks.on_failure_received = attach_traceback
+        watch_received_failures(self._outside._cell(), attach_traceback)
 
     @property
     def stand_ins(self) -> StandIns:
@@ -242,7 +243,7 @@ class Stage(ClientCalls):
     def fill(self, kernel: Kernel, process: Process) -> None:
         """Add the actors of a process to its new kernel. The world calls this at each start of the process."""
         kernel.tap = self._story
-        kernel.hooks.on_unasked_failure = self._unasked.add
+        watch_unasked_failures(kernel, self._unasked.add)
         for instance in process.instances:
             kernel.log_debug |= instance.name in self._logs_debug
             if instance.name in self._kinds:

@@ -22,15 +22,15 @@ from zactor.system.mounts import process_of
 
 from ..operations import FileLock, Settings, Special, Stat
 from ..paths import NAME_SIZE_MAX
-from . import kernel
+from . import protocol
 from .filesystem import MountedFiles
-from .kernel import Feature, KernelChannel, KernelRequest, Opcode
 from .locking import MountLocks
 from .names import MountedNames, Shown
 from .nodes import Node
+from .protocol import Feature, KernelChannel, KernelRequest, Opcode
 from .remote import refusal
 
-IO_SIZE = kernel.WRITE_SIZE_MAX
+IO_SIZE = protocol.WRITE_SIZE_MAX
 """The size of reads and writes that stat(2) recommends. Each one costs a call from the kernel."""
 
 SPACE_UNIT = 4_096
@@ -137,12 +137,12 @@ class FuseCalls:
         """Begin to serve a request. Three kinds get no answer."""
         nodes = self._files.nodes
         if request.opcode == Opcode.FORGET:
-            nodes.forget(request.node, *kernel.NUMBER.unpack_from(request.body))
+            nodes.forget(request.node, *protocol.NUMBER.unpack_from(request.body))
         elif request.opcode == Opcode.BATCH_FORGET:
-            for number, count in kernel.FORGET_ONE.iter_unpack(request.body[kernel.WORD_IN.size :]):
+            for number, count in protocol.FORGET_ONE.iter_unpack(request.body[protocol.WORD_IN.size :]):
                 nodes.forget(number, count)
         elif request.opcode == Opcode.INTERRUPT:
-            self._interrupted.update(self._running.keys() & kernel.NUMBER.unpack_from(request.body))
+            self._interrupted.update(self._running.keys() & protocol.NUMBER.unpack_from(request.body))
         elif request.opcode not in self._methods:
             self._channel.answer(request.unique, error=errno.ENOSYS)
         elif self._is_stopped:
@@ -185,14 +185,22 @@ class FuseCalls:
         await asyncio.to_thread(self._channel.refresh, node.number, size, last_byte)
 
     async def _init(self, call: _Call) -> bytes:
-        _, _, ahead_size, offered = kernel.INIT_IN.unpack_from(call.request.body)
+        _, _, ahead_size, offered = protocol.INIT_IN.unpack_from(call.request.body)
         wanted = sum(Feature)
         if not self._files.options.cache_s:  # the kernel could not keep the attributes of a listing
             wanted -= Feature.DO_READDIRPLUS
         pages = IO_SIZE // os.sysconf("SC_PAGE_SIZE")
         self.is_mounted.set()
-        return kernel.INIT_OUT.pack(
-            kernel.MAJOR, kernel.MINOR, ahead_size, offered & wanted, BACKGROUND_MAX, BACKGROUND_MAX, IO_SIZE, 1, pages
+        return protocol.INIT_OUT.pack(
+            protocol.MAJOR,
+            protocol.MINOR,
+            ahead_size,
+            offered & wanted,
+            BACKGROUND_MAX,
+            BACKGROUND_MAX,
+            IO_SIZE,
+            1,
+            pages,
         )
 
     def _attr(self, shown: Shown) -> bytes:
@@ -201,7 +209,7 @@ class FuseCalls:
         is_owned = self._allows_others
         mtime_s, mtime_ns = divmod(found.mtime_ns, SECOND_NS)
         ctime_s, ctime_ns = divmod(found.ctime_ns, SECOND_NS)
-        return kernel.ATTR.pack(
+        return protocol.ATTR.pack(
             found.id, found.size, -(-found.size // 512),
             mtime_s, mtime_s, ctime_s, mtime_ns, mtime_ns, ctime_ns,
             _type_of(found) | found.mode,
@@ -214,10 +222,10 @@ class FuseCalls:
     def _entry_out(self, shown: Shown) -> bytes:
         name_s, name_ns = divmod(int(shown.name_valid_s * SECOND_NS), SECOND_NS)
         stat_s, stat_ns = divmod(int(shown.stat_valid_s * SECOND_NS), SECOND_NS)
-        return kernel.ENTRY_OUT.pack(shown.node.number, 0, name_s, stat_s, name_ns, stat_ns) + self._attr(shown)
+        return protocol.ENTRY_OUT.pack(shown.node.number, 0, name_s, stat_s, name_ns, stat_ns) + self._attr(shown)
 
     def _attr_out(self, shown: Shown) -> bytes:
-        return kernel.ATTR_OUT.pack(*divmod(int(shown.stat_valid_s * SECOND_NS), SECOND_NS)) + self._attr(shown)
+        return protocol.ATTR_OUT.pack(*divmod(int(shown.stat_valid_s * SECOND_NS), SECOND_NS)) + self._attr(shown)
 
     # --- reading names
     async def _lookup(self, call: _Call) -> bytes:
@@ -231,13 +239,13 @@ class FuseCalls:
         return self._entry_out(shown)
 
     async def _getattr(self, call: _Call) -> bytes:
-        flags, handle = kernel.GETATTR_IN.unpack_from(call.request.body)
-        descriptor = self._files.descriptors[handle] if flags & kernel.GETATTR_FH else None
+        flags, handle = protocol.GETATTR_IN.unpack_from(call.request.body)
+        descriptor = self._files.descriptors[handle] if flags & protocol.GETATTR_FH else None
         shown = await self._names.status(call.node, descriptor, call.request.thread, is_in_walk=call.is_in_walk)
         return self._attr_out(shown)
 
     async def _access(self, call: _Call) -> None:
-        (wanted,) = kernel.WORD_IN.unpack_from(call.request.body)
+        (wanted,) = protocol.WORD_IN.unpack_from(call.request.body)
         await self._names.check_access(call.node, wanted, is_in_walk=call.is_in_walk)
 
     async def _readlink(self, call: _Call) -> bytes:
@@ -246,26 +254,26 @@ class FuseCalls:
     async def _statfs(self, _call: _Call) -> bytes:
         space = await self._names.space()
         free = space.free_bytes // SPACE_UNIT
-        return kernel.STATFS_OUT.pack(
+        return protocol.STATFS_OUT.pack(
             space.size_bytes // SPACE_UNIT, free, free, space.names + NAMES_FREE, NAMES_FREE,
             SPACE_UNIT, NAME_SIZE_MAX, SPACE_UNIT,
         )  # fmt: skip
 
     async def _opendir(self, _call: _Call) -> bytes:
-        return kernel.OPEN_OUT.pack(next(self._folder_handles), 0)
+        return protocol.OPEN_OUT.pack(next(self._folder_handles), 0)
 
     async def _readdir(self, call: _Call) -> bytes:
         """Serve the entries from an offset on. The offset 0 fetches the listing, so that later offsets fit it."""
-        handle, offset, size, _, _ = kernel.IO_IN.unpack_from(call.request.body)
+        handle, offset, size, _, _ = protocol.IO_IN.unpack_from(call.request.body)
         if not offset or handle not in self._listings:
             self._listings[handle] = await self._names.entries(call.node)
         listing = self._listings[handle]
-        entry_size = kernel.ENTRY_OUT.size + kernel.ATTR.size if call.request.opcode == Opcode.READDIRPLUS else 0
+        entry_size = protocol.ENTRY_OUT.size + protocol.ATTR.size if call.request.opcode == Opcode.READDIRPLUS else 0
         answer = bytearray()
         for index in range(offset, len(listing)):
             item = listing[index]
             name = _bytes(item.name)
-            dirent = kernel.DIRENT.pack(item.id, index + 1, len(name), _type_of(item) >> 12) + name
+            dirent = protocol.DIRENT.pack(item.id, index + 1, len(name), _type_of(item) >> 12) + name
             dirent += bytes(-len(dirent) % 8)
             if len(answer) + entry_size + len(dirent) > size:
                 break
@@ -288,14 +296,14 @@ class FuseCalls:
         return Settings(mode | stat.S_ISGID if is_folder else mode, call.request.uid, folder.group)
 
     async def _mkdir(self, call: _Call) -> bytes:
-        (mode,) = kernel.WORD_IN.unpack_from(call.request.body)
-        (name,) = _texts(call.request.body[kernel.WORD_IN.size :])
+        (mode,) = protocol.WORD_IN.unpack_from(call.request.body)
+        (name,) = _texts(call.request.body[protocol.WORD_IN.size :])
         settings = self._settings_of_new(call, mode, is_folder=True)
         return self._entry_out(await self._names.make(call.node, name, "folder", settings))
 
     async def _mknod(self, call: _Call) -> bytes:
-        mode, device = kernel.MKNOD_IN.unpack_from(call.request.body)
-        (name,) = _texts(call.request.body[kernel.MKNOD_IN.size :])
+        mode, device = protocol.MKNOD_IN.unpack_from(call.request.body)
+        (name,) = _texts(call.request.body[protocol.MKNOD_IN.size :])
         settings = self._settings_of_new(call, mode)
         special = _SPECIALS[stat.S_IFMT(mode)]
         return self._entry_out(
@@ -316,33 +324,33 @@ class FuseCalls:
 
     async def _rename(self, call: _Call) -> None:
         body = call.request.body
-        head = kernel.RENAME2_IN if call.request.opcode == Opcode.RENAME2 else kernel.NUMBER
+        head = protocol.RENAME2_IN if call.request.opcode == Opcode.RENAME2 else protocol.NUMBER
         to_folder, *flags = head.unpack_from(body)
-        if flags not in ([], [0], [kernel.RENAME_NOREPLACE]):
+        if flags not in ([], [0], [protocol.RENAME_NOREPLACE]):
             raise OSError(errno.EINVAL, "names cannot be exchanged")
         name, to_name = _texts(body[head.size :])
         await self._names.rename(call.node, name, self._files.nodes[to_folder], to_name, may_replace=not any(flags))
 
     async def _setattr(self, call: _Call) -> bytes:
         """Serve truncate(2), chmod(2), chown(2) and utimensat(2). The time of the last access is not stored."""
-        given, handle, size, mtime_s, mtime_ns, mode, uid, gid = kernel.SETATTR_IN.unpack_from(call.request.body)
+        given, handle, size, mtime_s, mtime_ns, mode, uid, gid = protocol.SETATTR_IN.unpack_from(call.request.body)
         node = call.node
-        owner = uid if given & kernel.FATTR_UID else None
-        group = gid if given & kernel.FATTR_GID else None
+        owner = uid if given & protocol.FATTR_UID else None
+        group = gid if given & protocol.FATTR_GID else None
         if not self._allows_others:
             if owner not in (None, self._uid) or group not in (None, self._gid):
                 raise OSError(errno.EPERM, "without --allow-other, all files belong to whoever has mounted them")
             owner = group = None
         time_ns = None
-        if given & kernel.FATTR_SIZE and given & kernel.FATTR_FH:
+        if given & protocol.FATTR_SIZE and given & protocol.FATTR_FH:
             await self._files.truncate(handle, size)
-        elif given & kernel.FATTR_SIZE:
+        elif given & protocol.FATTR_SIZE:
             await self._names.truncate(node, size, call.request.thread)
-        elif given & kernel.FATTR_MTIME_NOW:
+        elif given & protocol.FATTR_MTIME_NOW:
             time_ns = time.time_ns()
-        elif given & kernel.FATTR_MTIME:
+        elif given & protocol.FATTR_MTIME:
             time_ns = min(max(mtime_s * SECOND_NS + mtime_ns, -TIME_NS_MAX), TIME_NS_MAX)
-        settings = Settings(stat.S_IMODE(mode) if given & kernel.FATTR_MODE else None, owner, group, time_ns)
+        settings = Settings(stat.S_IMODE(mode) if given & protocol.FATTR_MODE else None, owner, group, time_ns)
         if settings != Settings():
             return self._attr_out(await self._names.set(node, settings))
         if node.file is not None:
@@ -351,43 +359,43 @@ class FuseCalls:
 
     # --- open files
     async def _open(self, call: _Call) -> bytes:
-        (flags,) = kernel.WORD_IN.unpack_from(call.request.body)
-        return kernel.OPEN_OUT.pack(
-            await self._files.open(call.node, flags, call.request.thread), kernel.FOPEN_DIRECT_IO
+        (flags,) = protocol.WORD_IN.unpack_from(call.request.body)
+        return protocol.OPEN_OUT.pack(
+            await self._files.open(call.node, flags, call.request.thread), protocol.FOPEN_DIRECT_IO
         )
 
     async def _create(self, call: _Call) -> bytes:
-        flags, mode = kernel.CREATE_IN.unpack_from(call.request.body)
-        (name,) = _texts(call.request.body[kernel.CREATE_IN.size :])
+        flags, mode = protocol.CREATE_IN.unpack_from(call.request.body)
+        (name,) = _texts(call.request.body[protocol.CREATE_IN.size :])
         handle = await self._files.create(
             call.node, name, flags, self._settings_of_new(call, mode), call.request.thread
         )
         shown = self._names.show(self._files.descriptors[handle].node)
-        return self._entry_out(shown) + kernel.OPEN_OUT.pack(handle, kernel.FOPEN_DIRECT_IO)
+        return self._entry_out(shown) + protocol.OPEN_OUT.pack(handle, protocol.FOPEN_DIRECT_IO)
 
     async def _read(self, call: _Call) -> bytes:
         """Serve read(2), or fill the kernel's cache: then the request has no owner."""
-        handle, offset, size, request_flags, _ = kernel.IO_IN.unpack_from(call.request.body)
-        read = self._files.read if request_flags & kernel.READ_LOCKOWNER else self._files.read_for_cache
+        handle, offset, size, request_flags, _ = protocol.IO_IN.unpack_from(call.request.body)
+        read = self._files.read if request_flags & protocol.READ_LOCKOWNER else self._files.read_for_cache
         return await read(handle, offset, size)
 
     async def _write(self, call: _Call) -> bytes:
         """Serve write(2). The kernel sends no fsync for `O_SYNC` and `O_DSYNC`."""
-        handle, offset, size, request_flags, flags = kernel.IO_IN.unpack_from(call.request.body)
-        content = memoryview(call.request.body)[kernel.IO_IN.size :]
+        handle, offset, size, request_flags, flags = protocol.IO_IN.unpack_from(call.request.body)
+        content = memoryview(call.request.body)[protocol.IO_IN.size :]
         mode = call.node.stat.mode
         dropped = stat.S_ISUID | stat.S_ISGID if mode & stat.S_IXGRP else stat.S_ISUID
-        if self._allows_others and request_flags & kernel.WRITE_KILL_SUIDGID and mode & dropped:
+        if self._allows_others and request_flags & protocol.WRITE_KILL_SUIDGID and mode & dropped:
             await self._names.set(call.node, Settings(mode & ~dropped))
         start = None if flags & os.O_APPEND else offset
         goes_on = size > IO_SIZE - os.sysconf("SC_PAGE_SIZE")
         written = await self._files.write(handle, content, start, call.request.thread, goes_on=goes_on)
         if flags & os.O_DSYNC:  # `O_SYNC` has this bit, too
             await self._files.sync(handle)
-        return kernel.WRITE_OUT.pack(written)
+        return protocol.WRITE_OUT.pack(written)
 
     async def _flush(self, call: _Call) -> None:
-        handle, owner = kernel.FLUSH_IN.unpack_from(call.request.body)
+        handle, owner = protocol.FLUSH_IN.unpack_from(call.request.body)
         await self._locks.flush(handle, owner, call.request.thread)
 
     async def _fsync(self, call: _Call) -> None:
@@ -399,7 +407,7 @@ class FuseCalls:
     # --- locks
     async def _getlk(self, call: _Call) -> bytes:
         lock = await self._locks.conflict(_handle(call), _lock_of(call)) or FileLock(0, "none")
-        return kernel.LOCK.pack(lock.start, lock.end, _LOCK_TYPES[lock.kind], lock.process)
+        return protocol.LOCK.pack(lock.start, lock.end, _LOCK_TYPES[lock.kind], lock.process)
 
     async def _setlk(self, call: _Call) -> None:
         def is_interrupted() -> bool:
@@ -412,13 +420,13 @@ class FuseCalls:
 
 
 def _handle(call: _Call) -> int:
-    handle: int = kernel.NUMBER.unpack_from(call.request.body)[0]
+    handle: int = protocol.NUMBER.unpack_from(call.request.body)[0]
     return handle
 
 
 def _lock_of(call: _Call) -> FileLock:
-    _, owner, start, end, number, process, flags = kernel.LK_IN.unpack_from(call.request.body)
-    return FileLock(owner, _LOCK_KINDS[number], start, end, bool(flags & kernel.LK_FLOCK), process)
+    _, owner, start, end, number, process, flags = protocol.LK_IN.unpack_from(call.request.body)
+    return FileLock(owner, _LOCK_KINDS[number], start, end, bool(flags & protocol.LK_FLOCK), process)
 
 
 def _type_of(found: Stat) -> int:

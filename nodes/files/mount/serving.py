@@ -11,8 +11,8 @@ from zactor.errors import UserError
 from ..messages import NotUpgraded
 from .binding import FuseCalls
 from .filesystem import MountedFiles, MountOptions
-from .kernel import KernelChannel
 from .mount_point import MountPoint
+from .protocol import KernelChannel
 from .remote import Remote
 from .reservations import clean_up
 

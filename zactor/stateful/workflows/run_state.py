@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import describe
 from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel import events
+from zactor.kernel.actors.failure_watching import report_unasked_failure
 from zactor.replication.former_rules import replays_rules_of_0_4
 from zactor.stateful.durable.context import NoRoom
 from zactor.stateful.durable.entries import FEED, RUN_TRACE
@@ -180,7 +181,7 @@ class RunState:
         name = self.context.name
         trace = "" if error is None else Secret.masked("".join(traceback.format_exception(error)))
         kind = Exception if error is None else type(error)
-        self.context.cell.kernel.hooks.on_unasked_failure(name, kind, f"{name} is parked: {self.header.error}", trace)
+        report_unasked_failure(self.context.cell, name, kind, f"{name} is parked: {self.header.error}", trace)
 
     def park_for(self, differs: RunDiffers) -> None:
         """Park the run for a difference between code and history."""

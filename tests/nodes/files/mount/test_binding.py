@@ -15,11 +15,11 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from nodes.files.mount import kernel, mount_point
+from nodes.files.mount import mount_point, protocol
 from nodes.files.mount.binding import FuseCalls
 from nodes.files.mount.cli import local_folder
-from nodes.files.mount.kernel import KernelChannel, KernelRequest, Opcode
 from nodes.files.mount.mount_point import MountPoint, require_fuse
+from nodes.files.mount.protocol import KernelChannel, KernelRequest, Opcode
 from tests.nodes.files.mount.mounts import APPEND, Kernel, errno_of, with_mounts
 from zactor.errors import UserError
 from zactor.home.keyfile import KeyFile, KeyHome
@@ -52,36 +52,36 @@ class Device:
 
     async def entry(self, opcode: int, node: int, body: bytes) -> SimpleNamespace:
         answer = await self.send(opcode, node, body)
-        values = kernel.ATTR.unpack_from(answer, kernel.ENTRY_OUT.size)
+        values = protocol.ATTR.unpack_from(answer, protocol.ENTRY_OUT.size)
         names = "ino size blocks atime mtime ctime atime_ns mtime_ns ctime_ns mode links uid gid rdev"
         attributes = dict(zip(names.split(), values, strict=False))
-        return SimpleNamespace(node=kernel.ENTRY_OUT.unpack_from(answer)[0], **attributes)
+        return SimpleNamespace(node=protocol.ENTRY_OUT.unpack_from(answer)[0], **attributes)
 
     async def look_up(self, name: bytes, folder: int = ROOT) -> SimpleNamespace:
         return await self.entry(Opcode.LOOKUP, folder, name + b"\0")
 
     async def open(self, name: bytes, flags: int) -> tuple[int, int]:
         node = (await self.look_up(name)).node
-        return node, kernel.OPEN_OUT.unpack(await self.send(Opcode.OPEN, node, kernel.WORD_IN.pack(flags)))[0]
+        return node, protocol.OPEN_OUT.unpack(await self.send(Opcode.OPEN, node, protocol.WORD_IN.pack(flags)))[0]
 
     async def write(self, node: int, handle: int, content: bytes, offset: int = 0, flags: int = 0) -> None:
-        await self.send(Opcode.WRITE, node, kernel.IO_IN.pack(handle, offset, len(content), 0, flags) + content)
+        await self.send(Opcode.WRITE, node, protocol.IO_IN.pack(handle, offset, len(content), 0, flags) + content)
 
     def set(self, node: int, given: int, *, handle=0, size=0, mtime_s=0, uid=0) -> asyncio.Future[bytes]:
-        return self.send(Opcode.SETATTR, node, kernel.SETATTR_IN.pack(given, handle, size, mtime_s, 0, 0, uid, 0))
+        return self.send(Opcode.SETATTR, node, protocol.SETATTR_IN.pack(given, handle, size, mtime_s, 0, 0, uid, 0))
 
 
 def test_the_structs_have_the_sizes_of_the_kernel():
     names = "IN_HEADER OUT_HEADER INIT_OUT ATTR ENTRY_OUT ATTR_OUT SETATTR_IN MKNOD_IN IO_IN LK_IN STATFS_OUT STORE"
 
-    assert [getattr(kernel, name).size for name in names.split()] == [40, 16, 64, 88, 40, 16, 88, 16, 40, 48, 80, 24]
+    assert [getattr(protocol, name).size for name in names.split()] == [40, 16, 64, 88, 40, 16, 88, 16, 40, 48, 80, 24]
 
 
 @with_mounts
 async def test_the_mount_asks_only_for_the_features_that_it_serves(m):
-    answer = await Device(m.a, m.said).send(Opcode.INIT, 0, kernel.INIT_IN.pack(7, 45, 1 << 17, (1 << 32) - 1))
+    answer = await Device(m.a, m.said).send(Opcode.INIT, 0, protocol.INIT_IN.pack(7, 45, 1 << 17, (1 << 32) - 1))
 
-    assert kernel.INIT_OUT.unpack(answer)[:4] == (7, 31, 1 << 17, 0x44042B)
+    assert protocol.INIT_OUT.unpack(answer)[:4] == (7, 31, 1 << 17, 0x44042B)
 
 
 def test_the_channel_passes_each_request_on_and_sends_each_answer_in_one_piece():
@@ -91,10 +91,10 @@ def test_the_channel_passes_each_request_on_and_sends_each_answer_in_one_piece()
         received = asyncio.Future()
         channel.listen(received.set_result)
         with theirs:
-            theirs.send(kernel.IN_HEADER.pack(42, Opcode.LOOKUP, 5, ROOT, USER, GROUP, 7) + b"a\0")
+            theirs.send(protocol.IN_HEADER.pack(42, Opcode.LOOKUP, 5, ROOT, USER, GROUP, 7) + b"a\0")
             assert await received == (Opcode.LOOKUP, 5, ROOT, USER, GROUP, 7, b"a\0")
             channel.answer(5, error=errno.ENOENT)
-            assert theirs.recv(99) == kernel.OUT_HEADER.pack(16, -errno.ENOENT, 5)
+            assert theirs.recv(99) == protocol.OUT_HEADER.pack(16, -errno.ENOENT, 5)
             channel.close()
 
     asyncio.run(talk())
@@ -106,7 +106,7 @@ async def test_o_append_ignores_the_offset_that_the_kernel_has_guessed(m):
     device = Device(m.a, m.said)
     node, handle = await device.open(b"f", APPEND)
     await device.write(node, handle, b"new", 0, APPEND)
-    await device.send(Opcode.FLUSH, node, kernel.FLUSH_IN.pack(handle, 1))
+    await device.send(Opcode.FLUSH, node, protocol.FLUSH_IN.pack(handle, 1))
 
     found = await device.look_up(b"f")
 
@@ -129,20 +129,20 @@ async def test_a_synchronous_write_is_stored_when_it_returns(m, flag):
 async def test_a_plain_write_has_its_offset_and_is_stored_by_fsync_or_by_the_release(m):
     await m.files.put(b"old", "/other")
     device = Device(m.a, m.said)
-    made = await device.send(Opcode.CREATE, ROOT, kernel.CREATE_IN.pack(os.O_WRONLY, stat.S_IFREG | 0o600) + b"f\0")
-    node = kernel.NUMBER.unpack_from(made)[0]
-    handle, _ = kernel.OPEN_OUT.unpack(made[-kernel.OPEN_OUT.size :])
+    made = await device.send(Opcode.CREATE, ROOT, protocol.CREATE_IN.pack(os.O_WRONLY, stat.S_IFREG | 0o600) + b"f\0")
+    node = protocol.NUMBER.unpack_from(made)[0]
+    handle, _ = protocol.OPEN_OUT.unpack(made[-protocol.OPEN_OUT.size :])
     await device.write(node, handle, b"xyz", 1)
-    await device.set(node, kernel.FATTR_SIZE | kernel.FATTR_FH, handle=handle, size=3)
+    await device.set(node, protocol.FATTR_SIZE | protocol.FATTR_FH, handle=handle, size=3)
     assert await m.stored() == {"other": b"old"}
-    await device.send(Opcode.FSYNC, node, kernel.NUMBER.pack(handle))
+    await device.send(Opcode.FSYNC, node, protocol.NUMBER.pack(handle))
     found = await m.files.stat("/f")
     assert (await m.files.read("/f"), found.mode, found.owner, found.group) == (b"\0xy", 0o600, USER, GROUP)
 
     await device.write(node, handle, b"w")
-    await device.send(Opcode.RELEASE, node, kernel.NUMBER.pack(handle))
-    await device.send(Opcode.RENAME, ROOT, kernel.NUMBER.pack(ROOT) + b"f\0other\0")
-    await device.set(node, kernel.FATTR_SIZE, size=2)
+    await device.send(Opcode.RELEASE, node, protocol.NUMBER.pack(handle))
+    await device.send(Opcode.RENAME, ROOT, protocol.NUMBER.pack(ROOT) + b"f\0other\0")
+    await device.set(node, protocol.FATTR_SIZE, size=2)
 
     assert await m.stored() == {"other": b"wx"}
 
@@ -153,11 +153,11 @@ async def test_a_time_may_be_left_out_or_be_now_or_be_beyond_what_is_stored(m):
     device = Device(m.a, m.said)
     node = (await device.look_up(b"f")).node
 
-    await device.set(node, kernel.FATTR_ATIME)
+    await device.set(node, protocol.FATTR_ATIME)
     assert (await m.files.stat("/f")).mtime_ns == 5
-    await device.set(node, kernel.FATTR_MTIME | kernel.FATTR_MTIME_NOW)
+    await device.set(node, protocol.FATTR_MTIME | protocol.FATTR_MTIME_NOW)
     assert (await m.files.stat("/f")).mtime_ns > 10**18
-    await device.set(node, kernel.FATTR_MTIME, mtime_s=-(1 << 40))
+    await device.set(node, protocol.FATTR_MTIME, mtime_s=-(1 << 40))
     assert (await m.files.stat("/f")).mtime_ns == 1 - (1 << 63)
 
 
@@ -166,18 +166,18 @@ async def test_owners_are_shown_and_changed_only_where_others_may_enter(m):
     shared = Device(m.mount(allows_others=True), m.said)
     private = Device(m.a, m.said)
     await m.files.mkdir("/old")
-    folder = await shared.entry(Opcode.MKDIR, ROOT, kernel.WORD_IN.pack(0o2775) + b"team\0")
-    await shared.set(folder.node, kernel.FATTR_GID)
-    pipe = await shared.entry(Opcode.MKNOD, folder.node, kernel.MKNOD_IN.pack(stat.S_IFCHR | 0o600, 259) + b"\xff\0")
-    inner = await shared.entry(Opcode.MKDIR, folder.node, kernel.WORD_IN.pack(0o700) + b"inner\0")
+    folder = await shared.entry(Opcode.MKDIR, ROOT, protocol.WORD_IN.pack(0o2775) + b"team\0")
+    await shared.set(folder.node, protocol.FATTR_GID)
+    pipe = await shared.entry(Opcode.MKNOD, folder.node, protocol.MKNOD_IN.pack(stat.S_IFCHR | 0o600, 259) + b"\xff\0")
+    inner = await shared.entry(Opcode.MKDIR, folder.node, protocol.WORD_IN.pack(0o700) + b"inner\0")
 
     assert (pipe.mode, pipe.rdev, pipe.uid, pipe.gid) == (stat.S_IFCHR | 0o600, 259, USER, 0)
     assert (await shared.look_up(b"\xff", folder.node)).ino == pipe.ino
     assert (inner.mode, (await shared.look_up(b"team")).links) == (stat.S_IFDIR | 0o2700, 3)
     assert (await shared.look_up(b"old")).uid == (await private.look_up(b"team")).uid == os.getuid()
     node = (await private.look_up(b"team")).node
-    assert await errno_of(private.set(node, kernel.FATTR_UID, uid=os.getuid() + 1)) == errno.EPERM
-    await private.set(node, kernel.FATTR_UID, uid=os.getuid())
+    assert await errno_of(private.set(node, protocol.FATTR_UID, uid=os.getuid() + 1)) == errno.EPERM
+    await private.set(node, protocol.FATTR_UID, uid=os.getuid())
     assert (await m.files.stat("/team")).owner == USER
 
 
@@ -187,21 +187,21 @@ async def test_a_listing_comes_in_pieces_with_the_ids(m, opcode):
     ids = {name: (await m.files.create(f"/{name}")).id for name in ("a", "bb", "c" * 255)}
     mount = m.mount(cache_s=3_600.0)
     device = Device(mount, m.said)
-    handle, _ = kernel.OPEN_OUT.unpack(await device.send(Opcode.OPENDIR, ROOT))
-    skipped = kernel.ENTRY_OUT.size + kernel.ATTR.size if opcode == Opcode.READDIRPLUS else 0
+    handle, _ = protocol.OPEN_OUT.unpack(await device.send(Opcode.OPENDIR, ROOT))
+    skipped = protocol.ENTRY_OUT.size + protocol.ATTR.size if opcode == Opcode.READDIRPLUS else 0
     found = {}
     offset = 0
-    while piece := await device.send(opcode, ROOT, kernel.IO_IN.pack(handle, offset, 280 + skipped, 0, 0)):
+    while piece := await device.send(opcode, ROOT, protocol.IO_IN.pack(handle, offset, 280 + skipped, 0, 0)):
         while piece:
-            ino, offset, size, _ = kernel.DIRENT.unpack_from(piece, skipped)
-            start = skipped + kernel.DIRENT.size
+            ino, offset, size, _ = protocol.DIRENT.unpack_from(piece, skipped)
+            start = skipped + protocol.DIRENT.size
             found[piece[start : start + size].decode()] = ino
             piece = piece[start + size + -size % 8 :]
 
     assert found == {".": ROOT, "..": ROOT, **ids}
     nodes = [mount.files.nodes.latest(mount.remote.era, each) for each in ids.values()]
     assert [node is not None for node in nodes] == [opcode == Opcode.READDIRPLUS] * 3
-    forgotten = b"".join(kernel.FORGET_ONE.pack(node.number, 1) for node in nodes if node is not None)
+    forgotten = b"".join(protocol.FORGET_ONE.pack(node.number, 1) for node in nodes if node is not None)
     device.calls.receive(KernelRequest(Opcode.BATCH_FORGET, 0, 0, 0, 0, 0, bytes(8) + forgotten))
     assert mount.files.nodes.latest(mount.remote.era, ids["a"]) is None
 
@@ -215,9 +215,9 @@ async def test_what_cannot_work_has_its_error_number(m):
     refusals = [
         (errno.EPERM, device.send(Opcode.LINK, ROOT)),
         (errno.ENOSYS, device.send(21, ROOT)),
-        (errno.EEXIST, device.send(Opcode.RENAME2, ROOT, kernel.RENAME2_IN.pack(ROOT, 1) + b"f\0g\0")),
-        (errno.EINVAL, device.send(Opcode.RENAME2, ROOT, kernel.RENAME2_IN.pack(ROOT, 2) + b"f\0g\0")),
-        (errno.EFBIG, device.set(node, kernel.FATTR_SIZE | kernel.FATTR_FH, handle=handle, size=1 << 60)),
+        (errno.EEXIST, device.send(Opcode.RENAME2, ROOT, protocol.RENAME2_IN.pack(ROOT, 1) + b"f\0g\0")),
+        (errno.EINVAL, device.send(Opcode.RENAME2, ROOT, protocol.RENAME2_IN.pack(ROOT, 2) + b"f\0g\0")),
+        (errno.EFBIG, device.set(node, protocol.FATTR_SIZE | protocol.FATTR_FH, handle=handle, size=1 << 60)),
     ]
 
     assert [await errno_of(answer) for _, answer in refusals] == [number for number, _ in refusals]
@@ -229,13 +229,13 @@ async def test_a_wait_for_a_lock_ends_with_a_signal_or_with_the_mount(m, end, nu
     await m.b.lock(await m.b.open("/f", APPEND), "exclusive", 0, 9)
     device = Device(m.a, m.said)
     node, handle = await device.open(b"f", os.O_RDWR)
-    wanted = kernel.LK_IN.pack(handle, 1 << 63, 5, 5, fcntl.F_WRLCK, 7, 0)
-    assert kernel.LOCK.unpack(await device.send(Opcode.GETLK, node, wanted)) == (0, 9, fcntl.F_WRLCK, 0)
+    wanted = protocol.LK_IN.pack(handle, 1 << 63, 5, 5, fcntl.F_WRLCK, 7, 0)
+    assert protocol.LOCK.unpack(await device.send(Opcode.GETLK, node, wanted)) == (0, 9, fcntl.F_WRLCK, 0)
     waiting = device.send(Opcode.SETLKW, node, wanted)
 
     if end == "signal":
         device.calls.receive(
-            KernelRequest(Opcode.INTERRUPT, 0, 0, 0, 0, 0, kernel.NUMBER.pack(next(device.uniques) - 1))
+            KernelRequest(Opcode.INTERRUPT, 0, 0, 0, 0, 0, protocol.NUMBER.pack(next(device.uniques) - 1))
         )
     else:
         await device.calls.stop()
@@ -247,7 +247,7 @@ async def test_a_wait_for_a_lock_ends_with_a_signal_or_with_the_mount(m, end, nu
 async def test_a_fault_is_printed_and_an_ended_mount_serves_nothing(m):
     device = Device(m.a, m.said)
 
-    assert await errno_of(device.send(Opcode.FSYNC, ROOT, kernel.NUMBER.pack(99))) == errno.EIO
+    assert await errno_of(device.send(Opcode.FSYNC, ROOT, protocol.NUMBER.pack(99))) == errno.EIO
     assert "KeyError: 99" in m.said[0]
 
     await device.calls.stop()
@@ -261,7 +261,7 @@ async def test_the_end_of_a_mount_waits_for_a_store_in_progress(m):
     device = Device(m.a, m.said)
     node, handle = await device.open(b"f", os.O_WRONLY)
     await device.write(node, handle, b"whole")
-    closing = device.send(Opcode.FLUSH, node, kernel.FLUSH_IN.pack(handle, 1))
+    closing = device.send(Opcode.FLUSH, node, protocol.FLUSH_IN.pack(handle, 1))
 
     await device.calls.stop()
 
