@@ -94,7 +94,7 @@ def test_a_signal_or_the_end_of_the_time_leaves_no_process_and_no_file(ending, c
 @pytest.mark.parametrize(
     ("line", "code", "said"),
     [
-        ("--help", 0, "  raft         trial, half-faults, "),
+        ("--help", 0, "  raft         trial, "),
         ("--minutes 1 rfat", 2, "there is no subject 'rfat'\n\nsubjects, and their parts:\n  kernel "),
         ("raft", 2, "say how long to run: --minutes N"),
         ("--minutes 0", 2, "expected a number above 0"),

@@ -35,7 +35,8 @@ from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.remote.engine import ALONE_S
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
-from zactor.live import commandline, stdout
+from zactor.live import stdout
+from zactor.live.arguments import taken_arguments
 from zactor.live.commandline import hide_overrides
 from zactor.live.loop import NodeLoop
 from zactor.live.process import calm_allocator
@@ -99,7 +100,7 @@ def _give_up_input() -> None:
 def _spawn(waiting: int) -> int:
     """Start this command again in a new session, with the same open files. Returns the new process's pid."""
     os.set_inheritable(waiting, True)
-    environment = os.environ | {_ORDER: json.dumps((waiting, [*sys.argv, *commandline.arguments]))}
+    environment = os.environ | {_ORDER: json.dumps((waiting, [*sys.argv, *taken_arguments]))}
     command = [sys.executable, "-P", "-c", _SPAWNED]
     process = subprocess.Popen(command, env=environment, close_fds=False, start_new_session=True)  # noqa: S603
     process.returncode = 0  # else `Popen` would also wait for the process

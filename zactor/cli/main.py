@@ -25,8 +25,8 @@ from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
+from zactor.live.arguments import take_arguments
 from zactor.live.collector import uncollected
-from zactor.live.commandline import take_arguments
 from zactor.live.exit import end_after
 from zactor.plugins import unimported
 from zactor.seams.seam import missing_platform

@@ -1,27 +1,16 @@
-"""Hides this process's arguments from imported files, and its secrets from `ps`, which shows them to every user."""
+"""Hides secrets in the command line of this process, which `ps` shows to every user of the computer."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import re
-import sys
 
 from zactor.system.own_process import show_command_line, shown_command_line
 from zactor.values.urls import masked
 
 _OVERRIDE = re.compile(rb"(\0--set[\0=][^\0=]*=)(?:[^\0@]|@@)[^\0]*")
 """Matches a `--set` with its value. A value that begins with a single `@` only names a file, and may be seen."""
-
-arguments: list[str] = []
-"""The arguments that `take_arguments` has taken."""
-
-
-def take_arguments() -> list[str]:
-    """Remove the arguments from `sys.argv`, and return them. A user's file would take them for its own."""
-    arguments[:] = sys.argv[1:]
-    del sys.argv[1:]
-    return list(arguments)
 
 
 def hide_overrides() -> None:

@@ -23,9 +23,9 @@ import msgspec
 from zactor.errors import UserError
 from zactor.kernel.queries.inspection import activity
 from zactor.live import rehearsal, stdout
+from zactor.live.arguments import take_arguments
 from zactor.live.assignment import Assignment, CodePlace, Command, ProcessReport
 from zactor.live.collector import Collector
-from zactor.live.commandline import take_arguments
 from zactor.live.exit import NodeEnding
 from zactor.live.loop import NodeLoop
 from zactor.live.net.openfiles import first_limit

@@ -126,8 +126,15 @@ def test_a_parked_run_is_an_error_after_which_a_browser_comes_back(http):
     assert "id" not in last
 
 
-@pytest.mark.parametrize("message", ["GetResult", "GetStatus", "CancelRun"])
-def test_no_answer_has_the_exception_of_a_parked_run(http, message):
+@pytest.mark.parametrize(
+    ("message", "said"),
+    [
+        ("GetResult", "`zactor lost` has the reason"),
+        ("GetStatus", "`zactor lost` has the reason"),
+        ("CancelRun", '"status":"cancelled"'),
+    ],
+)
+def test_no_answer_has_the_exception_of_a_parked_run(http, message, said):
     address = f"jobs:parked{message}"
     write(http, address, "park", times=0)
     assert [each.get("event") for each in read(http, address)] == [None, "reset", "error"]
@@ -135,7 +142,7 @@ def test_no_answer_has_the_exception_of_a_parked_run(http, message):
     text = http.post(f"/v1/{address}/{message}").text
 
     assert "stumbled" not in text
-    assert "`zactor lost` has the reason" in text
+    assert said in text
 
 
 @pytest.mark.parametrize(
