@@ -75,7 +75,8 @@ def test_a_script_shows_prints_events_and_failures_and_where_its_ask_failed(alon
     assert re.findall(r'File ".*/(.*)", line \d+, in (.*)', uncaught) == [("shop.py", "fail"), ("shop.py", "<module>")]
     assert uncaught.endswith("zactor.errors.ActorFailed: shop: KeyError: '***'\n")
     logs = alone.shell("zactor logs -t shop.py").out
-    assert done.err.partition("\n")[0] in logs.splitlines()
+    [printed] = [line for line in done.err.splitlines() if line.endswith("] printed")]
+    assert printed in logs.splitlines()
 
 
 @pytest.mark.extra

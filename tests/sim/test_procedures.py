@@ -65,6 +65,7 @@ def test_operators_change_none_of_the_other_faults_that_a_seed_draws() -> None:
         runner.plan_of(without, seed).faults for seed in range(1, 11)
     ]
     elsewhere = {"lose_host", "split", "cut_journal", "flip_copies"}  # the trials of entities draw these
+    elsewhere.add("discard")  # and the trials of the stores draw this
     assert {each.do for faults in plans for each in faults} >= OPERATIONS.keys() - elsewhere
 
 
