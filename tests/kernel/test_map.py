@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from nodes.balancer import Broker
-from zactor import Actor, Failure, Message, Ref, Refused, on
+from zactor import Actor, Failure, Message, Ref, Refused, Stream, on
+from zactor.kernel.asking.mapping import TaskWindow
 
 pytestmark = pytest.mark.costly
 
@@ -168,6 +170,17 @@ def test_leaving_the_loop_cancels_the_ask_that_the_input_waits_for(virtual):
 def test_wrong_arguments_are_named(virtual, messages, options, error):
     with pytest.raises(Refused, match=error):
         begin(virtual, messages, **options)[1].result()
+
+
+class Lines(Stream[str]):
+    pass
+
+
+def test_a_stream_is_no_task():
+    window = TaskWindow(None, SimpleNamespace(timeout_s=1.0))
+
+    with pytest.raises(TypeError, match="one answer each, and got a Lines"):
+        window.add(Lines())
 
 
 @pytest.mark.parametrize(("kind", "lost"), [(Task, 0), (Once, 4)])

@@ -155,6 +155,17 @@ def test_a_command_for_a_worker_that_is_away_is_refused(simulated, is_draining):
         stage.ask("pool", Drain(worker="old", is_draining=is_draining))
 
 
+def test_the_drain_of_a_worker_that_is_away_can_be_ended_but_not_repeated(simulated):
+    stage = pool(simulated)
+    stage.ask("pool", Drain(worker="old"))
+    stage.kill("old", stay=True)
+    stage.run(1)
+
+    with pytest.raises(Refused, match="old is no worker that is there"):
+        stage.ask("pool", Drain(worker="old"))
+    stage.ask("pool", Drain(worker="old", is_draining=False))
+
+
 @pytest.mark.parametrize("slip", ["kill", "undrain"])
 def test_a_drain_that_ends_before_its_worker_is_idle_claims_no_success(simulated, slip):
     stage = pool(simulated)

@@ -1,7 +1,8 @@
-"""The pace of scrubbing, which is all that a worker does while its jobs wait."""
+"""The pace of scrubbing, which is all that a worker does while its jobs wait; and what counts as damage."""
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -25,3 +26,16 @@ def test_a_pass_slows_down_after_its_first_bytes_but_takes_an_hour_at_most_if_it
     scrubber._read_size = read_size
 
     assert scrubber._rate == rate
+
+
+@pytest.mark.parametrize(("is_replaced", "is_damaged"), [(False, True), (True, False)])
+def test_a_journal_that_is_gone_is_damaged_unless_a_merge_has_replaced_it(is_replaced, is_damaged):
+    storage = SimpleNamespace(number=3, durable_length=SimpleNamespace(number=3, size=100))
+
+    async def size(_file):
+        storage.number += is_replaced
+
+    placement = SimpleNamespace(runtime=SimpleNamespace(sharding=SimpleNamespace(shards=4)))
+    scrubber = Scrubber(SimpleNamespace(disk=SimpleNamespace(size=size), storage=storage, placement=placement), None)
+
+    assert ("damaged or missing" in asyncio.run(scrubber._check_journal())) == is_damaged
