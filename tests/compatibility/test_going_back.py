@@ -146,7 +146,7 @@ def test_stores_go_back_and_forth_with_their_data(versions: Versions) -> None:
     peers = "{0}: {{kind: {0}.peer, replicas: 1, links: {{peers: {0}}}, settings: {{machine: kv.store}}}}"
     stores = ("raft", "paxos")
     written = ""
-    for version in (VERSION, "0.2.0", "0.1.0", VERSION):
+    for version in ("0.2.0", VERSION, "0.2.0", "0.1.0", VERSION):  # they refuse a store that this one has begun
         versions.call(version, "up -d topology.yaml", "\n  ".join(map(peers.format, stores)))
         for store in stores:
             assert not written or versions.call(version, f"kv get last --node {store}") == f"{written}\n"

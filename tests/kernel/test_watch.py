@@ -284,3 +284,13 @@ def test_a_notice_passes_a_full_mailbox() -> None:
     assert isinstance(watcher, Watcher)
     assert watcher.heard[0] == ("target", "stopped", True)
     assert_all_balanced(virtual)
+
+
+def test_the_watches_of_a_lost_process_are_forgotten() -> None:
+    virtual, _, back, _ = watching("remote")
+    assert list(back.watching.watchers["target"]) == ["front"]
+
+    virtual.kill("front")
+    virtual.run(seconds=30)
+
+    assert not back.watching.watchers["target"]
