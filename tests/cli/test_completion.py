@@ -9,7 +9,7 @@ import pytest
 
 from tests.cli.terminal import Terminal
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 SHELLS = {
     "bash": ("bash --norc --noprofile -i", 'eval "$(zactor completion bash)"'),
@@ -18,7 +18,6 @@ SHELLS = {
 }
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("shell", ["bash", *(pytest.param(name, marks=pytest.mark.extra) for name in ("fish", "zsh"))])
 def test_tab_completes_verbs_nodes_messages_and_fields(terminal: Callable[[str], Terminal], shell: str) -> None:
     if shutil.which(shell) is None:

@@ -9,12 +9,11 @@ import pytest
 
 from tests.cli.transcript import Place, replay
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 TRANSCRIPTS = sorted((Path(__file__).parent / "transcripts").glob("*.txt"))
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=[path.stem for path in TRANSCRIPTS])
 def test_the_command_line_says_what_the_transcript_says(
     path: Path, stage: Place, alone: Place, golden: Callable[[Path, str], None]

@@ -17,6 +17,8 @@ from zactor.debug.messages import REFUSED
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
 
+pytestmark = pytest.mark.extra
+
 CONFIGS = Path(__file__).parents[2] / "configs"
 
 TRACED_MAX = 4
@@ -72,7 +74,6 @@ def _is_request(run: RunFolder, row: int) -> bool:
     return run.messages.names[run.messages.sender[row]].startswith("@")
 
 
-@pytest.mark.extra
 @pytest.mark.live
 @pytest.mark.platform
 def test_no_healthy_request_has_a_mark() -> None:

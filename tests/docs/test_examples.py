@@ -9,8 +9,9 @@ import pytest
 
 from tests.docs.pages import PAGES, ROOT, examples
 
+pytestmark = pytest.mark.extra
 
-@pytest.mark.extra
+
 def test_every_example_with_a_test_passes(pytester: pytest.Pytester) -> None:
     """One run has all pages, since its start takes longer than their tests."""
     count = 0
@@ -24,7 +25,6 @@ def test_every_example_with_a_test_passes(pytester: pytest.Pytester) -> None:
     pytester.runpytest_subprocess("-W", "error").assert_outcomes(passed=count)
 
 
-@pytest.mark.extra
 def test_a_type_checker_accepts_every_example(
     tmp_path: Path, pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:

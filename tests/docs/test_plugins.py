@@ -10,6 +10,8 @@ from tests.cli.transcript import Place
 from tests.docs.pages import examples, page_of
 from tests.docs.reader import Reader, edit
 
+pytestmark = pytest.mark.extra
+
 BLOCKS = list(examples(page_of("plugins")))
 
 
@@ -20,7 +22,6 @@ def place():
     place.close()
 
 
-@pytest.mark.extra
 @pytest.mark.live
 def test_its_files_fit_the_new_project_and_its_kinds_are_found_when_it_is_installed(place):
     """`tests/project/test_installing.py` follows the whole page, with real wheels."""
@@ -41,6 +42,5 @@ def test_its_files_fit_the_new_project_and_its_kinds_are_found_when_it_is_instal
 
 
 @pytest.mark.live
-@pytest.mark.extra
 def test_every_line_before_the_wheel(place):
     Reader(place.folder, place.environment).follow(takewhile(lambda each: each.section != "build-a-wheel", BLOCKS))

@@ -10,6 +10,8 @@ import pytest
 from tests.hosts.topologies import store_on
 from tests.live.running import Launched, eventually, private_runtime, processes_here, zactor
 
+pytestmark = pytest.mark.extra
+
 HOSTS = {"a": "address: 127.0.0.1, folder: FOLDER/a", "b": "address: 127.0.0.2, folder: FOLDER/b"}
 TWO = store_on("two", HOSTS, "a, b, b")
 
@@ -23,7 +25,6 @@ def two(tmp_path: Path) -> Iterator[Launched]:
         eventually(lambda: not processes_here())
 
 
-@pytest.mark.extra
 def test_another_launcher_goes_on_with_the_same_processes_when_the_first_is_killed(two: Launched) -> None:
     zactor("kv", "put", "greeting", "hello", folder=two.folder)
     before = two.pids()
@@ -40,7 +41,6 @@ def test_another_launcher_goes_on_with_the_same_processes_when_the_first_is_kill
     assert zactor("ask", "greeter", "Greet", "name=world", folder=two.folder).stdout == "Hello, world!\n"
 
 
-@pytest.mark.extra
 def test_a_program_s_key_is_known_to_the_next_launcher(two: Launched) -> None:
     """It has it from what runs, as it may be on a computer where nobody made that key."""
     zactor("key", "new", "report", "--node", "greeter", folder=two.folder)
@@ -73,7 +73,6 @@ nodes:
 """
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("is_down", [False, True])
 def test_a_takeover_says_how_many_runs_a_lower_retention_erases(tmp_path: Path, is_down: bool) -> None:
     (tmp_path / "flow.py").write_text(FLOW)
@@ -96,7 +95,6 @@ def test_a_takeover_says_how_many_runs_a_lower_retention_erases(tmp_path: Path, 
         eventually(lambda: not processes_here())
 
 
-@pytest.mark.extra
 def test_what_runs_without_a_launcher_can_be_ended(two: Launched) -> None:
     two.process.kill()
     two.wait()
@@ -106,7 +104,6 @@ def test_what_runs_without_a_launcher_can_be_ended(two: Launched) -> None:
     zactor("up", "-d", str(two.file), folder=two.folder)
 
 
-@pytest.mark.extra
 def test_the_state_of_all_hosts_is_removed(two: Launched) -> None:
     zactor("kv", "put", "greeting", "hello", folder=two.folder)
 
@@ -118,7 +115,6 @@ def test_the_state_of_all_hosts_is_removed(two: Launched) -> None:
     zactor("up", "-d", str(two.file), folder=two.folder)
 
 
-@pytest.mark.extra
 def test_two_topologies_of_one_name_do_not_share_a_folder(two: Launched) -> None:
     zactor("down", "-t", "two", folder=two.folder)
     other = two.folder / "other"
@@ -134,7 +130,6 @@ def test_two_topologies_of_one_name_do_not_share_a_folder(two: Launched) -> None
     zactor("up", "-d", str(two.file), folder=two.folder)
 
 
-@pytest.mark.extra
 def test_what_all_hosts_keep_is_saved_and_comes_back(two: Launched) -> None:
     zactor("kv", "put", "greeting", "hello", folder=two.folder)
     zactor("save", "saved", folder=two.folder)

@@ -6,7 +6,8 @@ import pytest
 
 from tests.support.trials import verdict_of
 
+pytestmark = pytest.mark.extra
 
-@pytest.mark.extra
+
 def test_a_seed_finds_nothing_wrong() -> None:
     assert verdict_of("configs/trials/streams-trial.yaml", 3) == ("ok", "")

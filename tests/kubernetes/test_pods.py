@@ -9,7 +9,7 @@ import pytest
 from tests.docs.pages import ROOT
 from tests.kubernetes.pods import needs_root, run_pods
 
-pytestmark = [pytest.mark.live, needs_root]
+pytestmark = [pytest.mark.live, needs_root, pytest.mark.extra]
 
 MOVED = """
 pod kv-0 10; pod kv-1 11; pod kv-2 12; launcher; ready 1
@@ -23,7 +23,6 @@ zactor logs -n kv/2 | grep -om1 kv/2 | head -1
 """
 
 
-@pytest.mark.extra
 def test_a_new_launcher_keeps_what_runs_and_starts_a_pod_that_has_moved(tmp_path: Path) -> None:
     said, logs = run_pods(tmp_path, (ROOT / "configs/raft-kv.yaml").read_text(), MOVED)
 
@@ -65,7 +64,6 @@ zactor ask tally Add
 """
 
 
-@pytest.mark.extra
 def test_a_volume_that_is_lost_or_older_is_noticed_also_after_all_pods_were_down(tmp_path: Path) -> None:
     said, logs = run_pods(tmp_path, TALLIES, VOLUMES, {"code/tally.py": TALLY})
 
@@ -105,7 +103,6 @@ zactor ask pool Work; cat pool-0/t/incarnation worker-0/t/incarnation
 """
 
 
-@pytest.mark.extra
 def test_a_worker_that_goes_finishes_its_requests_while_a_new_launcher_takes_over(tmp_path: Path) -> None:
     said, logs = run_pods(tmp_path, POOL, FEWER, {"code/slow.py": SLOW})
 
@@ -138,7 +135,6 @@ python caller.py
 """
 
 
-@pytest.mark.extra
 def test_the_key_of_a_gateway_s_caller_holds_after_all_pods_were_down(tmp_path: Path) -> None:
     said, logs = run_pods(tmp_path, ZEROMQ, KEPT, {"caller.py": CALLER})
 
@@ -159,7 +155,6 @@ delete kv-0 kv-1; zactor kv get greeting --timeout 1m
 """
 
 
-@pytest.mark.extra
 def test_a_peer_whose_volume_is_lost_repairs_itself_and_new_peers_join_without_a_restart(tmp_path: Path) -> None:
     said, logs = run_pods(tmp_path, (ROOT / "configs/raft-kv.yaml").read_text(), PEERS)
 

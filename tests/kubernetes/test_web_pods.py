@@ -37,7 +37,10 @@ async def hello(request: Request):
     return await request.state.zactor.ask("greeter", Greet(name=wording.NAME), 60)
 """
 
-pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl: apt-get install openssl")
+pytestmark = [
+    pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl: apt-get install openssl"),
+    pytest.mark.extra,
+]
 
 
 @pytest.fixture
@@ -49,7 +52,6 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
     return project
 
 
-@pytest.mark.extra
 def test_the_secret_has_the_hash_of_a_token_and_only_the_launcher_changes(project: Project) -> None:
     assert project.export().code == 0
     before = project.objects()
@@ -80,7 +82,6 @@ until [ "$(both app | sort -u)" = 401 ]; do sleep 0.3; done; echo revoked
 """
 
 
-@pytest.mark.extra
 @pytest.mark.live
 @needs_root
 def test_a_token_of_the_secret_holds_without_any_volume_until_it_is_revoked(project: Project, tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.stateful.workflows.history import RUNNING, STARTED, STEP, RunCommand, RunHeader, RunTurn, stored
 from zactor.values.stored import dumps
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.platform, pytest.mark.extra]
 
 TOPOLOGY = "name: t\nnodes:\n  trips: {kind: ./trips.py:Trip, copies: 3, shards: 2}\n"
 
@@ -33,7 +33,6 @@ zactor send trips:1 Go --timeout 60s; zactor workflow result trips:1
 """
 
 
-@pytest.mark.extra
 @pytest.mark.live
 @needs_root
 def test_a_run_outlives_its_pods_and_is_exported_for_a_check(tmp_path):
@@ -53,7 +52,6 @@ class Trip(Workflow):
 """
 
 
-@pytest.mark.extra
 def test_an_export_refuses_code_that_would_strand_or_erase_runs_of_the_cluster(tmp_path, monkeypatch):
     project = Project(tmp_path, monkeypatch)
     project.put("flow_kind.py", FLOW)

@@ -11,12 +11,11 @@ import pytest
 from tests.live.running import eventually
 from zactor.launchers import crash_reports
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 CRASH = {"hlc": time.time_ns(), "node": "a", "event": "handler_failed", "traceback": "ValueError: no"}
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("is_blocked", [False, True])
 def test_another_process_reads_large_files_and_its_error_is_reported(tmp_path, monkeypatch, is_blocked):
     monkeypatch.setattr(crash_reports, "SMALL_BYTES", 10)

@@ -14,7 +14,7 @@ from zactor.live.process import Assignment, ProcessReport
 from zactor.live.world import Book, BookEntry
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 
 class Heard:
@@ -52,7 +52,6 @@ def book(heard: Heard) -> Book:
     return Book(1, "r", {"greeter": "greeter"}, {"greeter": BookEntry(1, 1, bound.endpoint)})
 
 
-@pytest.mark.extra
 def test_a_process_reports_its_endpoint_starts_with_the_book_and_stops_when_told(tmp_path: Path) -> None:
     heard = Heard()
 
@@ -78,7 +77,6 @@ def test_a_process_reports_its_endpoint_starts_with_the_book_and_stops_when_told
     assert (tmp_path / "out").read_text() == ""
 
 
-@pytest.mark.extra
 def test_a_process_that_is_killed_is_noticed_with_its_signal(tmp_path: Path) -> None:
     heard = Heard()
 
@@ -93,7 +91,6 @@ def test_a_process_that_is_killed_is_noticed_with_its_signal(tmp_path: Path) -> 
     assert heard.codes == [-signal.SIGKILL]
 
 
-@pytest.mark.extra
 def test_a_kind_that_does_not_exist_is_reported_with_its_reason(tmp_path: Path) -> None:
     heard = Heard()
 

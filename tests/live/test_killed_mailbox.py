@@ -9,7 +9,7 @@ import pytest
 
 from tests.live.running import eventually, zactor
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 FILE = ("-t", "topology.yaml")
 
@@ -37,7 +37,6 @@ class Printer(Actor):
 """
 
 
-@pytest.mark.extra
 def test_messages_that_waited_at_a_kill_are_within_the_bound(tmp_path: Path) -> None:
     (tmp_path / "office.py").write_text(OFFICE)
     (tmp_path / "topology.yaml").write_text("name: office\nnodes:\n  printer: {kind: ./office.py:Printer}\n")

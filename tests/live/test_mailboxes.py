@@ -10,7 +10,7 @@ import pytest
 from tests.live.running import Launched, eventually_in_loop, kind, resident_bytes, word
 from zactor.clients.blocking import AsyncClient
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 COUNT = 1_000_000
 MEMORY_BYTES_MAX = 100 << 20
@@ -61,7 +61,6 @@ async def empty(client: AsyncClient, pids: list[int]) -> tuple[int, int]:
     return count, wrong
 
 
-@pytest.mark.extra
 def test_a_million_messages_to_a_paused_receiver_stay_within_bounds_and_all_arrive_in_order(tmp_path: Path) -> None:
     with Launched(tmp_path, TOPOLOGY) as launched:
         launched.ready()

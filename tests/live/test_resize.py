@@ -9,10 +9,11 @@ import pytest
 
 from tests.live.running import Launched, command, eventually, private_runtime, zactor
 
+pytestmark = pytest.mark.extra
+
 CONFIG = (Path(__file__).parents[2] / "configs" / "raft-kv.yaml").read_text()
 
 
-@pytest.mark.extra
 def test_a_store_goes_from_three_peers_to_five_and_to_one_under_load(tmp_path: Path) -> None:
     def run(*words: str) -> str:
         return zactor(*words, folder=tmp_path, timeout_s=120).stdout

@@ -19,7 +19,7 @@ from zactor.live.process import Assignment
 from zactor.topology import read
 from zactor.topology.model import TRANSPORTS, Transport
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 TOPOLOGY = f"""\
 name: superseded
@@ -60,7 +60,6 @@ class OutOfReach(Engine):
         self._local.close()
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("transport", TRANSPORTS)
 def test_an_old_incarnation_that_goes_on_ends_itself(transport: Transport, tmp_path: Path) -> None:
     file = tmp_path / "topology.yaml"

@@ -10,7 +10,7 @@ import pytest
 from tests.live.running import PATIENCE_S, Launched, zactor
 from zactor.message import Message
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 TOPOLOGY = """\
 name: bank
@@ -106,7 +106,6 @@ def seen(launched: Launched, more_than: int) -> tuple[int, int, int]:
     return asyncio.run(main())
 
 
-@pytest.mark.extra
 def test_no_field_is_misread_while_processes_of_two_versions_talk(tmp_path: Path) -> None:
     write(tmp_path, 0)
     with Launched(tmp_path, TOPOLOGY) as launched:
@@ -122,7 +121,6 @@ def test_no_field_is_misread_while_processes_of_two_versions_talk(tmp_path: Path
     assert "undecodable" not in logged
 
 
-@pytest.mark.extra
 def test_a_restart_says_before_whom_it_will_not_understand(tmp_path: Path) -> None:
     write(tmp_path, 0)
     with Launched(tmp_path, TOPOLOGY) as launched:

@@ -11,7 +11,7 @@ import pytest
 from tests.live.conftest import runtime  # noqa: F401 - a fixture of every test
 from tests.live.running import zactor
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 ORDERS = """
 from zactor import Actor, Message, Refused, on
@@ -108,7 +108,6 @@ def project(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return tmp_path
 
 
-@pytest.mark.extra
 def test_files_of_one_name_serve_programs_and_all_commands(project: Path) -> None:
     zactor("up", "-d", "shop.yaml", folder=project)
     try:

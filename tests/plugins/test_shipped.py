@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.extra
+
 MINE = "from zactor import Actor\nfrom .words import WORD\nprint('loaded')\nclass Mine(Actor): pass\n"
 LOOSE = {"nodes/mine.py": MINE, "nodes/words.py": "WORD = 5", "nodes/no_kind/__init__.py": "raise SystemExit(9)"}
 PACKAGE = LOOSE | {"nodes/__init__.py": "from .mine import WORD"}
@@ -30,7 +32,6 @@ def printed(folder: Path, files: dict[str, str], *lines: str) -> list[str]:
     return done.stdout.split()
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("other", OTHERS)
 @pytest.mark.parametrize("place", [0, 99], ids=["before", "behind"])
 @pytest.mark.parametrize("step", [1, -1], ids=["ours first", "theirs first"])
@@ -42,7 +43,6 @@ def test_both_are_imported_and_each_module_once(other: str, place: int, step: in
     assert printed(tmp_path, files, path, *[OURS, theirs][::step], show) == ["loaded", "5", "hello.Greet", "True"]
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("files", [LOOSE, PACKAGE], ids=["folder", "package"])
 def test_a_kind_in_a_folder_called_nodes_is_the_class_that_programs_import(
     files: dict[str, str], tmp_path: Path
@@ -55,14 +55,12 @@ def test_a_kind_in_a_folder_called_nodes_is_the_class_that_programs_import(
     ]
 
 
-@pytest.mark.extra
 def test_the_other_package_does_not_run_unless_it_is_used(tmp_path: Path) -> None:
     path = "import sys; sys.path.append('.')"
 
     assert printed(tmp_path, {"nodes.py": "print('loaded')"}, path, "from nodes import kv", OURS) == []
 
 
-@pytest.mark.extra
 def test_a_file_that_can_stand_alone_names_its_messages(tmp_path: Path) -> None:
     text = "from zactor import Actor, Message\nclass Mine(Actor): pass\nclass Ping(Message[None]): pass"
     files = {"nodes/__init__.py": "", "nodes/mine.py": text}
@@ -71,7 +69,6 @@ def test_a_file_that_can_stand_alone_names_its_messages(tmp_path: Path) -> None:
     assert printed(tmp_path, files, OURS, find, "from nodes.mine import Ping; print(Ping.wire)") == ["mine.Ping"]
 
 
-@pytest.mark.extra
 def test_three_of_that_name_work_in_one_program(tmp_path: Path) -> None:
     files = PACKAGE | {"site/nodes.py": "THEIRS = 7"}
     find = "import sys, pathlib; sys.path.append('site'); registry.find('./nodes/mine.py:Mine', pathlib.Path.cwd())"

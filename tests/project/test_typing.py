@@ -12,6 +12,8 @@ from pathlib import Path
 import mypy.api
 import pytest
 
+pytestmark = pytest.mark.extra
+
 GOOD = """\
 from collections.abc import AsyncIterator
 from zactor.message import Stream
@@ -214,7 +216,6 @@ def _mypy(folder: Path, program: str) -> tuple[str, int]:
     return report, status
 
 
-@pytest.mark.extra
 def test_mypy_knows_the_type_of_an_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
 
@@ -223,7 +224,6 @@ def test_mypy_knows_the_type_of_an_answer(tmp_path: Path, monkeypatch: pytest.Mo
     assert (status, report.splitlines()) == (0, ["Success: no issues found in 1 source file"])
 
 
-@pytest.mark.extra
 def test_mypy_refuses_each_mistake_on_its_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
 
@@ -250,7 +250,6 @@ def _pyright(folder: Path, program: str) -> str:
     return done.stdout
 
 
-@pytest.mark.extra
 def test_pyright_knows_the_type_of_an_answer_and_refuses_each_mistake_on_its_line(tmp_path: Path) -> None:
     good = _pyright(tmp_path, GOOD)
     bad = _pyright(tmp_path, BAD)
@@ -262,7 +261,6 @@ def test_pyright_knows_the_type_of_an_answer_and_refuses_each_mistake_on_its_lin
     assert found - unchecked == _wrong_lines() - unchecked, bad
 
 
-@pytest.mark.extra
 def test_the_vocabulary_has_no_other_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
 

@@ -13,6 +13,8 @@ from tests.project.test_installing import GROUPS, lowest, required
 from tests.support.pythons import HOW_TO_GET_ONE, ROOT, by_version, environment, outside_of_pytest
 from zactor.cli.commands.doctor import PYTHON_TESTED
 
+pytestmark = pytest.mark.extra
+
 HARMLESS_WARNINGS = (
     "It looks like `register_random`",  # Hypothesis counts references, of which Python 3.14 makes fewer
     "Module globals is missing a __spec__.loader",  # tests make modules from texts
@@ -31,7 +33,6 @@ def run_gate_tests(python, part, *options):
     assert subprocess.run(command, cwd=ROOT, env=outside_of_pytest(), stdin=subprocess.DEVNULL).returncode == 0
 
 
-@pytest.mark.extra
 @PARTS
 def test_the_tests_of_the_gate_pass_on_the_newest_python(part):
     version, python = max(by_version().items())
@@ -42,7 +43,6 @@ def test_the_tests_of_the_gate_pass_on_the_newest_python(part):
     run_gate_tests(environment("newest", python, wanted), part, *(f"-Wignore:{text}" for text in HARMLESS_WARNINGS))
 
 
-@pytest.mark.extra
 @PARTS
 def test_the_tests_of_the_gate_pass_with_the_lowest_libraries(part):
     own = lowest("fsspec", "http", "pydantic-ai", "s3", "view")

@@ -8,13 +8,14 @@ from tests.support.trials import ROOT
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.extra
+
 TRIALS = ROOT / "configs" / "trials"
 ALL = [f"{system}half-faults-trial.yaml" for system in ("", "raft-", "paxos-", "files-")]
 HALF_FAULTS = {"cut_journal", "flip_copies", "slow_disk", "stall_disk", "busy", "wrong_clock"}
 
 
 @pytest.mark.parametrize("trial", ALL)
-@pytest.mark.extra
 def test_a_trial_draws_all_half_faults_and_a_seed_counts(trial: str) -> None:
     topology = load(TRIALS / trial)
 

@@ -10,10 +10,11 @@ import pytest
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.extra
+
 TRIAL = Path(__file__).parents[2] / "configs" / "trials" / "files-trial.yaml"
 
 
-@pytest.mark.extra
 def test_clients_get_on_without_who_is_away() -> None:
     topology = load(TRIAL)
     plans = (plan_of(topology, seed) for seed in count(1))

@@ -10,6 +10,8 @@ import pytest
 
 from tests.docs.pages import page_of
 
+pytestmark = pytest.mark.extra
+
 PAGE = page_of("testing")
 
 STORY_SHOWN = 12
@@ -27,12 +29,10 @@ def example(pytester: pytest.Pytester) -> pytest.Pytester:
     return pytester
 
 
-@pytest.mark.extra
 def test_the_example_passes(example: pytest.Pytester) -> None:
     example.runpytest_subprocess().assert_outcomes(passed=4)
 
 
-@pytest.mark.extra
 def test_its_failure_is_shown_as_it_is(example: pytest.Pytester, golden: Callable[[Path, str], None]) -> None:
     page = PAGE.read_text()
     command = _CONSOLE.search(page)

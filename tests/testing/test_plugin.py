@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+pytestmark = pytest.mark.extra
+
 TESTS = """
 from zactor import Actor, Message, on
 from zactor.testing import Simulated, Stage
@@ -63,7 +65,6 @@ def suite(pytester: pytest.Pytester) -> pytest.Pytester:
     return pytester
 
 
-@pytest.mark.extra
 def test_a_failure_shows_what_happened(suite: pytest.Pytester) -> None:
     result = suite.runpytest_subprocess("-k", "virtual")
 
@@ -74,7 +75,6 @@ def test_a_failure_shows_what_happened(suite: pytest.Pytester) -> None:
     result.stdout.no_fnmatch_line("*zactor: seed*")
 
 
-@pytest.mark.extra
 def test_a_handler_that_raises_is_shown_with_its_place(suite: pytest.Pytester) -> None:
     result = suite.runpytest_subprocess("-k", "failure")
 
@@ -83,7 +83,6 @@ def test_a_handler_that_raises_is_shown_with_its_place(suite: pytest.Pytester) -
     )
 
 
-@pytest.mark.extra
 def test_what_a_probe_did_not_expect_is_named(suite: pytest.Pytester) -> None:
     result = suite.runpytest_subprocess("-k", "probe")
 
@@ -91,7 +90,6 @@ def test_what_a_probe_did_not_expect_is_named(suite: pytest.Pytester) -> None:
     result.stdout.no_fnmatch_line("*raise AssertionError*")
 
 
-@pytest.mark.extra
 def test_each_seed_is_a_test(suite: pytest.Pytester) -> None:
     result = suite.runpytest_subprocess("-k", "simulated", "--zactor-seeds", "4")
 
@@ -104,7 +102,6 @@ def test_each_seed_is_a_test(suite: pytest.Pytester) -> None:
     )
 
 
-@pytest.mark.extra
 def test_the_command_that_is_shown_runs_it_again(suite: pytest.Pytester) -> None:
     again = suite.runpytest_subprocess("test_echo.py::test_simulated[seed-3]", "--zactor-seed", "3")
     assert again.ret == pytest.ExitCode.TESTS_FAILED
@@ -113,7 +110,6 @@ def test_the_command_that_is_shown_runs_it_again(suite: pytest.Pytester) -> None
     result.stdout.fnmatch_lines(["run it again with: pytest 'test_echo.py::test_parametrized?7?'"])
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize(
     ("options", "text"),
     [
@@ -129,7 +125,6 @@ def test_seeds_that_cannot_be_meant_are_refused(suite: pytest.Pytester, options:
     result.stderr.fnmatch_lines([text])
 
 
-@pytest.mark.extra
 def test_who_does_not_use_it_loads_no_kernel_and_no_socket(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -146,7 +141,6 @@ def test_who_does_not_use_it_loads_no_kernel_and_no_socket(pytester: pytest.Pyte
     pytester.runpytest_subprocess("-p", "no:anyio").assert_outcomes(passed=1)
 
 
-@pytest.mark.extra
 def test_who_uses_it_loads_no_socket_either(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -162,7 +156,6 @@ def test_who_uses_it_loads_no_socket_either(pytester: pytest.Pytester) -> None:
     pytester.runpytest_subprocess("-p", "no:anyio").assert_outcomes(passed=1)
 
 
-@pytest.mark.extra
 def test_a_clock_that_the_first_test_has_frozen_is_guarded_in_the_next(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -13,6 +13,8 @@ import pytest
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.read import read
 
+pytestmark = pytest.mark.extra
+
 
 def patterns(count: int) -> str:
     nodes = "".join(f"  n{each}: {{kind: hello.greeter, replicas: 50}}\n" for each in range(count))
@@ -31,7 +33,6 @@ def calls(text: str) -> int:
     return pstats.Stats(profile).total_calls
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("shape", [patterns, misspelt_links])
 def test_four_times_the_nodes_take_about_four_times_the_calls(shape: Callable[[int], str]) -> None:
     calls(shape(1))

@@ -14,6 +14,8 @@ from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.trials.recorded_sim import run_recorded
 
+pytestmark = pytest.mark.extra
+
 FILES = Path(__file__).parents[2] / "configs" / "trials" / "files-trial.yaml"
 
 NEMESIS = """
@@ -39,7 +41,6 @@ def replayed(capsys: pytest.CaptureFixture[str], node: str, folder: Path) -> lis
     return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
 
 
-@pytest.mark.extra
 def test_every_incarnation_of_every_process_does_the_same_again(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -56,14 +57,12 @@ def test_every_incarnation_of_every_process_does_the_same_again(
         assert sum(each["outputs"] for each in outcomes) > 100, node
 
 
-@pytest.mark.extra
 def test_a_recorded_run_is_the_same_run(tmp_path: Path) -> None:
     topology = stage.topology()
 
     assert run_recorded(topology, stage.plan(topology), tmp_path / "run").trace == stage.run(topology).trace
 
 
-@pytest.mark.extra
 def test_a_run_takes_the_place_of_the_one_before_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run_recorded(stage.topology(), stage.plan(stage.topology()), tmp_path / "run")
     before = replayed(capsys, "register", tmp_path / "run")
@@ -74,7 +73,6 @@ def test_a_run_takes_the_place_of_the_one_before_it(tmp_path: Path, capsys: pyte
     assert len(replayed(capsys, "register", tmp_path / "run")) == 1
 
 
-@pytest.mark.extra
 def test_the_log_of_a_run_is_shown_as_any_other(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run_recorded(stage.topology(), stage.plan(stage.topology()), tmp_path / "run")
 
@@ -84,7 +82,6 @@ def test_the_log_of_a_run_is_shown_as_any_other(tmp_path: Path, capsys: pytest.C
     assert sorted(events, key=lambda event: event["hlc"]) == events
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("faults", ["", "{at: 100ms, do: step, node: register, by: -3s}"])
 def test_a_trace_warns_of_its_times_if_a_fault_has_set_a_clock(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], faults: str

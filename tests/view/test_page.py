@@ -23,7 +23,7 @@ from tests.view.runs import NASTY, Go, record
 from zactor.debug.run import RunFolder
 from zactor.message import format_id
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 
 @pytest.fixture(scope="module")
@@ -54,7 +54,6 @@ def card(page: Page, node: str) -> Locator:
     return page.locator(f".card[data-key='{node}']")
 
 
-@pytest.mark.extra
 def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, place: Place, tmp_path: Path) -> None:
     assert place.shell("zactor up -d bank.yaml").code == 0
     server = place.start("exec zactor view")
@@ -99,7 +98,6 @@ def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, plac
     assert (server.communicate()[1], server.returncode) == (b"", 130)
 
 
-@pytest.mark.extra
 def test_a_failing_seed_shows_two_leaders(browser: Browser, place: Place, tmp_path: Path) -> None:
     with broken("who voted votes again for another"):
         for seed in range(1, 21):
@@ -117,7 +115,6 @@ def test_a_failing_seed_shows_two_leaders(browser: Browser, place: Place, tmp_pa
         picture(page, tmp_path, "raft-2-two-leaders")
 
 
-@pytest.mark.extra
 def test_counts_ids_and_times_are_those_of_the_recording(browser: Browser, place: Place, tmp_path: Path) -> None:
     messages = RunFolder(record(tmp_path, Go(count=1500), Go(count=0))).messages
     with opened(browser, one_file(place, tmp_path)) as page:
@@ -148,7 +145,6 @@ def test_counts_ids_and_times_are_those_of_the_recording(browser: Browser, place
         expect(page.locator("#counts")).to_contain_text("1 of 3,012")
 
 
-@pytest.mark.extra
 def test_keys_reach_everything_and_a_screen_reader_hears_it(browser: Browser, place: Place, tmp_path: Path) -> None:
     with opened(browser, one_file(place, record(tmp_path, Go(count=1))) + "#from=x&to=1e99&m=9.9.9&at=y") as page:
         page.keyboard.press("t")
@@ -165,7 +161,6 @@ def test_keys_reach_everything_and_a_screen_reader_hears_it(browser: Browser, pl
         assert not re.findall(r"- (?:button|combobox|searchbox|tab|img):?$", page.locator("body").aria_snapshot(), re.M)
 
 
-@pytest.mark.extra
 def test_text_stays_text_also_on_a_phone(browser: Browser, place: Place, tmp_path: Path) -> None:
     shown = NASTY.replace("\u202e", "\\u202e")
     with opened(browser, one_file(place, record(tmp_path, Go(count=2, text=NASTY))), **PHONE) as page:
@@ -184,7 +179,6 @@ def test_text_stays_text_also_on_a_phone(browser: Browser, place: Place, tmp_pat
         expect(page.locator("img")).to_have_count(0)
 
 
-@pytest.mark.extra
 def test_the_server_answers_only_with_its_token(place: Place, tmp_path: Path) -> None:
     server = place.start(f"exec zactor view {record(tmp_path, Go(count=1))}")
     address = urlsplit(lines_until(server, bool)[0])

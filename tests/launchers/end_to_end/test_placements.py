@@ -17,6 +17,8 @@ from zactor.errors import ActorStopped, ConnectionLost, Failure, UserError
 from zactor.plugins import registry
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.extra
+
 LIVE = [pytest.param(each, marks=pytest.mark.live) for each in ("apart", "shared", "inline")]
 PLACEMENTS = [*LIVE, "simulated apart", "simulated shared"]
 
@@ -108,7 +110,6 @@ def message(project: Path, name: str, **fields: object) -> Any:
     return registry.load(f"./till_messages.py:{name}", project)(**fields)
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("placement", PLACEMENTS)
 def test_imports_and_the_ends_of_nodes_are_the_same_everywhere(
     project: Path, placement: str, simulated: Simulated
@@ -139,7 +140,6 @@ def test_imports_and_the_ends_of_nodes_are_the_same_everywhere(
             run.until(lambda: tax("done") == 25)
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("placement", PLACEMENTS)
 def test_a_node_gets_the_module_beside_its_file_or_is_refused(
     project: Path, placement: str, simulated: Simulated

@@ -24,7 +24,7 @@ from zactor.clients.blocking import AsyncClient, Client
 from zactor.launchers.control import IsThere, with_image
 from zactor.live.cow_snapshot import IMAGES, Image
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 CHAIN = f"""\
 name: chain
@@ -77,7 +77,6 @@ async def save(launched: Launched, where: str) -> Path:
     return launched.folder / where
 
 
-@pytest.mark.extra
 def test_all_nodes_are_saved_as_they_are_at_one_moment(tmp_path: Path) -> None:
     """Each number comes to the first notebook, then to the second, then to the third: so none is ahead of another."""
     known = 0
@@ -110,7 +109,6 @@ def tell(launched: Launched, number: int) -> None:
             client.ask(name, word("Note")(number=number))
 
 
-@pytest.mark.extra
 def test_a_save_that_is_given_up_leaves_nothing_behind(tmp_path: Path) -> None:
     def work(_number: int, _is_there: IsThere) -> None:
         tell(launched, 2)
@@ -125,7 +123,6 @@ def test_a_save_that_is_given_up_leaves_nothing_behind(tmp_path: Path) -> None:
         eventually(lambda: tried("save", "saved", folder=tmp_path).returncode == 0)
 
 
-@pytest.mark.extra
 def test_an_image_stays_what_it_is_when_its_nodes_are_killed_stopped_and_started(tmp_path: Path) -> None:
     def work(number: int, is_there: IsThere) -> None:
         tell(launched, 2)
@@ -153,7 +150,6 @@ def restored(folder: Path, topology: str) -> Launched:
     return Launched(elsewhere, topology)
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 def test_every_put_that_was_answered_before_a_save_is_there_when_it_is_restored(tmp_path: Path, algorithm: str) -> None:
     answered: dict[bytes, bytes] = {}
@@ -196,7 +192,6 @@ def test_every_put_that_was_answered_before_a_save_is_there_when_it_is_restored(
         eventually(lambda: agree(launched))
 
 
-@pytest.mark.extra
 def test_files_that_were_put_before_a_save_are_whole_when_it_is_restored(tmp_path: Path) -> None:
     rng = random.Random(1)
     numbers = itertools.count()

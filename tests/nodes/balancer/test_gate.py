@@ -14,7 +14,7 @@ import zmq
 from tests.live.running import PATIENCE_S, Launched, command, eventually, private_runtime
 from zactor.message import MESSAGE_SIZE_MAX
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 TOPOLOGY = """\
 name: gate
@@ -88,7 +88,6 @@ def programs(launched: Launched, runtime: Path) -> Iterator[Programs]:
     eventually(lambda: not found.status()["workers"])
 
 
-@pytest.mark.extra
 def test_each_is_served_in_its_own_words(programs: Programs) -> None:
     worker, client = programs.worker(), programs.socket(zmq.REQ)
     client.send(b"tea")
@@ -112,7 +111,6 @@ def test_each_is_served_in_its_own_words(programs: Programs) -> None:
         assert old.recv_multipart()[2:] == [answer]
 
 
-@pytest.mark.extra
 def test_what_goes_wrong_is_said_at_once(programs: Programs) -> None:
     client = programs.socket()
     client.send(bytes(MESSAGE_SIZE_MAX + 1))
@@ -137,7 +135,6 @@ def crowd_error(programs: Programs) -> bytes:
     return f"{worker['name']}: Burnt: no tea".encode()
 
 
-@pytest.mark.extra
 def test_a_worker_that_dies_is_missed_at_once(programs: Programs) -> None:
     worker, client = programs.worker(), programs.socket()
     client.send(b"tea")
@@ -165,7 +162,6 @@ def cook(worker: zmq.Socket[bytes], dishes: int) -> None:
         idle = 0 if rest else idle + 1
 
 
-@pytest.mark.extra
 def test_majordomo_s_asynchronous_client_gets_all_its_answers(programs: Programs) -> None:
     """As `mdclient2` of the ZeroMQ guide: it sends all requests, here before there is a worker, and then counts."""
     count, address = 5_000, f"{programs.address}.crowd"
@@ -182,7 +178,6 @@ def test_majordomo_s_asynchronous_client_gets_all_its_answers(programs: Programs
     assert answers == [[b"", b"MDPC01", b"crowd", b"%d" % number] for number in range(count)]
 
 
-@pytest.mark.extra
 def test_req_sockets_that_check_whose_answer_it_is_are_answered_also_behind_a_proxy(programs: Programs) -> None:
     worker = programs.worker()
     client, front, back = programs.socket(zmq.REQ, "inproc://front"), programs.socket(zmq.ROUTER), programs.socket()

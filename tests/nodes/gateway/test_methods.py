@@ -9,6 +9,8 @@ import pytest
 
 from tests.nodes.gateway.serving import gateway, served
 
+pytestmark = pytest.mark.extra
+
 SOURCE = '''\
 from collections.abc import AsyncIterator
 from zactor import Actor, Message, method, on
@@ -41,7 +43,6 @@ class Notes(Actor):
 '''
 
 
-@pytest.mark.extra
 def test_a_method_is_an_ordinary_message(tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(SOURCE)
     nodes = {

@@ -8,15 +8,15 @@ from tests.support.trials import ROOT, verdict_of
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.extra
+
 TRIAL = ROOT / "configs" / "trials" / "ptp-trial.yaml"
 
 
-@pytest.mark.extra
 def test_a_seed_finds_nothing_wrong() -> None:
     assert verdict_of(TRIAL) == ("ok", "")
 
 
-@pytest.mark.extra
 def test_of_several_primary_clocks_one_leads_in_the_end() -> None:
     topology = load(TRIAL, overrides=["master.clock_class=6"])
 

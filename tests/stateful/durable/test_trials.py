@@ -16,8 +16,9 @@ from zactor.sim.runner import plan_of, run
 from zactor.topology.model import Instance
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.extra
 
-@pytest.mark.extra
+
 def test_a_seed_finds_nothing_wrong_and_each_life_of_a_durable_actor_replays(tmp_path: Path) -> None:
     topology = load(ROOT / "configs" / "trials" / "durable-trial.yaml")
     tapes: list[tuple[MemoryRecording, list[str]]] = []

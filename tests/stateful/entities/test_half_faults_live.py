@@ -14,7 +14,7 @@ from tests.cli.transcript import Place
 from tests.stateful.entities.workers import Work
 from zactor import Client, Failure
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 TOPOLOGY = "name: halves\nnodes:\n  box: {kind: ./workers.py:Worker, copies: 3, shards: 1, record: off}\n"
 KEYS = [f"box:k{number}" for number in range(4)]
@@ -43,7 +43,6 @@ def running():
         place.close()
 
 
-@pytest.mark.extra
 def test_a_handler_that_blocks_the_loop_deposes_nobody_and_is_named(running):
     place, client = running
     term = json.loads(do(place, "ps box --json"))["term"]
@@ -66,7 +65,6 @@ def damage(file: Path, how: str, older: bytes) -> None:
         file.write_bytes({"cut": content[: end * 2 // 3], "emptied": b"", "older": older}[how])
 
 
-@pytest.mark.extra
 @pytest.mark.parametrize("how", ["cut", "flipped", "emptied", "older", "removed"])
 @pytest.mark.parametrize("pattern", ["journal.*", "snapshot.[0-9]*", "length", "copy"])
 def test_one_damaged_file_of_one_copy_loses_no_answered_write_while_another_copy_lags(running, pattern, how):

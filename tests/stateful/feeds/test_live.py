@@ -16,7 +16,7 @@ from tests.support.older import ROOT, python_with
 from zactor import Client, ConnectionLost, Forbidden, Missed, Reset, WrongOffset
 from zactor.kernel.connections.rights import Rights
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.extra]
 
 CODE = """
 import os, time
@@ -98,7 +98,6 @@ def counted(client: Client, feed: str, after: int = 0) -> dict[int, object]:
     return found
 
 
-@pytest.mark.extra
 def test_commands_print_a_feed_and_a_key_needs_the_right_watch(place, monkeypatch):
     (place.folder / "topology.yaml").write_text(TOPOLOGY + "hosts: {a: {address: 127.0.0.1}}")
     zactor(place, "workflow follow runs:1", 5)
@@ -129,7 +128,6 @@ def test_commands_print_a_feed_and_a_key_needs_the_right_watch(place, monkeypatc
                 next(writer.follow(feed, timeout_s=PATIENCE_S))
 
 
-@pytest.mark.extra
 def test_steps_that_flood_or_die_lose_no_item_and_all_replays(place):
     zactor(place, "up -d --timeout 60s --record full")
     after = 0
@@ -151,7 +149,6 @@ def test_steps_that_flood_or_die_lose_no_item_and_all_replays(place):
         assert "as recorded" in zactor(place, f"replay {target}")
 
 
-@pytest.mark.extra
 def test_items_are_saved_restored_moved_and_purged(place):
     zactor(place, "up -d --timeout 60s")
     with Client("fed") as client:
@@ -180,7 +177,6 @@ def test_items_are_saved_restored_moved_and_purged(place):
         assert place.shell(search).out == ""
 
 
-@pytest.mark.extra
 def test_code_that_cannot_read_the_feed_of_a_run_is_refused_until_the_state_is_upgraded(place):
     source = place.folder / "counting.py"
     renamed = CODE.replace("Token", "Word")
@@ -226,7 +222,6 @@ class Run(Workflow):
 """
 
 
-@pytest.mark.extra
 def test_readers_go_on_while_shards_move_to_another_process_and_back(place):
     def up(replicas: int) -> None:
         node = f"{{kind: './counting.py:Run', shards: 2, replicas: {replicas}}}"
@@ -272,7 +267,6 @@ class Room(Actor, durable=True, keyed=True):
 """
 
 
-@pytest.mark.extra
 def test_an_older_leader_keeps_a_feed_and_says_that_it_cannot_serve_it(place, tmp_path_factory, tmp_path):
     installed = tmp_path / "installed"
     installed.symlink_to(Path(python_with("0.2.0", tmp_path_factory)).parent)

@@ -11,10 +11,11 @@ from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.stateful.feeds.messages import ReadFeed
 
+pytestmark = pytest.mark.extra
+
 SEGMENT = 1 << 16
 
 
-@pytest.mark.extra
 def test_a_replay_begins_at_a_checkpoint_although_a_reader_always_waits(tmp_path):
     virtual = Virtual(7)
     for process in ("p", "q"):

@@ -20,6 +20,8 @@ import pytest
 from tests.bench.durable.rows import POSTGRES
 from tests.stateful.limits.test_site import EXAMPLE, PATIENCE_S, Database, wait_for
 
+pytestmark = pytest.mark.extra
+
 TENANTS = ("acme", "wrong", "zenith")
 JOBS = 45
 RETRY_AFTER_S = 3
@@ -99,7 +101,6 @@ class Site:
         return json.loads(self.zactor("ps", "crm", "--json").stdout)
 
 
-@pytest.mark.extra
 @pytest.mark.live
 @pytest.mark.skipif(not POSTGRES, reason="apt-get install postgresql")
 def test_the_operator_finds_the_cause_pauses_deploys_cancels_and_resumes(web_packages, tmp_path, monkeypatch):

@@ -14,6 +14,8 @@ import pytest
 from tests.live.running import PATIENCE_S, eventually
 from tests.nodes.gateway.serving import gateway, served
 
+pytestmark = pytest.mark.extra
+
 FILE = Path(__file__).with_name("crawler.py")
 NODES = {"crawls": {"kind": "./crawler.py:Crawler", "shards": 1}, "api": gateway("crawls.*", tokens=False)}
 KILLS = (50, 100, 150)
@@ -57,7 +59,6 @@ def site(monkeypatch):
 
 
 @pytest.mark.live
-@pytest.mark.extra
 def test_the_crawler_repeats_only_the_fetches_that_a_kill_has_cut(site):
     urls = [f"http://127.0.0.1:{site.server_port}/{number}" for number in range(200)]
     with served(NODES, FILE) as running, running.connect() as api:

@@ -6,8 +6,9 @@ import pytest
 
 from zactor import RunParked
 
+pytestmark = pytest.mark.extra
 
-@pytest.mark.extra
+
 def test_tasks_wake_each_other_a_quarter_of_a_million_times_without_an_event(runs):
     async def run(self, go):
         for _ in range(go.number):

@@ -15,6 +15,8 @@ from tests.stateful.workflows.agents.talks import scripted_model, text_of, with_
 from tests.support.ports import free_port
 from zactor.workflows.agents import Approval, ApprovalNeeded, ZactorDurability
 
+pytestmark = pytest.mark.extra
+
 CHAT = Path(__file__).parents[4] / "configs" / "chat"
 
 
@@ -26,7 +28,6 @@ def chat(ai, monkeypatch):
     return importlib.import_module("assistant")
 
 
-@pytest.mark.extra
 def test_a_question_that_the_model_refuses_leaves_the_conversation_unless_a_tool_was_called(ai, chat, virtual):
     from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
@@ -56,7 +57,6 @@ def test_a_question_that_the_model_refuses_leaves_the_conversation_unless_a_tool
     assert requests[-1] == ["Refund 17", "The tool call was denied.", "Hello"]
 
 
-@pytest.mark.extra
 def test_a_chat_that_is_crashed_at_every_await_says_all_once_and_pays_with_one_key(chat, simulated, monkeypatch):
     keys = []
     requests = []
@@ -99,7 +99,6 @@ def wait_for_text(tabs, text):
 
 
 @pytest.mark.live
-@pytest.mark.extra
 def test_two_tabs_show_the_same_whole_text_through_kills_and_stop_ends_the_request():
     from playwright.sync_api import sync_playwright
 

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.extra
 
-@pytest.mark.extra
+
 def test_zactor_passes_the_suite_for_durable_engines():
     words = [sys.executable, "-m", "pytest", "-q", Path(__file__).with_name("engine_suite.py")]
     done = subprocess.run(words, capture_output=True, text=True, timeout=600)

@@ -2,8 +2,9 @@
 
 import pytest
 
+pytestmark = pytest.mark.extra
 
-@pytest.mark.extra
+
 @pytest.mark.parametrize("size_kib", [899, 901])
 def test_the_result_of_a_tool_has_900_kib(talks, size_kib):
     agent = talks.agent({"fetch": {}}, "done")
