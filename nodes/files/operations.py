@@ -306,7 +306,7 @@ class RemoveSnapshot(Change, frozen=True, tag="unsnapshot"):
 
 # --- changes by id, which a mount makes. All are refused with `NotUpgraded` before `AllowIds`.
 class Guard(msgspec.Struct, frozen=True, array_like=True):
-    """What the sender of a change by id counts on.
+    """The conditions on which the sender of a change by id counts.
 
     `era` is the `Found.era` in which the ids were learnt, or 0 for any; otherwise `OtherEra`. A sender that holds locks
     names the session and the era in which it got them. If either is over, the change is refused with `LockLost`.

@@ -7,7 +7,7 @@ copies.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -73,8 +73,9 @@ class ArrayPiece(msgspec.Struct, eq=False):
 def bytes_of(array: Any) -> bytes:
     """Return the bytes of an array in C order. The bytes of an array that has arrived in a message are not copied."""
     base = array.base
-    if isinstance(base, bytes) and len(base) == array.nbytes and array.flags.c_contiguous:
-        return base
+    is_fixed = isinstance(base, bytes) and not array.flags.writeable  # an unpickled array writes into its `bytes`
+    if is_fixed and len(base) == array.nbytes and array.flags.c_contiguous:
+        return cast(bytes, base)
     if array.nbytes >= HUGE_BYTES_MIN:
         return _in_new_buffer(ArrayPiece({0: array}, array.nbytes))
     content: bytes = array.tobytes()

@@ -25,7 +25,7 @@ HOLDS_MAX = 16
 
 
 class Shown(NamedTuple):
-    """What the kernel gets about a node, and for how many seconds it may keep the name and the attributes."""
+    """The attributes of a node for the kernel, and for how many seconds the kernel may keep them and the name."""
 
     node: Node
     stat: Stat
