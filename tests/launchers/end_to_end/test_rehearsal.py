@@ -109,3 +109,25 @@ def test_each_fixed_address_becomes_a_free_port(written: str, given: str) -> Non
 def test_a_rehearsal_joins_no_multicast_group() -> None:
     with pytest.raises(UserError, match="joins no group"):
         free_address("udp://224.0.1.129%eth0:319,320")
+
+
+@pytest.mark.live
+@pytest.mark.extra
+def test_a_rehearsal_stays_one_when_its_state_is_deleted(tmp_path: Path) -> None:
+    (tmp_path / "desk.py").write_text(DESK)
+    (tmp_path / "topology.yaml").write_text("name: rehearsed\nnodes:\n  till: {kind: ./desk.py:Till}\n")
+
+    def run(line: str) -> str:
+        return zactor(*line.split(), folder=tmp_path, timeout_s=120).stdout.strip()
+
+    try:
+        for line in ("up -d", "ask till Add", "save monday", "down", "restore monday --rehearsal --dir drill"):
+            run(line)
+        run("down -t topology.yaml --dir drill --delete-state --yes")
+        run("up -d --dir drill")
+
+        assert run("ask till Add --dir drill") == "1"
+        assert tried("ask", "till", "Add", "-t", "rehearsed", folder=tmp_path).returncode == 5
+    finally:
+        tried("down", "--dir", "drill", folder=tmp_path)
+        tried("down", "-t", "topology.yaml", folder=tmp_path)

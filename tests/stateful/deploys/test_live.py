@@ -152,6 +152,19 @@ def test_the_code_that_ran_starts_a_save_on_a_new_disk_after_a_dropped_field(pro
     assert project.zactor("workflow result trips:1").out == "1\n"
 
 
+def test_a_restore_names_a_consent_that_was_given_after_its_save(project: Project) -> None:
+    project.edit("depot.py", *FIELD)
+    project.zactor("up --code")
+    put(project)
+    project.zactor("save before")
+    project.zactor("up --back --drop-field Line.unit")
+    project.zactor("save after")
+    project.zactor("down")
+
+    assert "may drop" not in project.zactor("restore after --yes").err
+    assert "boxes may drop Line.unit since an earlier `--drop-field`" in project.zactor("restore before --yes").err
+
+
 def test_the_way_back_over_an_upgrade_is_a_save(project: Project) -> None:
     put(project)
     project.zactor("save before")

@@ -23,6 +23,7 @@ from zactor.launchers.backup.forms import GivenSave, given_save
 from zactor.launchers.backup.hold import can_be_held, is_held
 from zactor.launchers.backup.restoring import check_kinds, memory_of
 from zactor.launchers.backup.transfer import ReplaceableState, places_of, targets
+from zactor.launchers.releases.dropped import consents_of
 from zactor.launchers.releases.store import FAILED, ReleaseStore, is_same, release_before
 from zactor.launchers.state.memory import forget, write_memory
 from zactor.storage.atomic import write_whole
@@ -86,6 +87,7 @@ def _replace(places: dict[str, ReplaceableState], given: GivenSave, wanted: Topo
         for name in places_of(path, wanted):
             places[name].add(path, [setback])
     store = ReleaseStore(home, say)
+    _warn_of_later_consents(store, given.head)
     store.keep_consents({**store.consents(), **given.head.dropped_fields})
     forget(home)  # the old memory would refuse the restored state as an older copy
     for place in places.values():
@@ -99,6 +101,17 @@ def _replace(places: dict[str, ReplaceableState], given: GivenSave, wanted: Topo
     write_memory(home, memory)
     if given.is_dealt:
         home.bar_older_versions()
+
+
+def _warn_of_later_consents(store: ReleaseStore, head: SaveHead) -> None:
+    """Name each field that a node may drop here, and of which the save may still have values."""
+    for node, fields in consents_of(store.accepted_if_whole(), store.consents()).items():
+        later = sorted(set(fields) - set(head.dropped_fields.get(node, ())))
+        if later and any(name.partition("/")[0] == node for name in head.nodes):
+            say(
+                f"{node} may drop {', '.join(later)} since an earlier `--drop-field`: code without such a field "
+                "discards the values that this save has of it; to keep them, start code that has the field"
+            )
 
 
 def _age_of(head: SaveHead) -> str:

@@ -55,6 +55,7 @@ from zactor.home.folders import (
     RemovedHome,
     Unreachable,
     command_name,
+    make_folder,
 )
 from zactor.live.collector import uncollected
 from zactor.system.support import CAN_FORK, require_hosts
@@ -460,6 +461,8 @@ def _delete_state(home: Home) -> None:
     from zactor.home.scratch import remove_abandoned
     from zactor.launchers.state.custodian import erase_on_hosts
     from zactor.launchers.state.memory import forget
+    from zactor.storage.atomic import write_whole
+    from zactor.storage.statefolder import REHEARSAL
 
     erase_on_hosts(home)
     if not (home.state.exists() or home.restored.exists()):
@@ -469,8 +472,12 @@ def _delete_state(home: Home) -> None:
         return
     try:
         with home.at_rest("being removed"):
+            is_rehearsal = home.is_rehearsal
             forget(home)
             shutil.rmtree(home.state)
+            if is_rehearsal:  # else its next start would take the clients of the real topology
+                make_folder(home.state)
+                write_whole(home.state / REHEARSAL, b"")
     except OSError as problem:
         raise UserError(f"{problem.filename} cannot be removed: {problem.strerror}") from None
     typer.echo(f"{home.name}: state removed")
