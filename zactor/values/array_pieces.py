@@ -75,7 +75,7 @@ def bytes_of(array: Any) -> bytes:
     base = array.base
     is_fixed = isinstance(base, bytes) and not array.flags.writeable  # an unpickled array writes into its `bytes`
     if is_fixed and len(base) == array.nbytes and array.flags.c_contiguous:
-        return cast(bytes, base)
+        return cast("bytes", base)
     if array.nbytes >= HUGE_BYTES_MIN:
         return _in_new_buffer(ArrayPiece({0: array}, array.nbytes))
     content: bytes = array.tobytes()

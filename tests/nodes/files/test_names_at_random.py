@@ -311,7 +311,7 @@ def test_the_namespace_says_what_the_model_says(seed: int) -> None:
     [
         (NameTree, "remove", "        self._prune(resolved.parent, time_ns)\n", ""),
         (NameTree, "rename", "        self._prune(resolved.parent, time_ns)\n", ""),
-        (NameTree, "_make_permanent", "folder.is_implied = False", "pass"),
+        (NameTree, "make_permanent", "folder.is_implied = False", "pass"),
         (ContentChanges, "prepare_path", " or change.expected is not None", ""),
         (ContentChanges, "compose", "if resolved.inode in parts:", "if False:"),
         (ContentChanges, "compose", "self._lifetimes.file_count -= len(parts)", "pass"),
