@@ -25,7 +25,7 @@ from zactor.errors import Refused, UserError
 from zactor.launchers.releases import gathering
 from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.remote import sources
-from zactor.plugins import kept_code, kept_imports, loaded_code, registry, searches, undeployed
+from zactor.plugins import kept_code, kept_imports, loaded_code, registry, undeployed
 from zactor.plugins.apart import apart, before_import
 from zactor.plugins.import_path import ImportPath
 from zactor.plugins.kept_code import DamagedCode, KeptCode, archive_of
@@ -431,10 +431,13 @@ def load(path):
 
 def loaded_by_path(folder: Path, name: str) -> tuple[str, str, dict[str, dict[str, Any]]]:
     before_import()
-    searches.listed.clear()  # this fork has the folders that earlier tests have listed
     kept_imports._began_ns = 2**62
     word = registry.module_of(folder / "app.py").load(str(folder / name))
-    return word, undeployed.warning(), {"files": loaded_code.loaded_files(0), "listed": loaded_code.listed_folders()}
+    report = {"files": loaded_code.loaded_files(0), "listed": loaded_code.listed_folders()}
+    own = next(each for each in (folder, folder.parent) if each.name.startswith("test_"))  # pytest's `tmp_path`
+    for key, by_path in report.items():  # this fork also has the projects of the tests before it
+        report[key] = {path: value for path, value in by_path.items() if Path(path).is_relative_to(own)}
+    return word, undeployed.warning(), report
 
 
 @pytest.mark.parametrize("has_bytecode", [False, True])
