@@ -23,7 +23,6 @@ from typing import ClassVar
 from zactor.actor import Actor, Down, NodeConfig, Up, Zone, on
 from zactor.errors import Corrupt
 from zactor.message import Envelope, Message
-from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.units import ByteSize, Duration, format_size
 
 from ..chunks import content_crc
@@ -354,7 +353,7 @@ class FileServer(Actor):
     async def drop_chunks(self, message: DropChunks) -> None:
         """Delete chunks that the leader has found to be garbage."""
         small = self._store.small_among(message.chunks)
-        if len(small) > 1 and not replays_rules_of_0_3(self.disk):  # after a merge there are hundreds
+        if len(small) > 1:  # after a merge there are hundreds
             self._guard.check_fence(message)
             await self._store.segments.drop_all(list(small))
             others = tuple([chunk for chunk in message.chunks if chunk not in small])

@@ -18,7 +18,6 @@ import msgspec
 
 from zactor.actor import Actor
 from zactor.errors import Corrupt, DiskFull
-from zactor.replication.former_rules import replays_rules_of_0_3
 
 from ..chunks import block_checksums
 from ..messages import READ_SIZE, Piece
@@ -319,8 +318,7 @@ class SegmentStore:
         self._is_blocked = False
         self._may_merge = True
         self._spare_max = max(room // ROOM_PARTS, size // SIZE_PARTS, RECORD_SIZE_MAX)
-        if not replays_rules_of_0_3(self._disk):
-            self._note_overdue(self._actor.now_ns())
+        self._note_overdue(self._actor.now_ns())
 
     def _note_overdue(self, now_ns: int) -> None:
         """Queue each segment with dropped chunks for a merge, once in `ERASE_EVERY_NS`."""

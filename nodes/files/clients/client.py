@@ -55,7 +55,7 @@ from ..operations import (
     TakeSnapshot,
     Usage,
 )
-from .download import ReadState, replays_0_3
+from .download import ReadState
 from .metadata import MetadataClient, NewFile, PutTarget
 from .reader import Reader as Reader
 from .small_files import SmallFiles
@@ -343,7 +343,7 @@ class FilesClient:
             try:
                 return content.stat, await reader.read(0, content.stat.size)
             except Replaced:
-                can_pin = self._metadata.level == "linearizable" and not replays_0_3(self._caller)
+                can_pin = self._metadata.level == "linearizable"
                 if can_pin and len(content.chunks) > 1:
                     return None
 

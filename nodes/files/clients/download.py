@@ -18,8 +18,6 @@ import msgspec
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.message import Ref
 from zactor.replication.client import Caller, RetryBudget, forget
-from zactor.replication.former_rules import replays_rules_of_0_3
-from zactor.storage.disk import Disk
 
 from ..chunks import bad_block, block_count, seal_crc, unpack_checksums
 from ..messages import BLOCK_SIZE, READ_SIZE, Piece, ReadChecksums, ReadChunk
@@ -187,7 +185,7 @@ class Download:
         if len(piece.content) != request.size:
             raise Corrupt(f"{where}: {len(piece.content)} bytes at {request.offset}; expected {request.size}")
         cached = self._state.checksums(chunk.chunk)
-        if cached is None and not replays_0_3(self._caller):
+        if cached is None:
             cached = loaded  # other reads may have evicted the checksums while the piece was on its way
         if cached is not None:
             expected = cached[first_block : first_block + block_count(request.size)]
@@ -218,12 +216,6 @@ class Download:
             failures.clear()
             request.chunk = located
         self._ask(request, request.copy + 1)
-
-
-def replays_0_3(caller: Caller) -> bool:
-    """Return whether the caller is replayed from a recording of 0.3.0 or before, whose reads had other rules."""
-    cell = getattr(caller, "_cell", None)  # only an actor is replayed
-    return cell is not None and replays_rules_of_0_3(Disk(cell))
 
 
 def _piece_requests(chunks: Iterable[Chunk], start: int, end: int) -> Iterator[PieceRequest]:

@@ -10,7 +10,7 @@ from zactor.replication.client import Caller
 
 from ..messages import FileGone, IsAFolder, NotAFolder, NotFound, Replaced
 from ..operations import Chunk, Content, Done, Found, GetFile, GetPinned, Pin, PinFile, Unpin
-from .download import Download, ReadState, Take, replays_0_3
+from .download import Download, ReadState, Take
 from .metadata import MetadataClient
 
 
@@ -142,7 +142,7 @@ class Reader:
 
     async def _without_name(self) -> Content | None:
         """Return the chunks of the pinned version, which has lost its name. None if the metadata server cannot tell."""
-        if self._is_pinned and not replays_0_3(self._caller):
+        if self._is_pinned:
             with suppress(Refused):  # an older server does not know the query, and the pin may be lost
                 return await self._metadata.query(GetPinned(self.stat.inode), Content)
         return None

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, encode
-from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.messages import Query
 
 from ..operations import AllowIds, AllowSharing, SetClock
@@ -41,12 +40,10 @@ class FormatUpgrade:
 
     def ask(self) -> None:
         """Begin an attempt, unless one is running or none is needed."""
-        actor = self._actor
-        if self._is_asking or actor.namespace.superblock.era:
+        if self._is_asking or self._actor.namespace.superblock.era:
             return
-        if not replays_rules_of_0_3(actor.disk):
-            self._is_asking = True
-            self._run_later(0.0, self._ask_now)
+        self._is_asking = True
+        self._run_later(0.0, self._ask_now)
 
     async def _ask_now(self) -> None:
         """Propose the latest upgrade that all replicas know."""
