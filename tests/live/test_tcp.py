@@ -5,6 +5,7 @@ Between two awaits only libzmq's threads run, as in a process whose handler bloc
 
 import asyncio
 import contextlib
+import select
 import socket
 
 import pytest
@@ -140,5 +141,27 @@ def test_a_client_is_answered_although_one_before_it_greeted_and_gave_up():
 
             send(member, b"hello")
             await assert_answered(inbox, member, 2)
+
+    asyncio.run(main())
+
+
+def test_a_frame_is_read_although_a_failed_send_has_taken_its_signal():
+    async def main():
+        with inbox_and_peers() as (inbox, gone, member, _):
+            inbox.connect(gone, b"gone", b"hello")
+            inbox.connect(member, b"member", b"hello")
+            await eventually_in_loop(lambda: inbox.read == 2)
+            outlet = inbox.outlets["gone"]
+            hang_up(gone)
+            await eventually_in_loop(lambda: "gone" not in inbox.outlets and not outlet.send(b"late", []))
+            signal = outlet.socket.fileno()
+            await eventually_in_loop(lambda: not select.select([signal], [], [], 0.05)[0])
+
+            send(member, b"hello")
+            assert select.select([signal], [], [], PATIENCE_S)[0]
+            while select.select([signal], [], [], 0)[0]:  # a send takes the signal at most once in a millisecond
+                assert not outlet.send(b"late", [])
+
+            await assert_answered(inbox, member, 3)
 
     asyncio.run(main())

@@ -147,7 +147,8 @@ class _Outlet:
             Bare.send(socket, last, NOBLOCK, len(last) < BORROWED_BYTES)
         except zmq.ZMQError:  # the queue is full, or a client has just gone
             return False
-        self._tcp.look_again(socket)
+        finally:  # a send that fails resets the edge, too
+            self._tcp.look_again(socket)
         return True
 
     def close(self, linger_ms: int) -> None:
