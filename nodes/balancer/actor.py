@@ -24,7 +24,6 @@ from zactor.context import Later
 from zactor.declarations import describe
 from zactor.errors import Failure, Overloaded, Refused, TooLarge
 from zactor.message import MESSAGE_SIZE_MAX, UNDECODABLE, Envelope, Message, Opaque, Refs, decoder
-from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.supervision import Supervision
 from zactor.units import ByteSize, Duration
@@ -127,12 +126,10 @@ class Broker(Actor):
         self.jobs_done = 0  # answered or refused by a worker
         self._is_ticking = False
         self._is_receiving = True  # False when `on_turn_end` has to begin the next `recv`
-        # True only in the replay of a recording of 0.3.0 or before, which must not get newer events and answers.
-        self._has_former_rules = replays_rules_of_0_3(self.disk)
         self._event_counts: Counter[str] = Counter()
         self._slow_readers = SlowReaders()
         self._policy_bugs = PolicyBugs(self)
-        self._drains = Drains(self, is_stored=not self._has_former_rules)
+        self._drains = Drains(self)
         self._drain_commands = DrainCommands(self)
         await self._drains.load()
         self._gate = BalancerGateway(self, has_keys=self.keys is True or is_beyond_loopback(self.listen))
@@ -265,7 +262,7 @@ class Broker(Actor):
             return
         self._event_counts[note.event] += 1
         count = self._event_counts[note.event]
-        if should_log(count) and not self._has_former_rules:
+        if should_log(count):
             name = next((name for name, each in self.services.items() if each is service), LINKED)
             self.log.warning(note.event, service=name or "linked workers", because=note.because, count=count)
 
@@ -348,7 +345,7 @@ class Broker(Actor):
         """
         settings = BalancerSettings(self.queue, self.queue_bytes, self.target, self.patience, expiry_ns)
         chosen = policy(self.policy)()
-        if self.policy not in BY_NAME and not self._has_former_rules:
+        if self.policy not in BY_NAME:
             chosen = CheckedPolicy(chosen, self._policy_bugs.report)
         core = Balancer(chosen, settings, self.rng, self.now_ns())
         self.all_queues.append(core)

@@ -89,7 +89,7 @@ class DrainCommands:
         present = [each for each, state in states.items() if state != "gone"]
         if name in present or (not message.is_draining and name in self._drains.all):
             return
-        away = ": it is away, and nothing was changed" if name in states and not self._broker._has_former_rules else ""
+        away = ": it is away, and nothing was changed" if name in states else ""
         raise Refused(f"{name} is no worker that is there{away}; there are: {', '.join(present) or 'nobody'}")
 
     def answer(self) -> None:
@@ -100,7 +100,7 @@ class DrainCommands:
         commands = self.unanswered
         self.unanswered = []
         for message, later in commands:
-            if not broker._has_former_rules and (because := self._why_failed(message)):
+            if because := self._why_failed(message):
                 later.fail(Refused(f"{message.worker} {because}"))
             elif message.is_draining and any(service.held_by(message.worker) for service in broker.all_queues):
                 self.unanswered.append((message, later))
@@ -122,14 +122,10 @@ class DrainCommands:
 
 
 class Drains:
-    """The stored drains of a balancer, by worker in `all`. `error` says why the last change is not on the disk.
+    """The stored drains of a balancer, by worker in `all`. `error` says why the last change is not on the disk."""
 
-    Without `is_stored` the drains are only in memory, as in the recordings of 0.3.0.
-    """
-
-    def __init__(self, broker: Broker, *, is_stored: bool) -> None:
+    def __init__(self, broker: Broker) -> None:
         self._broker = broker
-        self._is_stored = is_stored
         self.all: dict[str, StoredDrain] = {}
         self.error = ""
         self.is_saving = False
@@ -137,7 +133,7 @@ class Drains:
     async def load(self) -> None:
         """Read the drains. Raises `Refused` for a damaged file: to go on would give drained workers requests."""
         broker = self._broker
-        if not self._is_stored or await broker.disk._peek(FILE) is None:
+        if await broker.disk._peek(FILE) is None:
             return
         try:
             self.all = msgspec.json.decode(await broker.disk.read(FILE), type=_Stored).drains
@@ -167,8 +163,7 @@ class Drains:
         """End a worker's drain without an operator's command, and log why. Do nothing if the worker is not drained."""
         if name in self.all:
             self.remove(name)
-            if self._is_stored:
-                self._broker.log.info("worker_undrained", worker=name, because=because)
+            self._broker.log.info("worker_undrained", worker=name, because=because)
 
     def reported(self, name: str, run: str, incarnation: int) -> None:
         """Note which process a drained worker has when it joins. End the drain if it was stored for another process."""
@@ -181,7 +176,7 @@ class Drains:
 
     # --- the disk
     def _save(self) -> None:
-        if self._is_stored and not self.is_saving:
+        if not self.is_saving:
             self.is_saving = True
             self._go_on(self._writes(), None, None)
 

@@ -85,7 +85,7 @@ class ExternalWorkers:
     def on_message(self, dialect: WorkerDialect, address: Address, content: Frames) -> None:
         """Handle a worker's message. `content` is the frames behind the envelope."""
         routing_id = address[0]
-        if dialect is REQ and len(content) > 1 and content[1] and not self._broker._has_former_rules:
+        if dialect is REQ and len(content) > 1 and content[1]:
             content = [content[0], b"", *content[1:]]  # the worker has left out the empty frame behind the tag
         parsed = dialect.told(content)
         external = self.plain.get(routing_id) or self._majordomo.get(routing_id, {}).get(address)
@@ -187,7 +187,7 @@ class ExternalWorkers:
         attempt = self._attempts.get(tag)
         if attempt is None or attempt.external is not external or external.service is None:
             # An answer with a real tag is only late: another worker has got the request meanwhile.
-            if not tag.startswith(self.tag_prefix) and not broker._has_former_rules:
+            if not tag.startswith(self.tag_prefix):
                 self._gateway.drop_malformed(address[0], [tag, *body], external)
             return
         del self._attempts[tag]

@@ -58,9 +58,8 @@ class BalancerGateway:
         self.outbox: list[Frames] = []
         self.strangers = 0  # malformed messages
         self.untold = 0  # errors that were not sent to Majordomo clients
-        self.hint = ""  # for errors and the log: how plain workers come back after a restart
-        if not broker._has_former_rules:
-            self.hint = READY_AGAIN if has_keys else READY_AGAIN + BY_ROUTING_ID
+        # For errors and the log: how plain workers come back after a restart.
+        self.hint = READY_AGAIN if has_keys else READY_AGAIN + BY_ROUTING_ID
         self._has_keys = has_keys
         self._rights: dict[bytes, Frames] = {}  # by routing id
         self._open_numbers: dict[bytes, set[int]] = {}  # the numbers of the open requests, by routing id
@@ -68,7 +67,7 @@ class BalancerGateway:
         self._deferral_count = 0
         self.workers = ExternalWorkers(broker, self)
         # With keys, the owner of a routing id is unknown until the connection has sent a message.
-        self.returning = ReturningWorkers(broker, self.workers, is_enabled=not (has_keys or broker._has_former_rules))
+        self.returning = ReturningWorkers(broker, self.workers, is_enabled=not has_keys)
 
     async def open(self) -> None:
         """Listen for external programs, and let the plain workers from before a restart join again.
@@ -79,8 +78,7 @@ class BalancerGateway:
         await self.returning.load()
         listen = broker.zeromq._listen_with_keys if self._has_keys else broker.zeromq.listen
         address = await listen(broker.listen)
-        fields = {} if broker._has_former_rules else {"keys": self._has_keys, "note": self.hint}
-        broker.log.info("listening", address=address, **fields)
+        broker.log.info("listening", address=address, keys=self._has_keys, note=self.hint)
         self.returning.expect_all()
 
     def flush(self) -> None:
@@ -178,7 +176,7 @@ class BalancerGateway:
             return
         broker = self._broker
         text = b" ".join(frames[:4])[:100].decode("ascii", "backslashreplace")
-        worker = None if sender is None or broker._has_former_rules else sender.worker
+        worker = None if sender is None else sender.worker
         fields = {"worker": worker.name, "because": NO_ANSWER} if worker is not None and worker.held else {}
         broker.log.warning("not_understood", source=routing_id.hex(), message=text, count=self.strangers, **fields)
 

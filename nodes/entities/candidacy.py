@@ -18,7 +18,7 @@ from __future__ import annotations
 from nodes.raft.messages import RequestVote, TimeoutNow
 from zactor.message import Message
 from zactor.replication.doubts import TORN_PATIENCE_NS
-from zactor.replication.former_rules import replays_rules_of_0_3
+from zactor.stateful.former_rules import replays_rules_of_0_3
 from zactor.storage.length import EndDoubt
 
 from .census import Census

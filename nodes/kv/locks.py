@@ -8,7 +8,7 @@ A paused holder may still believe that it holds the lock. So the create revision
 which grows with each holder. The protected resource has to refuse lower tokens (`fenced.py`). For a change under
 `Lock.condition`, the store does this itself.
 
-Begin with `Lock._wait_for_turn`. Each check of `_replays_0_3` switches a newer rule off, for replays of old recordings.
+Begin with `Lock._wait_for_turn`.
 """
 
 from __future__ import annotations
@@ -18,8 +18,6 @@ from collections.abc import AsyncIterator
 
 from zactor.actor import Actor
 from zactor.errors import UserError
-from zactor.replication.former_rules import replays_rules_of_0_3
-from zactor.storage.disk import Disk
 from zactor.units import TimeSpan, to_seconds
 
 from . import operations as op
@@ -58,8 +56,6 @@ class Lock:
         self._has_key = False  # the key may be in the store, and belongs to this handle
         self._is_acquiring = False
         self._task: asyncio.Task[object] | None = None  # the task that has acquired the lock
-        door = self._client.door  # a durable actor refuses `disk`, and a user's setting may hide it
-        self._replays_0_3 = isinstance(door, Actor) and replays_rules_of_0_3(Disk(door._cell))
 
     @property
     def token(self) -> int:
@@ -120,7 +116,7 @@ class Lock:
         except BaseException as error:
             if self._has_key and not self._token:
                 self.lease.lock_keys.abandon(self._key)
-                if not isinstance(error, GeneratorExit) and not self._replays_0_3:
+                if not isinstance(error, GeneratorExit):
                     self._client.delete(self._key)  # sent once, since a cancelled task must not wait
             raise
         finally:
@@ -135,10 +131,10 @@ class Lock:
         until_ns = None if wait_s is None else self._client.door.now_ns() + int(to_seconds(wait_s) * 1e9)
         awaited = 0  # the create revision of the key for which this handle has waited last
         while (found := await self._predecessor(created)).item is not None:
-            if found.item.created == awaited and not self._replays_0_3:
+            if found.item.created == awaited:
                 await self._check_own(created)
             awaited = found.item.created
-            if self.lease.lock_keys.is_abandoned(found.item.key) and not self._replays_0_3:
+            if self.lease.lock_keys.is_abandoned(found.item.key):
                 await self._client.delete(found.item.key)
                 continue
             left_s = WATCH_WAIT_S if until_ns is None else (until_ns - self._client.door.now_ns()) / 1e9
@@ -150,32 +146,30 @@ class Lock:
             await self._client.changed(watch, min(left_s, self._look_s))
         own = await self._check_own(created)
         self._token = created
-        if own.value != value and not self._replays_0_3:
+        if own.value != value:
             await self.change_value(value)
         return True
 
     @property
     def _look_s(self) -> float:
         """The seconds until a waiter checks again whether its own lease has ended."""
-        if self._replays_0_3:
-            return WATCH_WAIT_S
         return min(LOOK_S_MAX, max(LOOK_S_MIN, self.lease.left_s))
 
     async def _queue_up(self, value: bytes) -> int:
         """Put this handle's key into the queue, unless the handle holds the lock. Return the key's create revision."""
         keys = self.lease.lock_keys
-        if self._has_key and not self._token and not self._replays_0_3:
+        if self._has_key and not self._token:
             await self._leave()  # the key of an attempt that has failed
         while True:
             if not self._has_key:
-                self._key = self._first_key if self._replays_0_3 else keys.take(self._first_key)
+                self._key = keys.take(self._first_key)
                 self._has_key = True
             done = await self._put_if_absent(value)
             (answer,) = done.answers
             if not isinstance(answer, op.Found) or answer.item is None:
                 self._token = 0
                 return done.revision
-            if self._token or self._replays_0_3:
+            if self._token:
                 return answer.item.created
             self._has_key = False  # another program with the same lease has this key, so the key stays reserved
 
@@ -196,7 +190,7 @@ class Lock:
     async def _check_own(self, created: int) -> op.Item:
         """Return the item of this handle's key. Raises `LeaseLost` if the key was deleted or abandoned."""
         own = await self._client.get(self._key)
-        if self.lease.lock_keys.is_abandoned(self._key) and not self._replays_0_3:
+        if self.lease.lock_keys.is_abandoned(self._key):
             raise LeaseLost(f"the lock {self.name!r} was released while this task waited for it")
         if own is None or own.created != created:
             self._token = 0
@@ -217,7 +211,7 @@ class Lock:
             # The waiting task still uses the key. The task fails at its next check of the key.
             self.lease.lock_keys.abandon(self._key)
             await self._client.delete(self._key)
-        elif self._has_key or self._replays_0_3:
+        elif self._has_key:
             await self._leave()
 
     async def _leave(self) -> None:

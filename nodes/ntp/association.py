@@ -92,7 +92,6 @@ class Association:
     - `udp` is the server's UDP address. While it is "", an actor is asked by ZeroMQ.
     - `frequency` is the frequency error of the local clock, as saved before a restart.
     - `own` is this client's reference id, by which a loop is found.
-    - `counts_refused` says whether `REFUSED_MAX` and `UDP_TRIES_MAX` apply. They do not in replays of old recordings.
     """
 
     def __init__(
@@ -106,7 +105,6 @@ class Association:
         udp: str = "",
         frequency: float = 0.0,
         own: int = 0,
-        counts_refused: bool = True,
     ) -> None:
         self.name = name
         self.reference_id = identity(udp or name)
@@ -117,7 +115,6 @@ class Association:
         self._offered_udp = ""
         self._own_reference_id = own
         self._bits = bits
-        self._counts_refused = counts_refused
 
         # The poll process (13).
         self._poll_min, self._poll_max = polls
@@ -172,7 +169,7 @@ class Association:
         if address != self._offered_udp:
             self._offered_udp = address
             self.udp_tries = 0
-        if self.udp_tries < UDP_TRIES_MAX or not self._counts_refused:
+        if self.udp_tries < UDP_TRIES_MAX:
             self.udp_tries += 1
             self.udp = address
 
@@ -301,7 +298,7 @@ class Association:
     @property
     def is_fit(self) -> bool:
         """Whether the server takes part in the selection: it is reachable and measured, and its responses are good."""
-        if self._counts_refused and self._refused_count >= REFUSED_MAX:
+        if self._refused_count >= REFUSED_MAX:
             return False
         return bool(self.reach) and self.estimator.is_ready and not self.is_denied
 

@@ -20,7 +20,6 @@ from zactor.clocks.steps import STEP_NS_MAX
 from zactor.context import Later
 from zactor.errors import UserError
 from zactor.message import Envelope, Message, Refs
-from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.units import Duration, UdpAddress
 
 from .association import Association
@@ -142,7 +141,6 @@ class NtpClient(Actor):
             udp=address,
             frequency=self._saved_frequency,
             own=identity(self.ref.name),
-            counts_refused=not replays_rules_of_0_3(self.disk),
         )
 
     @property

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from zactor.clocks.bounds import Exchange
 from zactor.message import Message, Ref
-from zactor.replication.former_rules import replays_rules_of_0_3
 
 from .messages import ONCE, Request, Response, Skew
 from .packet import STRATUM_MAX, to_ns
@@ -53,7 +52,7 @@ class SkewMeter:
 
         If that node is being measured already, `later` gets the result of the running measurement.
         """
-        if name in self._measurements and not replays_rules_of_0_3(self._client.disk):
+        if name in self._measurements:
             self._measurements[name].askers.append(later)
             return
         self._measurements[name] = _Measurement(Ref(name, drop=True), later)

@@ -17,7 +17,6 @@ from zactor.plugins.machines import code_of, machine_in, wrong_machine
 from zactor.replication import member
 from zactor.replication.batches import BULK_SIZE
 from zactor.replication.election_log import DISK_IS_FULL, IS_IN_DOUBT
-from zactor.replication.former_rules import replays_former_rules
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.lineage import Superseded
 from zactor.replication.log_pages import LogPage, ReadLog, with_machine
@@ -295,7 +294,7 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     def on_synced(self, write_id: int) -> None:
         """Go on after a sync. A scout may lead now, and its timeouts count from now, however long the sync took."""
-        if self._core is not None and self._core.scout is not None and not replays_former_rules(self.disk):
+        if self._core is not None and self._core.scout is not None:
             self._core.now_ns = self.now_ns()
         super().on_synced(write_id)
 

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, cast
 
 from zactor.errors import Failure, Refused, UserError
-from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.identity import new_identity
 from zactor.replication.messages import Unavailable
 
@@ -55,8 +54,7 @@ class Reconfiguring:
             if actor.now_ns() > until_ns:
                 raise Unavailable("the new acceptors were proposed, and have not promised anything yet")
             await actor.sleep(LOOK_S)
-        if not replays_rules_of_0_3(actor.disk):
-            await self._until_saved(until_ns)
+        await self._until_saved(until_ns)
         return tuple(map(self._parts.roster.node_of, quorums.acceptors))
 
     async def _until_saved(self, until_ns: int) -> None:
@@ -89,7 +87,7 @@ class Reconfiguring:
         for node in nodes:
             if not actor.may_accept(node):
                 raise Refused(f"{node} is no acceptor of this topology")
-            if node in self._parts.disk_space.full_nodes and not replays_rules_of_0_3(actor.disk):
+            if node in self._parts.disk_space.full_nodes:
                 raise Refused(f"{node} can accept nothing, since its disk is full; free some space first")
             progress = actor.core.leadership.progress.get(node)
             if progress is not None and progress.arrived + BEHIND_MAX < actor.core.slots.chosen:

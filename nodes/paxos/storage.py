@@ -16,7 +16,6 @@ import msgspec
 
 from zactor.errors import Corrupt, UserError
 from zactor.message import decoder, encode
-from zactor.replication.former_rules import replays_former_rules
 from zactor.replication.logfiles import PART_SIZE_MAX, LogFiles, UnusableLog, describe_missing
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
 from zactor.storage.disk import Disk
@@ -148,7 +147,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
         self._facts = (promised.number, *_UNUSED_FACTS)
         await self._note_doubt(is_lost=bool(lost_end), is_torn=bool(torn_size))
         # Older journals may be deleted, and only the length of the newest one is known from now on.
-        is_newest_empty = not records and not replays_former_rules(self._disk)
+        is_newest_empty = not records
         if journals[0] < self.snapshot_number or is_newest_empty or lost_end:
             await self._carry(self._journal, _records(PaxosSave(0, promised, chosen, tail)))
         await self._settle()

@@ -18,7 +18,6 @@ from zactor.plugins.machines import code_of, machine_in, wrong_machine
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.batches import decode_batch
 from zactor.replication.election_log import DISK_IS_FULL, IS_IN_DOUBT
-from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.idle_settings import idle_settings_of_member
 from zactor.replication.lineage import Superseded
@@ -226,8 +225,6 @@ class RaftPeer(ServingMember[Raft]):
         self.tell(ref, roster.stamped(message) if self._member_parts.lineage_guard.floor else message)
 
     def _explain(self, message: Message[None], target: str) -> None:
-        if isinstance(message, Vote) and not replays_rules_of_0_3(self.disk):
-            return  # each vote is logged anyway, with its reason
         if (explanation := explain(message)) is not None:
             event, fields = explanation
             self.log.info(event, to=target, **fields)

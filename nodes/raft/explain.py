@@ -24,11 +24,8 @@ def explain(message: Message[None]) -> tuple[str, dict[str, object]] | None:
             return "would_you_vote_asked", {**_end_of_log(message), "rule": "Raft thesis 9.6"}
         case RequestVote():
             return "vote_asked", {**_end_of_log(message), "rule": "Raft 5.2"}
-        case Vote(is_granted=True):
-            rule = "Raft thesis 9.6" if message.is_pre else "Raft 5.2: one vote in a term, for a log that is up to date"
-            return "vote_granted", {"term": message.term, "rule": rule}
         case Vote():
-            return "vote_refused", {"term": message.term, "rule": "Raft 5.1, 5.4.1"}
+            return None  # each vote is logged anyway, with its reason
         case AppendEntries(entries=()):
             return None
         case AppendEntries():

@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zactor.errors import Refused
-from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.replication.messages import NotLeader
 from zactor.units import format_duration
 
@@ -43,15 +42,13 @@ class Transfers:
         roster = self._parts.roster
         if node == actor.own_name:
             return node
-        is_checked = not replays_rules_of_0_3(actor.disk)
         if node:
             to = identity_of(raft.members, node, roster.node_of)
         else:
-            to = (is_checked and actor.best_voter(actor.regrouping.alive())) or actor.best_voter(roster.nodes)
-        if is_checked:
-            if self._last == (raft.term, to) and actor.now_ns() < self._end_ns:
-                return roster.node_of(to)
-            self._check(raft, to)
+            to = actor.best_voter(actor.regrouping.alive()) or actor.best_voter(roster.nodes)
+        if self._last == (raft.term, to) and actor.now_ns() < self._end_ns:
+            return roster.node_of(to)
+        self._check(raft, to)
         because = raft.transfer(to)
         if because:
             raise Refused(because)

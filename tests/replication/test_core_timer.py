@@ -23,7 +23,6 @@ class Member:
 
     heartbeat = S
     own_name = "kv/0"
-    disk = SimpleNamespace(_replayed_version=ignore)
 
     def __init__(self) -> None:
         self.time_ns = 0

@@ -41,7 +41,7 @@ def test_messages_wait_for_all_earlier_saves_however_syncs_and_a_full_disk_overl
     rng = Random(seed)
     journal: Any = Journal()
     syncs: list[tuple[int, int]] = []  # each write id, with the size of the journal that its sync covers
-    disk = SimpleNamespace(commit=lambda write_id: syncs.append((write_id, journal.size)), _replayed_version=ignore)
+    disk = SimpleNamespace(commit=lambda write_id: syncs.append((write_id, journal.size)))
     actor: Any = SimpleNamespace(disk=disk, now_ns=int, after=ignore, log=SimpleNamespace(info=ignore, error=ignore))
     messages: list[Any] = []  # each is its own position, and the number of the last save before it
     sent: list[Any] = []

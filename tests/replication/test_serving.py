@@ -28,7 +28,6 @@ class Leader:
     has_group = True
     own_name = "kv/0"
     ref = SimpleNamespace(name="kv/0")
-    disk = SimpleNamespace(_replayed_version=ignore)
     core = SimpleNamespace(leadership=1)
     after = staticmethod(ignore)
     on_events = staticmethod(ignore)

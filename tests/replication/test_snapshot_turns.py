@@ -34,7 +34,6 @@ class Member:
     rule = ""
     ref = SimpleNamespace(name="kv/0")
     log = SimpleNamespace(info=ignore, warning=ignore)
-    disk = SimpleNamespace(_replayed_version=ignore)
     _cell = SimpleNamespace(kernel=None)
     _member_parts = SimpleNamespace(digests=SimpleNamespace(seal=ignore), roster=SimpleNamespace(stamped=tuple))
 

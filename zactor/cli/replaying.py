@@ -28,9 +28,10 @@ from zactor.debug.replay import OnLog, ReplayOutcome
 from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError
 from zactor.message import format_id
-from zactor.recording.file import NothingRecorded, Recording, read
+from zactor.recording.file import HEAD_VERSION, NothingRecorded, Recording, read
 from zactor.seams.seam import Seam
 from zactor.values.text import did_you_mean, harmless, one_line
+from zactor.version import VERSION
 
 FED_SHOWN = 5
 """The number of recorded messages that the error for an unknown message names."""
@@ -205,6 +206,8 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
         about = {"recording": recording.name, "damage": recording.damage, "log_fields": fields}
         if recording.ended_early:
             about["ended_early"] = recording.ended_early
+        if outcome.difference is not None and (note := _release_note(recording)):
+            about["other_release"] = note
         print_json(msgspec.to_builtins(outcome) | about)
         return code
     for damage in damage_lines(recording):
@@ -235,4 +238,17 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
         value = getattr(difference, name)
         if value:
             sys.stdout.write(f"  {name:9} {harmless(value)}\n")
+    if note := _release_note(recording):
+        sys.stdout.write(f"{harmless(note)}\n")
     return code
+
+
+def _release_note(recording: Recording) -> str:
+    """Return the note on a replay that differs, if another release has made its recording; else ""."""
+    head = recording.head
+    version = head[HEAD_VERSION] if len(head) > HEAD_VERSION else ""
+    if version == VERSION:
+        return ""
+    maker = f"zactor {version or '0.1.0 or earlier'}"
+    cause = f"This is zactor {VERSION}, in which a shipped protocol or its client may act otherwise."
+    return f"{maker} made this recording, and that release replays it. {cause}"

@@ -35,10 +35,8 @@ from zactor.errors import (
 )
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
 from zactor.message import Message, Ref
-from zactor.storage.disk import Disk
 from zactor.units import TimeSpan, to_seconds
 
-from .former_rules import replays_rules_of_0_3
 from .messages import (
     CHANGES_MAX,
     WINDOW,
@@ -388,7 +386,7 @@ class SessionClient:
         Followers name a leader that hangs many times, and at once. If each answer doubled the timeout, the next attempt
         at that leader would last long after the election.
         """
-        return not self._route.names_hung(error) or self._replays_0_3()
+        return not self._route.names_hung(error)
 
     def _has_recovered_since(self, recoveries: int) -> bool:
         """Return whether another request has found the leader since a first attempt that noted `recoveries`.
@@ -396,11 +394,7 @@ class SessionClient:
         A caller may begin many requests, and await them one by one. If all time out together, each later failure would
         make the leader a suspect again, although that leader has answered meanwhile.
         """
-        return self._route.recoveries != recoveries and not self._replays_0_3()
-
-    def _replays_0_3(self) -> bool:
-        cell = getattr(self._door, "_cell", None)  # only an actor is replayed
-        return cell is not None and replays_rules_of_0_3(Disk(cell))
+        return self._route.recoveries != recoveries
 
     async def _failed(
         self, target: Ref[Any], error: Failure, backoff: RetryBudget, outcome: Failure | None = None

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 from zactor.errors import is_own_module
 from zactor.message import Message
 
-from .former_rules import replays_former_rules
 from .protocols import Core
 from .reads import NEVER_NS
 
@@ -49,7 +48,7 @@ class CoreTimer:
         self._next_look_ns = 0
         self._is_late = False  # a late tick is being repeated, behind the mail
         self._is_patient = False  # no election may begin before the next tick
-        self._may_rest = not replays_former_rules(member.disk) and not _has_periodic_hook(type(member))
+        self._may_rest = not _has_periodic_hook(type(member))
         self._resting: object | None = None  # the leadership under which the member rests
         self._is_beat_paused = False
 

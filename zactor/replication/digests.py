@@ -22,7 +22,6 @@ from zactor.units import format_duration
 
 from .comparing import Comparison, DigestReport, StateDigest
 from .fingerprints import fingerprint, invites_unstable_digest
-from .former_rules import replays_rules_of_0_3
 from .machine_guard import BUGS, ByteSum, MachineBug, Seal
 from .reads import NEVER_NS
 
@@ -66,7 +65,7 @@ class Digests:
         kind = type(self._guard.machine)
         code_of = self._parts.code_of
         has_state = hasattr(kind, "snapshot")  # a copy of a shard keeps its rows elsewhere
-        code = code_of(kind) if code_of and has_state and not replays_rules_of_0_3(member.disk) else None
+        code = code_of(kind) if code_of and has_state else None
         self._is_on = code is not None
         self._is_shipped = code is not None and code.is_shipped
         self._cost_ns = 0

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from .former_rules import replays_rules_of_0_3
 from .identity import node_of
 
 if TYPE_CHECKING:
@@ -64,7 +63,7 @@ class ElectionLog:
         elif event in _ATTEMPT_BEGINS:
             self._attempts += 1
         log = self._member.log
-        if self._attempts <= LOUD_ATTEMPTS or event not in _DURING_ATTEMPT or replays_rules_of_0_3(self._member.disk):
+        if self._attempts <= LOUD_ATTEMPTS or event not in _DURING_ATTEMPT:
             log.info(event, **fields)
         elif self._attempts.bit_count() == 1:
             log.info(event, **fields, attempts=self._attempts)
@@ -74,7 +73,7 @@ class ElectionLog:
     def _note_answer(self, event: str, fields: dict[str, object]) -> None:
         candidate = node_of(str(fields["to"]))
         fields = fields | {"to": candidate}
-        if self._last_answers.get(candidate) == fields or replays_rules_of_0_3(self._member.disk):
+        if self._last_answers.get(candidate) == fields:
             return
         self._last_answers[candidate] = fields
         now_ns = self._member.now_ns()

@@ -29,7 +29,6 @@ from zactor.storage.disk import Disk
 from zactor.storage.journal import RECORD_SIZE_MAX, Journal
 from zactor.storage.length import NO_FACTS, EndDoubt, Facts, JournalLength, LengthFile, describe_loss
 
-from .former_rules import replays_former_rules
 from .snapshots import (
     JOURNAL,
     SNAPSHOT,
@@ -183,7 +182,7 @@ class LogFiles(Generic[H]):
         found = EndDoubt.NONE
         if is_lost:
             found = EndDoubt.LOST
-        elif is_torn and not self.is_alone and not replays_former_rules(self._disk):
+        elif is_torn and not self.is_alone:
             found = EndDoubt.TORN
         if found > self._length.doubt:
             await self._length.begin_doubt(found)

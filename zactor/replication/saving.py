@@ -22,7 +22,6 @@ from zactor.message import Message
 from zactor.storage.length import JournalLength
 
 from .diskpace import DiskPace
-from .former_rules import UnmeasuredPace, replays_former_rules
 
 Sent: TypeAlias = tuple[str, Message[None]]
 """A message with its target."""
@@ -108,7 +107,7 @@ class Saving:
         self._refused: list[_Save] = []  # the saves that wait for free space
         self.is_held = False
         self.is_full = False
-        self.pace = UnmeasuredPace() if replays_former_rules(actor.disk) else DiskPace()
+        self.pace = DiskPace()
 
     @property
     def is_writing(self) -> bool:

@@ -18,7 +18,6 @@ from zactor.errors import Failure
 from zactor.replication.statemachine import StateMachine, Timed
 
 from .batches import Proposed, decode_batch, encode_batch
-from .former_rules import replays_rules_of_0_3
 from .lineage import floor_above
 from .logclock import DRAWN, STAMP_NS, LogClock, ShowsLogTime
 from .machine_guard import MachineBug
@@ -72,11 +71,10 @@ class Service:
         self.floor = 0
         """`applied` has to jump to this count before the next change; see `lineage.py`."""
         self._rewinds: list[AnswerReceiver] = []  # these wait for the jump
-        is_new = not replays_rules_of_0_3(actor.disk)
         # Other machines may take each empty entry for "due", so only one that asks for early entries gets them.
-        self._stamps_time = is_new and getattr_static(machine, "takes_early_entries", False) is True
+        self._stamps_time = getattr_static(machine, "takes_early_entries", False) is True
         self._is_stamping = False  # an empty change with the time is on its way
-        if is_new and isinstance(machine, ShowsLogTime):
+        if isinstance(machine, ShowsLogTime):
             machine.show_log_time_by(self._time_now_ns)
 
     @property

@@ -23,7 +23,6 @@ from zactor.errors import DiskFull, Failure, Refused
 from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Message, Ref
 
-from .former_rules import replays_rules_of_0_3
 from .machine_guard import MachineBug
 
 if TYPE_CHECKING:
@@ -264,7 +263,7 @@ class Snapshots(Generic[H]):
         if sessions.guard.halt is not None:
             raise sessions.guard.halt
         seal = self._parts.digests.seal(is_asked_for=self._is_asked_for)
-        is_at_once = sessions.guard.freezes or replays_rules_of_0_3(self._actor.disk)
+        is_at_once = sessions.guard.freezes
         self.is_reading = not is_at_once
         try:
             of_machine = None if is_at_once else await self._read_in_slices(sessions.guard.snapshot())

@@ -266,8 +266,7 @@ class LessonLearner(Actor):
         self._shell.do(self._council.stamped(self._learner.on_start()))
         self._undecided: Proposal | None = None  # as of the last round
         self._rounds = 0
-        if self._council.is_checked:
-            self.after(ASK_AGAIN_S, AskAgain())
+        self.after(ASK_AGAIN_S, AskAgain())
 
     @on
     def ask_again(self, message: AskAgain) -> None:

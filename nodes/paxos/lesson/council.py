@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from zactor.actor import Actor
 from zactor.errors import Corrupt, UserError
 from zactor.message import UNDECODABLE, decoder, encode
-from zactor.replication.former_rules import replays_rules_of_0_3
 from zactor.sansio.effects import Effect, Send
 
 from ..decree import Accept, Accepted, Prepare, WhatAccepted
@@ -36,14 +35,13 @@ class Council:
 
     def __init__(self, actor: Actor) -> None:
         self._actor = actor
-        self.is_checked = not replays_rules_of_0_3(actor.disk)
         self.quorums: Quorums | None = None
         self.refusals: dict[str, str] = {}
         """At a proposer or learner: the acceptors that do not take part, each with its reason."""
 
     async def load(self) -> None:
         """Read the saved quorums. Raises `Corrupt`."""
-        content = await self._actor.disk.read(FILE) if self.is_checked else b""
+        content = await self._actor.disk.read(FILE)
         try:
             self.quorums = _decode(content) if content else None
         except (*UNDECODABLE, UserError) as error:
@@ -72,8 +70,7 @@ class Council:
         await self.load()
         linked = Quorums(tuple(sorted(linked.acceptors)), linked.phase1, linked.phase2)
         if self.quorums is None:
-            if self.is_checked:
-                await self._save(linked)
+            await self._save(linked)
         elif _sizes(linked) != _sizes(self.quorums):
             began = f"the decree began with {shown(self.quorums)}"
             raise UserError(f"{began}; with {shown(linked)} a second value could be chosen; {FIX}")

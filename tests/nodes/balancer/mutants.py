@@ -386,7 +386,7 @@ SLIPS = (
     Mutant(
         "a restart forgets a drain",
         f"{BALANCER}drains.py",
-        "if self._is_stored and not self.is_saving:",
+        "if not self.is_saving:",
         "if False:",
     ),
 )

@@ -690,8 +690,13 @@ SLIPS = (
     Mutant(
         "two locks of one lease have one key",
         LOCKS,
-        "isinstance(door, Actor) and replays_rules_of_0_3(Disk(door._cell))",
-        "True",
+        """keys.take(self._first_key)
+                self._has_key = True
+""",
+        """self._first_key
+                self._has_key = True
+                self._token = self._token or -1  # so a key that is there counts as its own
+""",
     ),
 )
 """Found where users ask twice for a lock, on Raft and on Paxos."""

@@ -216,9 +216,8 @@ def test_section_10_the_shortest_of_eight_is_the_truest_and_tells_the_jitter() -
     assert stages.delay_ns == 400
 
 
-@pytest.mark.parametrize("is_old_replay", [False, True])
-def test_a_silent_udp_address_is_given_up_until_the_server_names_another_one(is_old_replay: bool) -> None:
-    source = Wire(is_near=True, udp="", counts_refused=not is_old_replay).source
+def test_a_silent_udp_address_is_given_up_until_the_server_names_another_one() -> None:
+    source = Wire(is_near=True, udp="").source
 
     def tries(address: str) -> bool:
         source.udp = ""  # as after `MISSED_MAX` polls
@@ -226,4 +225,4 @@ def test_a_silent_udp_address_is_given_up_until_the_server_names_another_one(is_
         return source.udp == address
 
     for address in ("x:1", "x:2"):
-        assert [tries(address) for _ in range(UDP_TRIES_MAX + 1)] == [True] * UDP_TRIES_MAX + [is_old_replay]
+        assert [tries(address) for _ in range(UDP_TRIES_MAX + 1)] == [True] * UDP_TRIES_MAX + [False]

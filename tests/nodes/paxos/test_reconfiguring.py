@@ -26,7 +26,6 @@ class AskedLeader(Leader):
     """The leader p0, whose peer p1 lacks `lag` slots. `on_hello` runs while it asks p1 who it is."""
 
     lineage = ()
-    disk = SimpleNamespace(_replayed_version=ignore)
 
     def __init__(self, lag: int) -> None:
         super().__init__()
@@ -87,7 +86,6 @@ def test_a_new_leader_serves_only_when_it_has_applied_the_last_adopted_slot() ->
     core = elected(b"a", b"b")
     applied: list[bytes] = []
     member: Any = SimpleNamespace(is_replica=True, is_serving=False, applied=0, applied_index=0)
-    member.disk = SimpleNamespace(_replayed_version=ignore)
     member.log = SimpleNamespace(info=ignore)
     member.has_stopped_serving = ignore
     member.serve = lambda: setattr(member, "is_serving", True)

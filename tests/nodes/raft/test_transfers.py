@@ -14,8 +14,6 @@ from zactor.errors import Refused
 
 
 class AskedLeader(JoiningLeader):
-    disk = SimpleNamespace(_replayed_version=lambda: None)
-
     def __init__(self) -> None:
         super().__init__()
         self._member_parts.disk_space = SimpleNamespace(full_nodes=[])

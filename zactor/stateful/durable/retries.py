@@ -12,7 +12,7 @@ import zlib
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, SupportsFloat
 
-from zactor.replication.former_rules import replays_rules_of_0_3
+from zactor.stateful.former_rules import replays_rules_of_0_3
 from zactor.storage.disk import Disk
 from zactor.units import TimeSpan, to_seconds
 from zactor.values.stored import loads

@@ -75,7 +75,7 @@ def _each_stay(request: ReplayRequest) -> int:
         with fields.listening():
             outcome = run_replay(functools.partial(trial.run, kind, own), as_json)
         mark_seen(where / name)
-        code = max(code, show_outcome(Recording(name, [], True), outcome, as_json, fields.take_report()))
+        code = max(code, show_outcome(_only_head(head), outcome, as_json, fields.take_report()))
         say_start(where, head, is_oldest=own[0] is stays[0] and not stays[0].is_new)
         if outcome.stopped_at or (outcome.difference is not None and not outcome.unkept):
             return code
@@ -102,6 +102,11 @@ def _stays(where: Path, address: str) -> tuple[list[EntityStay], int]:
     return sorted(stays, key=lambda stay: stay.stamp), code
 
 
+def _only_head(recording: Recording) -> Recording:
+    """Return a recording for a report, without its damage, which `_stays` has reported."""
+    return Recording(recording.name, [(0, recording.head)], True)
+
+
 def _not_in(stays: list[EntityStay], address: str, message: str) -> UserError:
     fed = [f"{wire_of(each)} {format_id(each.id)}" for stay in stays for each in stay.inputs if each.wire]
     return not_fed(address, message, fed, len(fed))
@@ -124,11 +129,12 @@ def _what_if(request: ReplayRequest, message: str) -> int:
     while start and stays[start].goes_on:
         start -= 1
     own = list(itertools.takewhile(lambda stay: stay.recording == first.recording, stays[start:]))
-    kind = request.project.kind_of(read(request.where / first.recording, head_only=True), first.instance)[0]
+    head = read(request.where / first.recording, head_only=True)
+    kind = request.project.kind_of(head, first.instance)[0]
     assert kind is not None, "its recording names the node"
     trial = EntityWhatIf(wanted, request.change, request.node, request.on_log, request.stop_at, request.debugger)
     trial.state_of = _state_of_run
     outcome = run_replay(functools.partial(trial.run, kind, own), request.as_json)
     if stays[start + len(own) :] and not trial.ended:
         trial.ended = f"{stays[start + len(own)].recording} goes on with the state of the run"
-    return show_what_if(Recording(first.recording, [], True), outcome, trial, trial.effects, request.as_json)
+    return show_what_if(_only_head(head), outcome, trial, trial.effects, request.as_json)

@@ -21,7 +21,6 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Cancelled, Forbidden, Overloaded, Refused
 from zactor.kernel.cell import sender_name
 from zactor.message import Message, Ref
-from zactor.replication.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
 from zactor.stateful.durable.durable_asks import failure_of, wrapped
 from zactor.stateful.durable.entries import FEED
 from zactor.stateful.durable.lost_steps import EXCUSED
@@ -30,6 +29,7 @@ from zactor.stateful.durable.step_runner import WATCHDOG_NS_MAX, WATCHDOG_NS_MIN
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.feeds.run_feed import closing_attempt, end_attempt, is_given_up
 from zactor.stateful.feeds.writing import append_items, close_attempts, take_back
+from zactor.stateful.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
 from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.limits.queued_in_runs import unqueue_all, unqueue_step
 from zactor.stateful.workflows.arrivals import (

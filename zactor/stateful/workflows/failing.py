@@ -12,7 +12,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterator
 
-from zactor.replication.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
+from zactor.stateful.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
 from zactor.stateful.workflows.arrivals import RunArrival, StepArrival
 from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.execution import Execution

@@ -14,12 +14,12 @@ from zactor.actor import describe
 from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel import events
 from zactor.kernel.actors.failure_watching import report_unasked_failure
-from zactor.replication.former_rules import replays_rules_of_0_4
 from zactor.stateful.durable.context import NoRoom
 from zactor.stateful.durable.entries import FEED, RUN_TRACE
 from zactor.stateful.durable.stored_errors import CUT, TEXT_LENGTH_MAX, error_text
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.feeds.writing import begin_anew
+from zactor.stateful.former_rules import replays_rules_of_0_4
 from zactor.stateful.limits.queued_in_runs import awaited_limit, unqueue_all
 from zactor.stateful.workflows.capacity import SentAmounts
 from zactor.stateful.workflows.execution import Execution, RunDiffers
