@@ -73,7 +73,8 @@ class Process:
         return self.time_ns
 
     def works(self, since_start_ns: int = 0) -> bool:
-        return self.steps.works(self.go_to(since_start_ns))
+        self.steps.advance(self.go_to(since_start_ns))
+        return self.steps.works(self.time_ns)
 
     def answer(self, state: int | None) -> None:
         self.asks.pop(0).notify(SimpleNamespace(value=state, error=TimeoutError() if state is None else None))
@@ -160,8 +161,8 @@ def test_a_shard_resumes_when_nobody_asks_for_its_handover_any_more(then):
     runner, other = Runner(is_busy=True), Runner(is_busy=True)
     process = Process(runner, other)
     for since_ns in (0, LEASE_NS - 1):
-        process.go_to(since_ns)
-        assert not process.steps.may_hand_over(runner)
+        process.steps.drain_for_handover(runner, process.go_to(since_ns))
+        assert not process.steps.has_drained(runner, process.time_ns)
     process.go_to(2 * LEASE_NS - 2)
     assert (runner.done, other.done) == (["drain"], [])
 

@@ -57,6 +57,9 @@ class StoppingSteps(Protocol):
     def begin_stop(self, now_ns: int) -> None:
         """Begin no more attempts."""
 
+    def advance(self, now_ns: int) -> None:
+        """Move the stop of the steps on, as far as the time allows."""
+
     def works(self, now_ns: int) -> bool:
         """Return whether the stop has to wait for steps."""
 
@@ -166,7 +169,12 @@ class _NodeStop:
     def works(self, now_ns: int) -> bool:
         """Return whether mail that waited is still being worked off, or steps still run."""
         steps = self.cell.kernel.stopping.steps.get(self.cell)
-        return self._works_off_mail(now_ns) or (steps is not None and steps.works(now_ns))
+        if self._works_off_mail(now_ns):
+            return True
+        if steps is None:
+            return False
+        steps.advance(now_ns)
+        return steps.works(now_ns)
 
     def _works_off_mail(self, now_ns: int) -> bool:
         cell = self.cell

@@ -5,7 +5,11 @@ A stop that acted like a crash would repeat each running call, and a few deploys
 the last attempt, or after the node's `stop_timeout`, the owners note each step that is left as excused.
 
 Invariant: a result counts as kept only when its record is committed. With copies a commit takes a majority. So a
-process that stops must stay while other processes of the node still drain. Read `NodeSteps.works`.
+process that stops must stay while other processes of the node still drain. Read `NodeSteps.advance`.
+
+A drain has three phases: the runner waits for its attempts, then *leaves* the remaining steps to their owners, and then
+waits for the commit of that record. No event ends a phase. The stop or the handover calls in again and again, and each
+call moves the drain on as far as the time allows.
 """
 
 from __future__ import annotations
@@ -17,6 +21,7 @@ from zactor.kernel.cell import NOTHING, Cell, Wait
 from zactor.kernel.interface import RuntimeKernel
 from zactor.message import BUILT_IN, Message, Ref
 from zactor.units import format_duration
+from zactor.values.phrases import first_few
 
 COMMIT_NS = 300_000_000
 """The time after the `stop_timeout` for the record that notes the steps which are left."""
@@ -67,12 +72,26 @@ class Drainable(Protocol):
 
 
 class _Drain:
-    """One runner waits for attempts until `until_ns`, and from `left_ns` on for the record of the steps left."""
+    """The progress of one runner that drains."""
 
-    def __init__(self, until_ns: int) -> None:
-        self.until_ns = until_ns
-        self.left_ns = 0
-        self.asked_ns = 0
+    def __init__(self, runner: Drainable, until_ns: int) -> None:
+        self.runner = runner
+        self.until_ns = until_ns  # the end of the wait for attempts
+        self.left_ns: int | None = None  # when the runner has left its steps
+        self.lease_end_ns: int | None = None  # of a handover; a stop has no lease
+
+    def is_time_to_leave(self, now_ns: int) -> bool:
+        """Return whether the wait for attempts is over, and the runner still has its steps."""
+        if self.left_ns is not None:
+            return False
+        return not self.runner.is_busy or now_ns >= self.until_ns
+
+    def is_done(self, now_ns: int) -> bool:
+        """Return whether the runner has left its steps, and that record is committed or has had its time."""
+        if self.left_ns is None:
+            return False
+        commit_end_ns = max(self.until_ns, self.left_ns) + COMMIT_NS
+        return not self.runner.is_busy or now_ns >= commit_end_ns
 
 
 class NodeSteps:
@@ -82,17 +101,17 @@ class NodeSteps:
         self._cell = cell
         self._kernel: RuntimeKernel = cell.kernel
         self.others: Callable[[], list[str]] = list
-        self._runners: dict[Drainable, _Drain | None] = {}
-        self._cut: list[str] = []
-        self._cut_ns = 0
-        self._stop_ns = 0  # when the stop began
-        self._awaited: set[str] | None = None  # the other processes that may still drain
+        self._runners: dict[Drainable, _Drain | None] = {}  # None: the runner does not drain
+        self._cut: list[str] = []  # the names of the steps that were cut off lately
+        self._cut_ns = 0  # when the last of them was cut off
+        self._stop_ns = 0  # when the stop began; 0 before
+        self._awaited: set[str] | None = None  # the other processes that may still drain; None until they are asked
 
     def add(self, runner: Drainable) -> None:
         """Take a new runner."""
         self._runners[runner] = None
         if self._stop_ns:
-            self._drain_of(runner, self._stop_ns)
+            self._begin_drain(runner, self._stop_ns)
 
     def remove(self, runner: Drainable) -> None:
         """Forget a runner that is closed."""
@@ -102,104 +121,131 @@ class NodeSteps:
         """Return how long the node's oldest attempt in this process has waited to begin; 0 if none waits."""
         return max((runner.longest_wait_ns() for runner in self._runners), default=0)
 
+    def has_drained(self, runner: Drainable, now_ns: int) -> bool:
+        """Return whether a runner is through all phases of a drain."""
+        drain = self._runners[runner]
+        return drain is not None and drain.is_done(now_ns)
+
     @property
     def _timeout_ns(self) -> int:
         return self._kernel.stopping.timeout_ns(self._cell.name)
 
-    def _drain_of(self, runner: Drainable, now_ns: int) -> _Drain:
+    def _drains(self) -> list[_Drain]:
+        return [drain for drain in self._runners.values() if drain is not None]
+
+    def _begin_drain(self, runner: Drainable, now_ns: int) -> _Drain:
+        """Let a runner drain, unless it does so already. Return its drain."""
         drain = self._runners[runner]
         if drain is None:
-            drain = _Drain(now_ns + self._timeout_ns)
+            drain = _Drain(runner, now_ns + self._timeout_ns)
             self._runners[runner] = drain
             runner.drain()
         return drain
 
-    def _has_drained(self, runner: Drainable, now_ns: int) -> bool:
-        drain = self._drain_of(runner, now_ns)
-        if not drain.left_ns:
-            if runner.is_busy and now_ns < drain.until_ns:
-                return False
-            drain.left_ns = now_ns
-            if cut := runner.leave():
-                if now_ns - self._cut_ns >= NAMED_NS:
-                    self._cut = []
-                self._cut += cut
-                self._cut_ns = now_ns
-        return not runner.is_busy or now_ns >= max(drain.until_ns, drain.left_ns) + COMMIT_NS
+    def _leave_if_time(self, drain: _Drain, now_ns: int) -> None:
+        """End the wait for attempts if it is over, and remember the steps that this cuts off."""
+        if not drain.is_time_to_leave(now_ns):
+            return
+        drain.left_ns = now_ns
+        cut = drain.runner.leave()
+        if not cut:
+            return
+        if now_ns - self._cut_ns >= NAMED_NS:  # the earlier ones have nothing to do with this stop
+            self._cut = []
+        self._cut += cut
+        self._cut_ns = now_ns
 
     # --- a stop: see `zactor.kernel.actors.stopping.StoppingSteps`
     def begin_stop(self, now_ns: int) -> None:
         """Begin no more attempts."""
         self._stop_ns = now_ns
         for runner in self._runners:
-            self._drain_of(runner, now_ns)
+            self._begin_drain(runner, now_ns)
 
-    def works(self, now_ns: int) -> bool:
-        """Return whether the stop has to wait for the steps of this process, or then of the other processes."""
-        drained = [self._has_drained(runner, now_ns) for runner in self._runners]  # each call moves a runner on
-        if not all(drained):
-            return True
-        if self._awaited is None:
+    def advance(self, now_ns: int) -> None:
+        """Move each drain on. When all are done for the first time, begin to ask the other processes."""
+        for runner in self._runners:
+            drain = self._begin_drain(runner, now_ns)
+            self._leave_if_time(drain, now_ns)
+        if self._awaited is None and self._have_all_drained(now_ns):
             self._awaited = set(self.others())
             for name in sorted(self._awaited):
                 self._ask(name)
-        return bool(self._awaited) and now_ns < self._stop_ns + self._timeout_ns + COMMIT_NS
+
+    def works(self, now_ns: int) -> bool:
+        """Return whether the stop has to wait for the steps of this process, or then of the other processes."""
+        if self._awaited is None or not self._have_all_drained(now_ns):
+            return True
+        others_end_ns = self._stop_ns + self._timeout_ns + COMMIT_NS
+        return bool(self._awaited) and now_ns < others_end_ns
+
+    def _have_all_drained(self, now_ns: int) -> bool:
+        return all(self.has_drained(runner, now_ns) for runner in self._runners)
 
     def unfinished(self) -> str:
         """Return which steps were cut off, or ""."""
         if not self._cut or self._kernel.world.now_ns() - self._cut_ns > NAMED_NS:
             return ""
-        more = len(self._cut) - NAMES_MAX
-        names = ", ".join(self._cut[:NAMES_MAX]) + (f" and {more:,} more" if more > 0 else "")
+        names = first_few(self._cut, NAMES_MAX)
         subject = f"the step {names} was" if len(self._cut) == 1 else f"the steps {names} were"
         return f"{subject} cut off after {format_duration(self._timeout_ns)}, to be made again; raise its stop_timeout"
 
+    # --- the other processes of a stop
     def state(self) -> int:
         """Answer `GetStepsState`."""
-        if not any(runner.is_busy or (drain and not drain.left_ns) for runner, drain in self._runners.items()):
+        is_busy = any(runner.is_busy for runner in self._runners)
+        has_yet_to_leave = any(drain.left_ns is None for drain in self._drains())  # leaving may write a record
+        if not (is_busy or has_yet_to_leave):
             return IDLE
         return DRAINING if self._stop_ns else RUNNING
 
     def _ask(self, name: str) -> None:
-        kernel = self._kernel
-        if self._cell.state == "ready":
-            target: Ref[GetStepsState] = Ref(name)
-            asked = kernel.run_for(NOTHING, kernel.ask, self._cell, target, GetStepsState(), ANSWER_NS)
-            asked.notify = lambda done: self._heard(name, done)
-        elif self._awaited is not None:
+        assert self._awaited is not None, "`advance` has begun to ask"
+        if self._cell.state != "ready":  # the node can make no ask, so its stop does not wait
             self._awaited.discard(name)
+            return
+        kernel = self._kernel
+        target: Ref[GetStepsState] = Ref(name)
+        asked = kernel.run_for(NOTHING, kernel.ask, self._cell, target, GetStepsState(), ANSWER_NS)
+        asked.notify = lambda done: self._heard(name, done)
 
     def _heard(self, name: str, asked: Wait) -> None:
         """Go on asking a process that drains. A process that is gone or older fails the ask."""
-        now_ns = self._kernel.world.now_ns()
+        assert self._awaited is not None, "`advance` has begun to ask"
         state = IDLE if asked.error is not None else asked.value
-        if state == DRAINING or (state == RUNNING and now_ns < self._stop_ns + TOGETHER_NS):
-            self._kernel.waits.sleep(self._cell, PAUSE_NS).notify = lambda _pause: self._ask(name)
+        may_stop_soon = state == RUNNING and self._kernel.world.now_ns() < self._stop_ns + TOGETHER_NS
+        if state == DRAINING or may_stop_soon:
+            pause = self._kernel.waits.sleep(self._cell, PAUSE_NS)
+            pause.notify = lambda _pause: self._ask(name)
             return
-        assert self._awaited is not None, "`works` has asked"
         self._awaited.discard(name)
-        if not self._awaited:  # turns have given further steps meanwhile
-            for drain in filter(None, self._runners.values()):
-                drain.left_ns = 0
+        if not self._awaited:
+            for drain in self._drains():  # turns have given further steps meanwhile, so each runner leaves again
+                drain.left_ns = None
 
     # --- a handover
-    def may_hand_over(self, runner: Drainable) -> bool:
-        """Drain the runner of a shard, and return whether that is done. Ask again until the shard has gone."""
-        now_ns = self._kernel.world.now_ns()
-        drain = self._drain_of(runner, now_ns)
-        if not drain.asked_ns:
-            self._kernel.waits.at(now_ns + LEASE_NS, lambda: self._look_at_lease(runner, drain))
-        drain.asked_ns = now_ns
-        return self._has_drained(runner, now_ns)
+    def drain_for_handover(self, runner: Drainable, now_ns: int) -> None:
+        """Begin or move on the drain of a shard's runner. Call this until the shard has gone, or the runner resumes."""
+        drain = self._begin_drain(runner, now_ns)
+        has_lease = drain.lease_end_ns is not None
+        drain.lease_end_ns = now_ns + LEASE_NS
+        if not has_lease:
+            self._watch_lease(drain, drain.lease_end_ns)
+        self._leave_if_time(drain, now_ns)
 
-    def _look_at_lease(self, runner: Drainable, drain: _Drain) -> None:
-        if self._runners.get(runner) is not drain or self._stop_ns:
+    def _watch_lease(self, drain: _Drain, end_ns: int) -> None:
+        self._kernel.waits.at(end_ns, lambda: self._resume_unless_renewed(drain))
+
+    def _resume_unless_renewed(self, drain: _Drain) -> None:
+        is_current = self._runners.get(drain.runner) is drain  # else the shard has gone
+        if not is_current or self._stop_ns:
             return
-        if self._kernel.world.now_ns() < drain.asked_ns + LEASE_NS:
-            self._kernel.waits.at(drain.asked_ns + LEASE_NS, lambda: self._look_at_lease(runner, drain))
+        assert drain.lease_end_ns is not None, "only a handover watches a lease"
+        if self._kernel.world.now_ns() < drain.lease_end_ns:
+            self._watch_lease(drain, drain.lease_end_ns)
         else:
-            self._runners[runner] = None
-            runner.resume()
+            self._runners[drain.runner] = None
+            drain.runner.resume()
 
 
 def steps_of(cell: Cell) -> NodeSteps:

@@ -284,7 +284,12 @@ class EntityRuntime:
     def may_hand_over(self, number: int) -> bool:
         """Let the running steps of a shard end, and return whether all have. Ask again until the shard has gone."""
         runner = self.shards[number].shell.steps if number in self.shards else None
-        return runner is None or steps_of(self.cell).may_hand_over(runner)
+        if runner is None:
+            return True
+        steps = steps_of(self.cell)
+        now_ns = self._kernel.world.now_ns()
+        steps.drain_for_handover(runner, now_ns)
+        return steps.has_drained(runner, now_ns)
 
     def counts(self) -> dict[int, tuple[int, int]]:
         """Return the active and the stored entities of each shard that runs here."""
