@@ -710,7 +710,7 @@ def test_awaiting_something_of_asyncio_says_how_it_is_done(told: str | None, is_
     virtual.start()
     outside = virtual.outside("p")
 
-    with pytest.raises(ActorFailed, match=r"write: return str\(await self\.call\(Foreign\(self\.told\)\)\)"):
+    with pytest.raises(ActorFailed, match=r"In test_asks\.py:\d+ write: await self\.call\("):
         virtual.result(outside.ask(outside.to("reaching"), Greet(name="")))
 
 

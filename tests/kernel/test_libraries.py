@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import linecache
+import re
 import sys
 from typing import Any
 
@@ -92,4 +94,6 @@ def test_sys_exit_in_a_handler_fails_the_actor(tmp_path, kind):
 
 
 def test_a_direct_await_shows_its_line_also_without_a_loop(tmp_path):
-    assert asked(tmp_path, Run(code="direct")).endswith("write: await self.call(asyncio.sleep(1))")
+    found = re.search(r"In test_libraries\.py:(\d+) write: await self\.call\(", asked(tmp_path, Run(code="direct")))
+
+    assert "await asyncio.sleep(1)" in linecache.getline(__file__, int(found[1]))

@@ -142,17 +142,18 @@ def test_the_trouble_of_a_library_stays_with_its_actor(place):
 @pytest.mark.parametrize(
     ("code", "line"),
     [
-        ("future", "total = await self.call(add(1, b=2))"),
-        ("task", "await self.call(timed())"),
-        ("httpx", "response = await self.call(httpx.AsyncClient(trust_env=False).get('http://127.0.0.1:9/'))"),
-        ("with", "await self.call(work()), where `async def work()` has the block `async with asyncio.timeout(1):`"),
+        ("future", "total = await add(1, b=2)"),
+        ("task", "await timed()"),
+        ("httpx", "response = await httpx.AsyncClient"),
+        ("with", "async with asyncio.timeout(1):"),
     ],
 )
 def test_a_direct_await_shows_its_line_with_call(place, code, line):
     with pytest.raises(ActorFailed) as failure:
         run(place, code, node="direct")
 
-    assert str(failure.value).endswith(f"write: {line}")
+    number = 1 + LAB[: LAB.rindex(line)].count("\n")
+    assert str(failure.value).endswith(f"In lab.py:{number} write: await self.call(function(...))")
 
 
 def test_programs_get_the_signals_and_limits_of_a_script(place):

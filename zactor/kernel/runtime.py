@@ -28,7 +28,6 @@ class DurableClass(Protocol):
     version: int
     snapshot_bytes: int
     feed_items: int
-    schedule_inputs: tuple[Any, ...]
     is_keyed: bool
     is_workflow: bool
     handlers: dict[type, Handler]

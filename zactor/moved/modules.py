@@ -66,7 +66,7 @@ STORED_NAMES = {
         "arguments arrivals awaiting backlog callers calls checking debugging driver effects ending"
         " execution handlers history limits=capacity messages outputs plain_agents queries recorded_state"
         " result_types retrying rewriting run_events run_loop run_state run_values run_view stored_runs"
-        " surroundings turns useless_locks waiting_answers workflow",
+        " surroundings turns waiting_answers workflow",
     ),
     **_rows(
         "zactor.workflows.agents",

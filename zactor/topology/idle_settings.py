@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zactor.actor import Actor, NodeConfig, describe
-from zactor.introspection.mentions import code_names
 from zactor.kernel.runtime import HOOK_NAMES, class_of
 
 _POOL = "thread_pool_size"
@@ -18,9 +17,6 @@ def idle_settings(kind: type[Actor], node: NodeConfig) -> Iterator[str]:
     size = node.settings.get(_POOL, getattr(kind, _POOL, None))
     if size is not None and (not isinstance(size, int) or size < 0):
         yield f"its {_POOL} is {size!r:.40}, which has no effect; expected a whole number from 1 on"
-    elif size and not _uses_threads(kind):
-        calls = "self.step" if is_durable else "self.in_thread or self.iterate"
-        yield f"its {_POOL} has no effect, since the file of {kind.__name__} has no {calls}"
     for name in HOOK_NAMES:
         hook = getattr(kind, name, None)
         if not callable(hook) or name in kind.__zactor_handler_names__:  # a setting or a handler
@@ -32,9 +28,3 @@ def idle_settings(kind: type[Actor], node: NodeConfig) -> Iterator[str]:
         if link.is_limit and not is_durable:
             yield f"its link {link.name} has no effect: a limit is for the steps of durable actors and workflows"
     yield from kind._idle_settings(node)
-
-
-def _uses_threads(kind: type[Actor]) -> bool:
-    if kind._durability is None:
-        return code_names(kind, frozenset(("in_thread", "iterate", _POOL)))
-    return code_names(kind, frozenset(("step", _POOL)))

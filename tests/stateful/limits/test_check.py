@@ -71,7 +71,7 @@ def test_an_error_is_reported_at_its_line(checked, limit, worker, text):
 @pytest.mark.parametrize(
     ("limit", "worker", "text"),
     [
-        (RIGHT, "Worker, settings: {thread_pool_size: 2}", "worker: its thread_pool_size has no effect"),
+        (RIGHT, "Worker, settings: {thread_pool_size: -1}", "worker: its thread_pool_size is -1, which has no effect"),
         (RIGHT.replace("1/s", "1.125/s"), "Worker", "write 1125 if you mean thousands, or else 1.1250"),
         (RIGHT, "Plain", "worker: its link crm has no effect"),
         (RIGHT, "Hooked", "write @staticmethod above it"),

@@ -1,4 +1,4 @@
-"""A lock or a semaphore that holds nothing back in a run is named."""
+"""A step that has begun before its semaphore is named, and so is a wait for a global lock."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import pytest
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import fee
 
-PLACES = asyncio.Semaphore(1)
 ACCOUNTS = defaultdict(asyncio.Lock)
 
 
@@ -45,8 +44,6 @@ def one_by_one(works):
     [
         (lambda self, go: one_by_one(pay(self) for _ in range(3)), ""),
         (lambda self, go: one_by_one(self.step(fee, 1) for _ in range(3)), "has begun before"),
-        (lambda self, go: holding(PLACES, self.sleep(2)), "`PLACES`"),
-        (lambda self, go: asyncio.gather(holding(ACCOUNTS["ada"], pay(self))), "`ACCOUNTS`"),
     ],
 )
 def test_a_lock_without_effect_has_one_warning_with_its_line(virtual, runs, run, text):

@@ -1,4 +1,4 @@
-"""Advice for a handler that awaits an asyncio library directly: the error shows the corrected line.
+"""Advice for a handler that awaits an asyncio library directly: the error names the line, and the fix.
 
 A handler is no task of asyncio (`tasks.py`), and the library's own error would not tell the user to write `self.call`.
 The library fails in one of two ways: by yielding a future that the kernel does not know (`wrong_await`), or by raising
@@ -13,14 +13,13 @@ from types import FrameType
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.introspection.direct_awaits import corrected_await
 from zactor.kernel.cell import Cell, Wait
 
 _LIBRARIES = frozenset({"asyncio", "anyio", "sniffio", "trio"})
 _NO_TASK = re.compile(r"inside (of )?a task|(running|current) event loop|async library|bad yield", re.IGNORECASE)
 
 Place = tuple[FrameType, int]
-"""A frame, and the offset of the frame's current instruction."""
+"""A frame, and the line at which the frame stands."""
 
 
 class DirectAwait(TypeError):
@@ -31,9 +30,9 @@ def wrong_await(cell: Cell, wait: Any, coroutine: Any) -> TypeError:
     """Return the error for a handler that awaits an object that the kernel does not know."""
     if wait.__class__ is Wait:
         return TypeError(f"{cell.name} awaited what {wait.cell.name} waits for")
-    places = []
+    places: list[Place] = []
     while (frame := getattr(coroutine, "cr_frame", None)) is not None:
-        places.append((frame, frame.f_lasti))
+        places.append((frame, frame.f_lineno))
         coroutine = coroutine.cr_await
     return DirectAwait(_advice(places))
 
@@ -50,7 +49,7 @@ def advice_for(error: BaseException) -> str:
     while trace is not None:
         if trace.tb_frame.f_code is Wait.__await__.__code__:
             return ""  # it is the result of a call, of a thread or of an ask
-        places.append((trace.tb_frame, trace.tb_lasti))
+        places.append((trace.tb_frame, trace.tb_lineno))
         trace = trace.tb_next
     modules = {frame.f_globals.get("__name__", "").partition(".")[0] for frame, _ in places}
     finds_no_task = isinstance(error, RuntimeError) and _NO_TASK.search(str(error))
@@ -71,7 +70,7 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
 
 
 def _advice(places: list[Place]) -> str:
-    """Return the rule, and the corrected statement of the innermost frame that is a method of a user's actor.
+    """Return the rule, and the line of the innermost frame that is a method of a user's actor.
 
     A module that runs users' code where `self.call` cannot help has its own text, as `__await_advice__`.
     """
@@ -79,10 +78,12 @@ def _advice(places: list[Place]) -> str:
         if advice := frame.f_globals.get("__await_advice__"):
             return str(advice)
     rule = "a handler cannot await asyncio directly; it goes through self.call"
-    own = [(frame, offset) for frame, offset in places if _is_of_an_actor(frame)]
-    if not own:
-        return f"{rule}: await self.call(function(...))"
-    return f"{rule}. {corrected_await(*own[-1])}"
+    fix = "await self.call(function(...))"
+    for frame, line in reversed(places):
+        if _is_of_an_actor(frame):
+            _, _, file = frame.f_code.co_filename.rpartition("/")
+            return f"{rule}. In {file}:{line} write: {fix}"
+    return f"{rule}: {fix}"
 
 
 def _is_of_an_actor(frame: FrameType) -> bool:

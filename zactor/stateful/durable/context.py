@@ -37,7 +37,6 @@ from zactor.stateful.durable.durable_asks import DurableAsk, serve_ask
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, KeptAnswer, name_of
 from zactor.stateful.durable.large_attributes import WATCHED_SIZE, LargeAttributes
 from zactor.stateful.durable.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
-from zactor.stateful.durable.outdated_schedules import ScheduleWatch
 from zactor.stateful.durable.step_jobs import step_options
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.steps import STEPS, begin_step
@@ -95,7 +94,6 @@ class DurableContext:
     is_asked = False
     may_refuse = False  # the current message can come again, so the outbox of a keyed node may refuse it
     _large_attributes: LargeAttributes | None = None
-    _schedules: ScheduleWatch | None = None  # if `on_start` computes a schedule from attributes
     _actor: Any
     _attributes: Attributes
     _store: MarkerFile
@@ -166,8 +164,6 @@ class DurableContext:
         self.variables.run(initialize, self._actor, self.cell.given)
         check_result(self.variables.run(self._actor.on_start), "the on_start of a durable actor")
         attributes.note_defaults()
-        if self._about.schedule_inputs:
-            self._schedules = ScheduleWatch(self._actor, self._about.schedule_inputs)
         self.must_write |= self.timers.declare(source)
 
     def _take_over(self, attributes: Attributes, source: Entries) -> bool:
@@ -304,8 +300,6 @@ class DurableContext:
             self._effects = []
             self._amounts = {}
             self.must_write = True
-        if self._schedules is not None:
-            self._schedules.compare(self.cell, self.name, self._actor, self.entries)
 
     def _undo(self) -> None:
         self._in_transaction = False

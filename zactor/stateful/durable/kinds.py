@@ -56,7 +56,6 @@ from zactor.stateful.durable.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
 from zactor.stateful.feeds.feed import ITEMS, ITEMS_MAX
 from zactor.stateful.feeds.messages import ReadFeed
 from zactor.stateful.holds.messages import ListDue
-from zactor.stateful.introspection.schedule_inputs import schedule_inputs
 from zactor.stateful.limits.messages import PermitsWait, StepDueByPermit
 from zactor.stateful.limits.process import permits_wait
 from zactor.stateful.sql.scans.messages import ScanState
@@ -105,7 +104,6 @@ class Durable:
         self.feed_items = feed_items
         self.handlers = kind._handlers
         self.is_workflow = hasattr(kind, "_declare_handlers")
-        self.schedule_inputs = schedule_inputs(kind)  # now, while the file is the one that was imported
 
     def prepare(self, cell: Cell) -> None:
         """Let a new cell take the messages for shards, if the node has keys or copies."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
-import itertools
 from collections import deque
 from collections.abc import Awaitable, Iterable, Iterator
-from types import AsyncGeneratorType, CellType, CoroutineType, FrameType, FunctionType, MethodType
+from types import AsyncGeneratorType, CellType, CoroutineType, FrameType
 from typing import Any
 
 WRAPPER_NAME = "_wrap_awaitable"
@@ -49,18 +48,6 @@ def waiting_frames(coroutine: Any) -> Iterator[FrameType]:
     while (frame := getattr(coroutine, "cr_frame", None)) is not None:
         yield frame
         coroutine = coroutine.cr_await
-
-
-def entered_objects(coroutine: object, classes: tuple[type, ...]) -> Iterator[object]:
-    """Yield the objects of these classes in whose `async with` a suspended coroutine stands.
-
-    The coroutine's stack has the `__aexit__` of each open block: as a method, or from Python 3.14 on before its object.
-    """
-    for before, each in itertools.pairwise([None, *gc.get_referents(coroutine)]):
-        if type(each) is MethodType and isinstance(each.__self__, classes):
-            yield each.__self__
-        elif type(before) is FunctionType and before.__name__ == "__aexit__" and isinstance(each, classes):
-            yield each
 
 
 def unstarted_coroutines(holders: Iterable[object]) -> list[Any]:

@@ -75,12 +75,12 @@ def global_name_of(value: object, kind: type) -> str:
         holders = [vars(each) for each in (*kind.__mro__, *named) if isinstance(each, ModuleType | type)]
         for holder in (frame.f_globals, *holders):
             for name in names:
-                if is_or_holds(imported(holder.get(name)), value):
+                if _is_or_holds(imported(holder.get(name)), value):
                     return name
     return ""
 
 
-def is_or_holds(holder: Any, value: object) -> bool:
+def _is_or_holds(holder: Any, value: object) -> bool:
     """Return whether `holder` is the value, or a dict of such values that has this one."""
     if type(holder) in (dict, defaultdict) and type(next(iter(holder.values()), None)) is type(value):
         return any(each is value for each in holder.values())

@@ -55,7 +55,6 @@ from zactor.stateful.workflows.loop.tasks import LoopCallback, LoopTask
 from zactor.stateful.workflows.python_marks import THIS_VERSION
 from zactor.stateful.workflows.result_types import misfit_of
 from zactor.stateful.workflows.run_loop import RunLoop, TurnInterrupted
-from zactor.stateful.workflows.useless_locks import global_locks
 from zactor.tracing.current import entered
 from zactor.tracing.replayed import ReplayedCode, replayed_code
 from zactor.values import dropped_fields
@@ -262,8 +261,6 @@ class Execution:
         self.is_live = True
         try:
             self._take(turn)
-            if locks := global_locks(self.workflow.__class__):
-                loop.check_held(locks)
         finally:
             self.is_live = False
         if loop.failure is not None:

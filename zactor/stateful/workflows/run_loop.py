@@ -23,14 +23,13 @@ from zactor.stateful.introspection.frames import PRIMITIVE_MODULES, asyncio_func
 from zactor.stateful.introspection.user_code import first_place, global_name_of, place_of, place_of_caller
 from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.ending import ContinueAsNew
-from zactor.stateful.workflows.history import SLEEP, TIMEOUT, RunCommand
+from zactor.stateful.workflows.history import ASK, SLEEP, STEP, TIMEOUT, RunCommand
 from zactor.stateful.workflows.loop.backports import install_backports
 from zactor.stateful.workflows.loop.driven import CALLBACKS_MAX, DrivenLoop
 from zactor.stateful.workflows.loop.inline import InlineExecutor
 from zactor.stateful.workflows.loop.set_order import has_fixed_order
 from zactor.stateful.workflows.loop.tasks import LoopCallback, LoopTask, LoopTimer, TaskCancelled
 from zactor.stateful.workflows.plain_agents import plain_agent_hint
-from zactor.stateful.workflows.useless_locks import LOCKS, begun_argument, held_global
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.execution import Execution
@@ -225,24 +224,18 @@ class RunLoop(DrivenLoop):
             hint = "make it in `run`, or use it in a step"
             raise self._refuse(f"all runs share the {type(primitive).__name__} `{name}`, and no history has it: {hint}")
         self._checked_primitive = id(primitive)
-        if isinstance(primitive, LOCKS) and self.task is not None and (begun := begun_argument(self.task)):
-            because = f"`{begun.command}` has begun before its task waits for the {type(primitive).__name__}"
-            self._warn_of_lock(because, begun.command.place, "make that call within the `async with`")
+        if isinstance(primitive, asyncio.Lock | asyncio.Semaphore):
+            self._warn_of_begun_step(primitive)
 
-    def check_held(self, locks: dict[str, object]) -> None:
-        """Warn if `run`, or a task with a new step or ask, waits while it holds one of these global locks."""
-        waiters = [each for promise in self.execution.outputs for each in promise.waiters]
-        for task in (next(iter(self.tasks.values()), None), *waiters):
-            if isinstance(task, LoopTask) and (name := held_global(task, locks)):
-                because = f"the global `{name}` keeps no other run out, since no history has that lock"
-                fix = "give the step a `limit`, or use the lock within the step"
-                self._warn_of_lock(because, "".join(self.places_of([task])), fix)
-                return
-
-    def _warn_of_lock(self, because: str, place: str, fix: str) -> None:
-        if not self._has_warned_of_lock:
-            self._has_warned_of_lock = self.execution.is_live
-            self.warn("lock_without_effect", because=because, place=place, fix=fix)
+    def _warn_of_begun_step(self, lock: object) -> None:
+        """Warn if a task waits for a lock with a step that has begun: a step does not wait for its await."""
+        begun = None if self.task is None else _begun_argument(self.task)
+        if begun is None or self._has_warned_of_lock:
+            return
+        self._has_warned_of_lock = self.execution.is_live
+        because = f"`{begun.command}` has begun before its task waits for the {type(lock).__name__}"
+        fix = "make that call within the `async with`"
+        self.warn("lock_without_effect", because=because, place=begun.command.place, fix=fix)
 
     def check_unknown_order(self) -> None:
         """Park the run at the next await. Until then `as_completed` gives each coroutine to a task."""
@@ -307,3 +300,15 @@ class RunLoop(DrivenLoop):
         """Warn if a second cancellation has cut the block that handles the first one."""
         if isinstance(thrown.__context__, CancelledError) and (place := place_of(thrown, self.module)):
             self.warn("cleanup_cancelled", place=place, fix="await it through asyncio.shield(...)")
+
+
+def _begun_argument(task: LoopTask) -> CommandPromise | None:
+    """Return a step or an ask that the coroutine of a task has got as an argument, and that nobody has awaited."""
+    frame = getattr(task.get_coro(), "cr_frame", None)
+    if frame is None:
+        return None
+    code = frame.f_code
+    for value in map(frame.f_locals.get, code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]):
+        if isinstance(value, CommandPromise) and value.command.sort in (STEP, ASK) and not value.was_awaited:
+            return value
+    return None
