@@ -104,12 +104,13 @@ class Raw:
         self.socket.send_multipart(parts)
 
     def answer(self) -> list[str]:
-        """The names in the next frame that comes and is no heartbeat."""
-        names = ["$beat"]
-        while names[0] == "$beat":
+        """The kinds of the next letters that come, without heartbeats, which may share their frame."""
+        kinds: list[str] = []
+        while not kinds:
             assert self.socket.poll(int(PATIENCE_S * 1000))
-            names = decode_frame(self.socket.recv()).names
-        return names
+            came = decode_frame(self.socket.recv())
+            kinds = [came.names[letter.kind] for letter in came.letters if came.names[letter.kind] != "$beat"]
+        return kinds
 
     def __enter__(self) -> Self:
         return self
@@ -255,7 +256,7 @@ def test_a_hello_of_another_run_is_refused_and_a_client_told_why(target: Launche
     before = refusals(target, "wrong HELLO")
     with raw(target, "@elsewhere#1#control#t") as stranger:
         stranger.send(hello(target, "@elsewhere", 1, run="another"))
-        assert stranger.answer() == ["$goaway", ""]
+        assert stranger.answer() == ["$goaway"]
     assert refusals(target, "wrong HELLO") == before + 1
 
 
@@ -268,7 +269,7 @@ def test_a_hello_with_another_key_or_for_another_process_is_refused_and_told_why
         before = refusals(target, "wrong HELLO")
         with raw(target, f"@wrong{number}#1#control#t") as stranger:
             stranger.send(hello(target, f"@wrong{number}", 1, **wrong))
-            assert stranger.answer() == ["$goaway", ""]
+            assert stranger.answer() == ["$goaway"]
         assert refusals(target, "wrong HELLO") == before + 1
 
 
@@ -303,7 +304,7 @@ def test_a_letter_that_nobody_can_handle_is_a_dead_letter_and_costs_no_other(
     name = new_client_name()
     with raw(target, f"{name}#1#control#t") as caller:
         caller.send(hello(target, name, 1))
-        assert caller.answer() == ["$welcome", ""]
+        assert caller.answer() == ["$welcome"]
 
         ask = (10**10, ((name, 7),))
         good = ("actors.Say", "echo", name, 7, ("hi",))
@@ -338,7 +339,7 @@ def test_a_frame_that_comes_again_is_handled_once(target: Launched) -> None:
     before, nobody = refusals(target, "frame out of place"), dead_letters(target).get("unknown", 0)
     with raw(target, "@again#1#control#t") as caller:
         caller.send(hello(target, "@again", 1))
-        assert caller.answer() == ["$welcome", ""]
+        assert caller.answer() == ["$welcome"]
         for _ in range(3):
             caller.send(framed(1, 1, ("actors.Say", "nobody", "x", 1, ("hi",))))
 
@@ -350,12 +351,12 @@ def test_a_gap_ends_the_session_and_what_follows_it_is_not_delivered(target: Lau
     before, nobody = refusals(target, "frame out of place"), dead_letters(target).get("unknown", 0)
     with raw(target, "@gap#1#control#t") as caller:
         caller.send(hello(target, "@gap", 1))
-        assert caller.answer() == ["$welcome", ""]
+        assert caller.answer() == ["$welcome"]
         for sequence in (1, 3, 2):
             caller.send(framed(1, sequence, ("actors.Say", "nobody", "x", 1, ("hi",))))
 
         eventually(lambda: refusals(target, "frame out of place") == before + 1)
-        assert caller.answer() == ["$forgotten", ""]
+        assert caller.answer() == ["$forgotten"]
     assert dead_letters(target).get("unknown", 0) == nobody + 1
 
 
