@@ -2,7 +2,8 @@
 
 A judge must know which put each read has seen. So every put has a unique size, and the content follows from the size
 (`content_of`). A size then names the version, also in a listing, and bytes that do not match their size are damage that
-the file system has missed. Each user also has private files, where every change must succeed exactly once.
+the file system has missed. Each answer also has the file's id (`model.py`). Each user also has private files, where
+every change must succeed exactly once.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from .messages import (
     NotEmpty,
     NotFound,
 )
-from .operations import SetMode
+from .operations import SetMode, Stat
 
 CLIENTS_MAX = 64
 PUTS_MAX = 900
@@ -48,6 +49,9 @@ The last class needs more than a chunk if chunks have at most 384 KiB.
 """
 
 _NOISE = b"".join(blake2b(index.to_bytes(4, "little")).digest() for index in range(2 * BLOCK_SIZE // 64))
+
+TEXTS = ("text-a", "text-b", "text-c")
+"""The shared files in the root that users also copy and append to. The judge gets their whole content."""
 
 LIVES_LONG_AFTER = 8
 """Every eighth private operation of a client is `_fill_session_window`, which makes more changes than all others."""
@@ -89,6 +93,11 @@ def _block(size: int, index: int) -> bytes:
     return word.to_bytes(8, "little") + _NOISE[start : start + BLOCK_SIZE - 8]
 
 
+def _id_of(stat: Stat) -> int | None:
+    """Return the id of a file for the judge, or None if the replicas have not allowed ids yet."""
+    return stat.id or None
+
+
 class FilesWorkload(Workload):
     """A simulated user of a file system, who shares `folders` folders of two names each with the other users.
 
@@ -106,11 +115,12 @@ class FilesWorkload(Workload):
     shares: bool = False
 
     _late_answers = ("create", "get")
-    model = "names"
+    model = "files.names"
 
     _origin: int | None = None
     _puts = 0
     _own = 0  # counts the private operations, and makes their paths unique
+    _words = 0  # counts what this user has written to `TEXTS`, and makes each word unique
 
     async def run(self) -> None:
         """Run random operations for ever: mostly puts and gets, and sometimes each of the others."""
@@ -131,6 +141,8 @@ class FilesWorkload(Workload):
                 await self._slip()
             elif self.shares and not self.rng.getrandbits(2):
                 await (sharing.keep_for_good() if self.rewinds else sharing.do_one())
+            elif self.shares and not self.rewinds and not self.rng.getrandbits(3):
+                await self._use_text()
             elif dice < 76:
                 await self._put(folder, name)
             elif dice < 90:
@@ -187,12 +199,8 @@ class FilesWorkload(Workload):
     async def _put(self, folder: str, name: str) -> None:
         size = self._size()
         operation = self.invoke("put", name, size, key=folder)
-        try:
-            await self._files.put(BytesIO(content_of(size)), f"{folder}/{name}", size=size)
-        except Failure as error:
-            self._not_done(operation, error)
-        else:
-            self.answered(operation)
+        source = BytesIO(content_of(size))
+        await self._record(operation, lambda: self._files.put(source, f"{folder}/{name}", size=size))
 
     async def _create(self, folder: str, name: str) -> None:
         """Put a file only if the name is free, without announcing the size."""
@@ -206,7 +214,7 @@ class FilesWorkload(Workload):
         operation = self.invoke("get", name, key=folder)
         sink = BytesIO()
         try:
-            await self._files.get(f"{folder}/{name}", sink)
+            stat = await self._files.get(f"{folder}/{name}", sink)
         except NotFound:
             self.answered(operation, None)
         except (Corrupt, MissingChunk) as error:
@@ -220,7 +228,7 @@ class FilesWorkload(Workload):
         else:
             content = sink.getvalue()
             self._check(f"{folder}/{name}", len(content), 0, len(content), content)
-            self.answered(operation, len(content))
+            self.answered(operation, (len(content), _id_of(stat)))
 
     async def _read_again(self, path: str, because: str) -> None:
         """Retry a file that could not be read. A disk may err once, but a file that stays unreadable is lost."""
@@ -248,7 +256,7 @@ class FilesWorkload(Workload):
             self.failed(operation, error)
             return
         whole = reader.stat.size
-        self.answered(operation, whole)
+        self.answered(operation, (whole, _id_of(reader.stat)))
         try:
             for _ in range(1 + self.rng.getrandbits(2)):
                 offset = self.rng.getrandbits(24) % (whole + 1)
@@ -267,7 +275,7 @@ class FilesWorkload(Workload):
         """List a shared folder. The sizes tell the judge which version each name had at the same moment."""
         operation = self.invoke("list", key=folder)
         try:
-            found = [(item.name, item.size) async for item in self._files.list(folder)]
+            found = [(item.name, item.size, _id_of(item)) async for item in self._files.list(folder)]
         except Failure as error:
             self.failed(operation, error)
         else:
@@ -281,23 +289,57 @@ class FilesWorkload(Workload):
         operation = self.invoke("delete", name, key=folder)
         await self._record(operation, lambda: self._files.remove(f"{folder}/{name}"), NotFound)
 
-    async def _record(self, operation: int, change: Callable[[], Awaitable[object]], refusal: type[Refused]) -> None:
-        """Make a change, and record True if the change succeeded, or False if the answer was `refusal`."""
-        try:
-            await change()
-        except refusal:
-            self.answered(operation, False)
-        except Failure as error:
-            self._not_done(operation, error)
+    async def _use_text(self) -> None:
+        """Put, append to, copy, rename, remove or read one of the `TEXTS`."""
+        files = self._files
+        name, other = self.rng.sample(TEXTS, 2)
+        self._words += 1
+        word = f"{self.number}.{self._words} "
+        dice = self.rng.getrandbits(4)
+        if dice < 2:
+            operation = self.invoke("put", name, word, key="/")
+            await self._record(operation, lambda: files.put(word.encode(), f"/{name}"))
+        elif dice < 6:
+            operation = self.invoke("append", name, word, key="/")
+            await self._record(operation, lambda: files.append(word.encode(), f"/{name}"))
+        elif dice < 8:
+            operation = self.invoke("copy", name, other, key="/")
+            await self._record(operation, lambda: files.copy(f"/{name}", f"/{other}"), NotFound)
+        elif dice < 10:
+            operation = self.invoke("rename", name, other, key="/")
+            await self._record(operation, lambda: files.rename(f"/{name}", f"/{other}"), NotFound)
+        elif dice < 11:
+            operation = self.invoke("delete", name, key="/")
+            await self._record(operation, lambda: files.remove(f"/{name}"), NotFound)
         else:
-            self.answered(operation, True)
+            await self._get_text(name)
 
-    def _not_done(self, operation: int, error: Failure) -> None:
-        """Record a failed operation: as not done, or as unknown if the client cannot tell."""
-        if isinstance(error, OutcomeUnknown):
-            self.unknown(operation, error)
-        else:
+    async def _get_text(self, name: str) -> None:
+        operation = self.invoke("get", name, key="/")
+        sink = BytesIO()
+        try:
+            stat = await self._files.get(f"/{name}", sink)
+        except NotFound:
+            self.answered(operation, None)
+        except Failure as error:
             self.failed(operation, error)
+        else:
+            self.answered(operation, (sink.getvalue().decode(errors="replace"), _id_of(stat)))
+
+    async def _record(
+        self, operation: int, change: Callable[[], Awaitable[Stat | None]], *refusals: type[Refused]
+    ) -> None:
+        """Make a change, and record its answer: the id of the file that it stored, or True; False for `refusals`."""
+        try:
+            stat = await change()
+        except refusals:
+            self.answered(operation, False)
+        except OutcomeUnknown as error:
+            self.unknown(operation, error)
+        except Failure as error:
+            self.failed(operation, error)
+        else:
+            self.answered(operation, True if stat is None else _id_of(stat))
 
     # --- operations on private files
     async def _use_private_folder(self) -> None:

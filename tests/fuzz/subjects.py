@@ -86,7 +86,10 @@ _FILES_UNITS = ("nodes/files", "replication", "storage")
 
 FILES = (
     Trial(
-        "files/trial", _trial("files"), (*files.MUTANTS, *files_others.DISCARDS, *start_mutants.MUTANTS), _FILES_UNITS
+        "files/trial",
+        _trial("files"),
+        (*files.MUTANTS, *files_others.DISCARDS, *files_others.IDS, *start_mutants.MUTANTS),
+        _FILES_UNITS,
     ),
     Trial("files/hosts", _trial("hosts"), files_others.ON_HOSTS, _FILES_UNITS),
     Trial("files/moving", _trial("moving"), files.MOVING, _FILES_UNITS),

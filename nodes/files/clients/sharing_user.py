@@ -130,7 +130,7 @@ class SharingUser:
         first = self._new_content()
         grown = first
         await files.mkdir(top)
-        await files.put(first, f"{top}/a")
+        original = await files.put(first, f"{top}/a")
         await files.copy(f"{top}/a", f"{top}/b")
         for index in range(STORY_APPENDS):
             record = _record(self._workload.number, index, 100)
@@ -147,6 +147,8 @@ class SharingUser:
         if await self._is_complete(name):
             await files.copy(f"{SNAPSHOTS}/{name}/b", f"{top}/b")
             self._expect(f"{SNAPSHOTS}/{name}/a", await files.read(f"{SNAPSHOTS}/{name}/a"), first)
+            if (await files.stat(f"{SNAPSHOTS}/{name}/a")).id == original.id != 0:
+                self._workload.bad_answer(f"{SNAPSHOTS}/{name}/a has the id of {top}/a")
             with suppress(ReadOnly):
                 await files.remove(f"{SNAPSHOTS}/{name}/a")
                 self._workload.bad_answer(f"{SNAPSHOTS}/{name}/a was removed")

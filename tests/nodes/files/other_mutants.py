@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.nodes.files.mutants import REBALANCE
+from tests.nodes.files.mutants import NAMESPACE, REBALANCE
 from tests.support.mutants import Mutant
 
 PLANS = "nodes/files/clients/plans.py"
@@ -18,6 +18,62 @@ DISCARDS = (
     Mutant(
         "each file system has the same inodes", "nodes/files/metaserver/superblock.py", "origin >> ORIGIN_SHIFT", "0"
     ),
+)
+
+CHANGES, SHARING = (f"nodes/files/metaserver/{stem}.py" for stem in ("changes", "sharing"))
+
+_NEXT_FACTS = "        return Facts(time_ns, old.id or inode, origin, old.owner, old.group)\n"
+
+_IDS_AFTER_FAULTS = (
+    Mutant(
+        "a replica that has loaded a snapshot keeps no ids",
+        NAMESPACE,
+        "self.tables.keeps_facts = bool(superblock.era)",
+        "self.tables.keeps_facts = False",
+    ),
+    Mutant(
+        "a file from before the present leader loses its id at the next put",
+        CHANGES,
+        _NEXT_FACTS,
+        "        if inode < self._superblock.first_inode + self._superblock.fence:\n"
+        "            return Facts(time_ns)\n" + _NEXT_FACTS,
+    ),
+)
+
+IDS_WITHOUT_FAULTS = (
+    Mutant(
+        "an append gives a file a new id",
+        CHANGES,
+        "old.id or inode, origin",
+        "0 if origin else old.id or inode, origin",
+    ),
+    Mutant("an id lasts for one version only", CHANGES, "old.id or inode, origin", "inode, origin"),
+    Mutant("a copy has the id of the file that it replaces", SHARING, ", Facts(entry.time_ns))", ")"),
+    Mutant(
+        "a file that is renamed onto another takes its id",
+        "nodes/files/metaserver/tree.py",
+        "        self.tables.link(goal.parent, goal.name, inode, time_ns)\n",
+        "        if goal.inode is not None and folder is None:\n"
+        "            self.stamp(inode, time_ns, id=self.tables.id_of(goal.inode))\n"
+        "        self.tables.link(goal.parent, goal.name, inode, time_ns)\n",
+    ),
+    Mutant(
+        "a new file gets the id of a removed one with its name",
+        CHANGES,
+        "        tables.set_leaf(inode, file, facts)\n",
+        "        former = vars(self).setdefault('former', {})\n"
+        "        if tables.keeps_facts and resolved.inode is None and facts is None:\n"
+        "            first = former.setdefault((resolved.parent, resolved.name), inode)\n"
+        "            facts = None if first in tables.places else Facts(time_ns, first)\n"
+        "        tables.set_leaf(inode, file, facts)\n",
+    ),
+)
+"""Found without faults, too, and only by the model `files.names`: the namespace stays consistent in itself."""
+
+IDS = (
+    *_IDS_AFTER_FAULTS,
+    *IDS_WITHOUT_FAULTS,
+    Mutant("a put gives a file a new id", CHANGES, "old.id or inode, origin", "origin and (old.id or inode), origin"),
 )
 
 _OTHERS = '        """Refuse a step whose target or source an earlier step has taken."""\n'

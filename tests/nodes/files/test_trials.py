@@ -7,6 +7,8 @@ import pytest
 
 from tests.nodes.files.mutants import MUTANTS
 from tests.nodes.files.operator_mutants import BY_FAULT
+from tests.nodes.files.other_mutants import IDS_WITHOUT_FAULTS
+from tests.support.mutants import Mutant
 from tests.support.trials import ROOT, result_of, verdict_of
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import plan_of, run
@@ -81,6 +83,17 @@ def test_a_change_that_is_made_again_in_the_next_session_is_found() -> None:
         plan = next(plan for plan in plans if run(topology, plan).verdict == "violation")
 
     assert run(topology, plan).verdict in ("ok", "idle")  # partitions alone are too few classes to count
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("mutant", IDS_WITHOUT_FAULTS, ids=lambda mutant: mutant.name)
+def test_the_model_finds_a_wrong_id(mutant: Mutant) -> None:
+    topology = load(TRIAL)
+
+    with mutant.applied():
+        result = run(topology, msgspec.structs.replace(plan_of(topology, 1), faults=()))
+
+    assert (result.verdict, result.rule) == ("violation", "linearizable")
 
 
 def test_each_fault_of_operators_has_a_mutant() -> None:
