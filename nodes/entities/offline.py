@@ -25,7 +25,7 @@ from zactor.errors import Corrupt
 from zactor.replication.lineage import Lineage
 from zactor.replication.logfiles import finding_of
 from zactor.stateful.entities.damaged import entities_around
-from zactor.stateful.entities.rows import OWN
+from zactor.stateful.entities.rows import OWN, Row
 from zactor.stateful.entities.shard_files import SHARD_FILES
 from zactor.stateful.entities.store import DamagedRows
 from zactor.storage.atomic import make_folders
@@ -41,8 +41,6 @@ from .storage import FIRST_ROWS, ShardStorage, machine_name
 from .table import RowTable
 
 T = TypeVar("T")
-
-Row = tuple[bytes, bytes]
 
 
 def write_first_rows(folder: Path, rows: Iterable[Row], shards: int, deal: Callable[[Row], Iterable[int]]) -> None:

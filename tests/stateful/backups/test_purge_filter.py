@@ -63,7 +63,6 @@ def test_a_list_names_its_keys_under_each_seed_and_shows_none():
     keys = PurgedKeys(listed)
 
     assert [key in keys for key in ("adalbert", NEIGHBOUR, *OTHERS, "")] == [True, True, True, False, False]
-    assert keys.found == {"adalbert", NEIGHBOUR, OTHERS[0]}
     assert b"adalbert" not in b"".join(listed[0])
     assert purge("adalbert", seed=2).row != listed[0].row != purge("adalbert", stamp=2 << 20).row
     assert purge("adalbert", stamp=(1 << 20) + 5).wall_ns == 1 << 20
@@ -77,7 +76,7 @@ def test_all_rows_of_a_purged_entity_go_and_no_row_of_its_neighbour():
     left, repeated = filtered(patient("adalbert", 1) | stays | own({f"E{SLOT:02}": 2, f"W{SLOT:02}": 1}), *new)
 
     assert left == stays | dict(new) | own({f"E{SLOT:02}": 1, f"W{SLOT:02}": 1})
-    assert (repeated.erased.found, repeated.changed.found, repeated.leftovers) == ({"adalbert"}, {NEIGHBOUR}, set())
+    assert (repeated.removed, repeated.reverted, repeated.senders) == ({"adalbert"}, {NEIGHBOUR}, set())
 
 
 def test_the_kept_answers_of_a_purged_entity_stay_without_content_and_key():

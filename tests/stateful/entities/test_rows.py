@@ -7,6 +7,7 @@ import itertools
 import pytest
 
 from zactor.kernel.addresses import SLOTS, slot_of
+from zactor.message import encode
 from zactor.stateful.durable.timers import CANCELLED, SKEW_NS, Timer
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.damaged import entities_around
@@ -130,3 +131,26 @@ def test_a_waiting_message_keeps_its_trace_context_when_its_actor_gets_copies() 
     found = rows.rows_of_durable(values)
 
     assert {row: decode_any(value) for row, value in found.items() if row[:2] == b"sK"} == {b"sK00book 8": b"context"}
+
+
+def test_a_head_and_a_message_in_an_outbox_keep_the_bytes_of_the_releases():
+    head = rows.encode_head("D00ff", {"a": b"\x80", "nt": 3}, ["nt"])
+    message = rows.OutgoingRow(("Note", b"\x90"), "ada", "desk", 7)
+
+    assert head == b"\x93\xc4\x02\x00\xff\xc4\x01\x80\x81\xa2nt\x03"
+    assert rows.read_head(head) == rows.EntityHead(b"\x00\xff", b"\x80", {"nt": 3})
+    assert encode(message) == b"\x94\x92\xa4Note\xc4\x01\x90\xa3ada\xa4desk\x07"
+    assert rows.read_outgoing(encode(message)) == message
+
+
+def test_entities_are_read_from_their_heads_on_and_no_other_row_is_taken_for_one():
+    head = rows.encode_head("D00ff", {"a": b"\x80"}, [])
+    found = [
+        (rows.head_of("a") + b"r1.1", b"of an entity whose head is on the page before"),
+        (rows.head_of("ab"), head),
+        (rows.head_of("ab") + b"t1", b"timer"),
+        (rows.head_of("b"), head),
+        (rows.due_row(5, "ab", 1 << 16), b"ends as a head does"),
+    ]
+
+    assert [(each.key, each.entries) for each in rows.entities_in(found)] == [("ab", {"t1": b"timer"}), ("b", {})]

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
 
 from zactor.actor import Actor
 from zactor.message import Message
@@ -84,21 +83,9 @@ def entities_in(found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes
     Entities whose shared entries are not in `shared` are skipped.
     """
     decoded = {name: decode_any(content) for name, content in shared.items()}
-    head = b""
-    name = ""
-    values: dict[str, Any] = {}
-    for row, value in found:
-        if not rows.is_head(row):
-            if values and row.startswith(head):
-                values[row[len(head) :].decode()] = decode_any(value)
-            continue
-        if values:
-            yield rows.key_in(head), name, write_copy(Entries(values))
-        head = row
-        name = rows.shared_name_in(value)
-        values = {}
+    for entity in rows.entities_in(found):
+        name = rows.shared_name(entity.head.shared_id)
         if name in decoded:
-            _, attributes, counters = decode_any(value)
-            values = {**decoded[name], ATTRIBUTES: attributes, RNG: _ANY_RNG, **counters}
-    if values:
-        yield rows.key_in(head), name, write_copy(Entries(values))
+            values = {**decoded[name], ATTRIBUTES: entity.head.attributes, RNG: _ANY_RNG, **entity.head.counters}
+            values |= {entry: decode_any(value) for entry, value in entity.entries.items()}
+            yield entity.key, name, write_copy(Entries(values))

@@ -22,7 +22,6 @@ from zactor.stateful.durable.messages import ReadKept
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.client import shard_addresses
 from zactor.values import dropped_fields
-from zactor.values.codec import decode_any
 
 LOOK_S = 0.1
 LOOKS_MAX = 20
@@ -75,25 +74,26 @@ class KeptRows:
 
     def __init__(self, node: str) -> None:
         self._check = KeptCheck(node)
-        self._answers: dict[str, bytes] = {}
+        self._answers: dict[bytes, bytes] = {}
         self.changed: dict[str, bytes] = {}  # the shapes that the code does not have, by their marks
 
     def passed(self, found: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows unchanged, and collect their shapes, kept answers and outbox messages on the way."""
         for row, value in found:
             if row.startswith(_SHAPES_ROWS):
-                shapes = shapes_in({row[1:].decode(): decode_any(value)})
+                shapes = shapes_in(rows.own_entries([(row, value)]))
                 self.changed |= {mark: shapes[mark] for mark in changed_marks(shapes)}
             elif row.startswith(_ANSWER_ROWS):
-                self._answers[row[1:].decode()] = value
+                self._answers[row] = value
             elif row.startswith(rows.OUTBOX) and self.changed:
-                message = kept_value(rows.parse_outgoing(row)[1], decode_any(value)[0])
+                _, channel, _ = rows.parse_outgoing(row)
+                message = kept_value(channel, rows.read_outgoing(value).kept)
                 self._check.add([message] if message.mark in self.changed else [], self.changed)
             yield row, value
 
     def objection(self, now_ns: int) -> str:
         """Return why the new code cannot read the kept values, or "". Call this once, after all rows have passed."""
-        answers = {name: decode_any(value) for name, value in self._answers.items()}
+        answers = rows.own_entries(self._answers.items())
         found = kept_in(answers, (*self.changed, FAILURE), now_ns)
         self._check.add((each for _, each in found), self.changed)
         return self._check.objection()

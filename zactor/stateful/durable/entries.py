@@ -8,8 +8,8 @@ all entries that a turn has changed. The first letter of a name gives the sort o
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Iterator
-from typing import Any, TypeAlias
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, NamedTuple, TypeAlias
 
 from msgspec import Raw
 
@@ -73,6 +73,27 @@ Kept: TypeAlias = tuple[str, bytes]
 
 KeptAnswer: TypeAlias = Kept | tuple[str, str, str]
 """The stored result of an ask: a value, or the wire name, text and detail of a failure."""
+
+
+class OutgoingEntry(NamedTuple):
+    """A message that the receiver of its `channel` has not acknowledged. `JournalOutboxLog` writes the entry."""
+
+    channel: str
+    number: int
+    kept: Kept
+    address: str
+    trace: bytes | None
+
+
+def outgoing_entries(values: Mapping[str, Any]) -> Iterator[OutgoingEntry]:
+    """Yield the messages in the outboxes of an actor without shards."""
+    for name, value in values.items():
+        if name[0] == OUTGOING:
+            number, _, channel = name[1:].partition(" ")
+            kind, body, *optional = value  # the address of an entity may follow, and then a trace context
+            address = optional[0] if optional else channel
+            trace = optional[1] if len(optional) > 1 else None
+            yield OutgoingEntry(channel, int(number), (kind, body), address, trace)
 
 
 def apply(values: dict[str, object], changes: Changes) -> None:

@@ -15,7 +15,7 @@ from zactor.kernel.addresses import channel_of
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, sender_name
 from zactor.stateful.durable.commits import RECORDS_MAX
 from zactor.stateful.durable.delivery import KnownReceivers
-from zactor.stateful.durable.entries import EPOCH, NUMBER, OUTGOING, STRIKES, Changes, Entries
+from zactor.stateful.durable.entries import EPOCH, NUMBER, OUTGOING, STRIKES, Changes, Entries, outgoing_entries
 from zactor.stateful.durable.kept_values import KeptValue
 from zactor.stateful.durable.outbox import Outbox, Outgoing
 from zactor.stateful.durable.parked import ParkedMessages
@@ -234,12 +234,9 @@ class JournalOutboxLog:
 def outboxes(entries: Entries, sender: Cell | None = None) -> dict[str, Outbox]:
     """Return the outboxes among the entries of an actor, by receiver."""
     found: dict[str, list[Outgoing]] = {}
-    for name, (kind, body, *rest) in entries.of(OUTGOING):
-        number, _, target = name.partition(" ")
-        address = rest[0] if rest else target
-        cause = Mail(None, 0, 0, 0, 0, None, trace=rest[1]) if len(rest) > 1 else NOTHING
-        message = Outgoing((kind, body), address, sender, cause, number=int(number))
-        found.setdefault(target, []).append(message)
+    for each in outgoing_entries(entries.values):
+        cause = NOTHING if each.trace is None else Mail(None, 0, 0, 0, 0, None, trace=each.trace)
+        found.setdefault(each.channel, []).append(Outgoing(each.kept, each.address, sender, cause, number=each.number))
     return {
         target: Outbox(JournalOutboxLog(entries, target), sorted(found[target], key=lambda each: each.number))
         for target in sorted(found)

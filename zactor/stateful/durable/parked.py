@@ -6,6 +6,8 @@ A parked message stays in the state until an operator decides, by `zactor lost`.
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
@@ -32,6 +34,21 @@ class ParkedMessage(msgspec.Struct, frozen=True, array_like=True):
     sender: str
     target: str
     because: str
+
+
+class ParkedEntry(NamedTuple):
+    """The stored form of a parked message."""
+
+    kept: Kept
+    at_ns: int
+    sender: str
+    target: str
+    because: str
+
+
+def parked_entries(entries: Entries) -> dict[str, ParkedEntry]:
+    """Return the parked messages by the names of their entries."""
+    return {PARKED + number: ParkedEntry(*value) for number, value in entries.of(PARKED)}
 
 
 class ParkedMessages:
@@ -71,8 +88,11 @@ class ParkedMessages:
 
     def about(self, number: int) -> ParkedMessage:
         """Describe a parked message, without the body."""
-        kept, at_ns, *rest = self._entries.values[f"{PARKED}{number}"]
-        return ParkedMessage(self.id_of(number), at_ns, name_of(kept), *rest)
+        kept, at_ns, sender, target, because = self._entry(number)
+        return ParkedMessage(self.id_of(number), at_ns, name_of(kept), sender, target, because)
+
+    def _entry(self, number: int) -> ParkedEntry:
+        return ParkedEntry(*self._entries.values[f"{PARKED}{number}"])
 
     def id_of(self, number: int) -> str:
         """Return the id by which an operator names a parked message."""
@@ -80,14 +100,13 @@ class ParkedMessages:
 
     def kept(self, number: int) -> Kept:
         """Return a parked message in the kept form."""
-        kept: Kept = self._entries.values[f"{PARKED}{number}"][0]
-        return kept
+        return self._entry(number).kept
 
     def discard(self, target: str, name: str) -> None:
         """Remove a target's parked messages of the class `name`, without a log event."""
         for number in list(self.numbers):
-            kept, _, _, its_target, _ = self._entries.values[f"{PARKED}{number}"]
-            if its_target == target and name_of(kept) == name:
+            entry = self._entry(number)
+            if entry.target == target and name_of(entry.kept) == name:
                 self._entries.drop(f"{PARKED}{number}")
                 self.numbers.remove(number)
 

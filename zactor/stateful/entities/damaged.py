@@ -15,8 +15,6 @@ from zactor.stateful.entities.store import CLEAR, DamagedRows
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard
 
-ALL_ROWS = 1 << 40
-
 
 def entities_around(damage: DamagedRows) -> tuple[bytes, bytes]:
     """Return the first row of the first entity that has damaged rows, and the row behind the last such entity."""
@@ -33,7 +31,7 @@ def erase_damaged(shard: Shard, key: str) -> bool:
     runtime = shard.runtime
     head = rows.head_of(key)
     try:
-        shard.store.scan(head, head + rows.END, ALL_ROWS)
+        shard.store.scan(head, head + rows.END, rows.NO_LIMIT)
     except DamagedRows as damage:
         is_known = any(row.startswith(head) and not row.endswith(rows.END) for row in (damage.first, damage.last))
     else:

@@ -27,17 +27,16 @@ from zactor.launchers.backup.forms import SHARDED_SAVES, GivenFiles, PurgeLists,
 from zactor.launchers.state.files import StateSurvey, note_for, states_in
 from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.stateful.durable import homefiles
-from zactor.stateful.entities.rows import PURGES, deal, is_head, key_in
-from zactor.stateful.entities.shard_files import shard_files, write_imported
+from zactor.stateful.entities.rows import PURGES, Row, deal, is_head, key_in
+from zactor.stateful.entities.shard_files import shard_files, sharded_folders, write_imported
 from zactor.stateful.entities.store import ENTITY
 from zactor.stateful.erasing.purge_list import ListedPurge, PurgedKeys
-from zactor.stateful.erasing.repeating import RepeatedPurges, Row
+from zactor.stateful.erasing.repeating import RepeatedPurges
 from zactor.stateful.erasing.saved_purges import (
     notes_on_purges,
     purges_in_save,
     purges_in_state,
     receivers_in_save,
-    sharded_folders,
 )
 from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
@@ -71,13 +70,14 @@ class DealtSave:
     def _new_purges(self, lists: PurgeLists) -> dict[str, list[ListedPurge]]:
         """Return the listed purges that the save does not list, by node."""
         found = {}
-        for (name, kind), folders in sharded_folders(self._folder / STATE, self.saved).items():
+        for folders in sharded_folders(self._folder / STATE, self.saved):
+            name = folders.node
             listed = dict(lists.get(name, {}))
-            if not listed or not kind.startswith(KEYED):
+            if not listed or not folders.is_keyed:
                 continue
             self._check_files(name)
             try:
-                for row, _ in shard_files().read_own_rows(folders, stored_shards(kind), is_keyed=True, sort=PURGES):
+                for row, _ in folders.own_rows(PURGES):
                     listed.pop(row, None)
             except Corrupt as problem:
                 raise UserError(f"nothing was restored: the purges of {name} cannot be repeated: {problem}") from None
@@ -120,7 +120,8 @@ class DealtSave:
         kinds = {self.saved.plain[name].kind for name in self._sources(node)}
         if not kinds:
             return node.name in self.saved.durable and not node.keyed
-        if len(kinds) > 1 or not stored_shards(kind := kinds.pop()) or kind.startswith(KEYED) != bool(node.keyed):
+        kind, *other_kinds = kinds
+        if other_kinds or not stored_shards(kind) or kind.startswith(KEYED) != bool(node.keyed):
             return False
         processes = {*self._sources(node), *(name for name in self.head.nodes if _node_in(name) == node.name)}
         return kind != state_kind(node) or processes != {*node.instances()}
@@ -179,11 +180,12 @@ class DealtSave:
         later = [each for each in self._purges[node.name] if each.wall_ns >= saved_ns]
         earlier = PurgedKeys(each for each in self._purges[node.name] if each.wall_ns < saved_ns and each.is_erased)
         repeated = RepeatedPurges(node.name, own_rows, later, has_runs=node.is_workflow)
+        purged_earlier = set()
         for row, value in repeated.filtered(rows):
-            if is_head(row) and row.startswith(ENTITY):
-                earlier.note(key_in(row))
+            if row.startswith(ENTITY) and is_head(row) and key_in(row) in earlier:
+                purged_earlier.add(key_in(row))
             yield row, value
-        self.notes += notes_on_purges(node.name, repeated, earlier.found, self._receivers)
+        self.notes += notes_on_purges(node.name, repeated, purged_earlier, self._receivers)
 
     @cached_property
     def _receivers(self) -> set[str]:
@@ -203,26 +205,28 @@ class DealtSave:
         for file in self._files:
             if file.path.startswith(DURABLE) or _node_in(file.path) not in self._dealt:
                 yield file.path, partial(content_of, self._folder, file)
-        for path in sorted(self._part.rglob("*")) if self._part is not None else ():
+        if self._part is None:
+            return
+        for path in sorted(self._part.rglob("*")):
             if path.is_file():
-                yield str(path.relative_to(str(self._part))), partial(_pieces, path)
+                yield str(path.relative_to(self._part)), partial(_pieces, path)
 
 
 def damaged_shards(state: Path, saved: StateSurvey) -> Iterator[str]:
     """Yield a text for each shard of which a save has only damaged copies."""
-    for (node, kind), own in sharded_folders(state, saved).items():
-        for damage in shard_files().damage_in(own, stored_shards(kind), is_keyed=kind.startswith(KEYED)):
-            yield f"{node}, {damage}"
+    for folders in sharded_folders(state, saved):
+        for damage in shard_files().damage_in(folders.paths, folders.shards, is_keyed=folders.is_keyed):
+            yield f"{folders.node}, {damage}"
 
 
 def shards_without_majority(state: Path, saved: StateSurvey, absent: Sequence[str]) -> Iterator[str]:
     """Yield a text for each node with a shard that has no majority in a save, which lacks the `absent` folders."""
-    for (node, kind), own in sharded_folders(state, saved).items():
-        if node in map(_node_in, absent):
+    for folders in sharded_folders(state, saved):
+        if folders.node in map(_node_in, absent):
             try:
-                deque(shard_files().read_own_rows(own, stored_shards(kind), is_keyed=kind.startswith(KEYED)), 0)
+                deque(folders.own_rows(), 0)
             except Corrupt as problem:
-                yield f"{node}, {problem}"
+                yield f"{folders.node}, {problem}"
 
 
 SAVES = SHARDED_SAVES.provider(
@@ -236,7 +240,7 @@ SAVES = SHARDED_SAVES.provider(
 )
 
 
-def _shards_of(shards: int, row: tuple[bytes, bytes]) -> Sequence[int]:
+def _shards_of(shards: int, row: Row) -> Sequence[int]:
     """Return the shards that get a row: the shard of the row's slot, all shards, or none."""
     slot = deal(*row)
     if isinstance(slot, int):

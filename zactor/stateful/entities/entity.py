@@ -43,9 +43,6 @@ if TYPE_CHECKING:
 ENTITY_SIZE_MAX = 16 << 20
 """The most bytes of an entity, with tables and timers. An entity is always loaded whole."""
 
-_IS_WAITING = NUMBER + rows.WAITING
-"""The counter that marks a run which has not ended."""
-
 _ONLY_TIMER_NUMBER = frozenset((NUMBER + TIMER,))
 
 _DROPPED = Timer(0, 0, ("", b""))
@@ -184,11 +181,11 @@ class Entity(DurableContext):
         self.entries = EntityEntries(self._decoded(found) if found else {})
 
     def _decoded(self, found: list[tuple[bytes, bytes]]) -> dict[str, object]:
-        (_, head), *others = found
-        shared, attributes, counters = decode_any(head)
-        self._shared = rows.SHARED + shared.hex()
-        self._counters = list(counters)
-        values: dict[str, object] = {**self.shard.shared.named(self._shared), "a": attributes, **counters}
+        (_, first_value), *others = found
+        head = rows.read_head(first_value)
+        self._shared = rows.shared_name(head.shared_id)
+        self._counters = list(head.counters)
+        values = {**self.shard.shared.named(self._shared), ATTRIBUTES: head.attributes, **head.counters}
         for row, value in others:
             values[row[len(self._head) :].decode()] = _entry(decode_any(value))
         self.size = _size_of(tuple(values.values()))
@@ -401,14 +398,14 @@ class Entity(DurableContext):
 
     def note_waiting(self, *, is_waiting: bool) -> None:
         """Note whether this run is unfinished, for the shard's count. A failed transaction drops the note."""
-        if not is_waiting or _IS_WAITING not in self.entries.values:
+        if not is_waiting or rows.IS_WAITING not in self.entries.values:
             self.effect(self._mark_waiting, is_waiting)
 
     def _mark_waiting(self, is_waiting: bool) -> None:
         if is_waiting:
-            self.entries.put(_IS_WAITING, 1)
-        elif _IS_WAITING in self.entries.values:
-            self.entries.drop(_IS_WAITING)
+            self.entries.put(rows.IS_WAITING, 1)
+        elif rows.IS_WAITING in self.entries.values:
+            self.entries.drop(rows.IS_WAITING)
 
     def key_format(self) -> int:
         """Return the format of the steps' idempotency keys, for a run that begins now.
@@ -539,7 +536,7 @@ class Entity(DurableContext):
         for name, value in entries.record().items():
             if name[0] in rows.IN_THE_HEAD:
                 is_head = True
-                if name == _IS_WAITING and value != before[name]:
+                if name == rows.IS_WAITING and value != before[name]:
                     shard.waiting.add(self.slot, -1 if value is None else 1)
                 if name[0] == NUMBER and name not in self._counters:
                     self._counters.append(name)
@@ -607,7 +604,7 @@ class Entity(DurableContext):
                     self._save_row(name, value, None)
             shard.put(self._head, None)
             shard.stored.add(self.slot, -1)
-            if _IS_WAITING in self.entries.values:
+            if rows.IS_WAITING in self.entries.values:
                 shard.waiting.add(self.slot, -1)
             shard.shell.must_write = True
             self.record = shard.commits.next_record

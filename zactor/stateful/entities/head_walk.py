@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from zactor.errors import Corrupt
 from zactor.stateful.entities import rows
-from zactor.stateful.entities.store import DamagedRows, NotCached
+from zactor.stateful.entities.store import ENTITY, DamagedRows, NotCached
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard
@@ -25,9 +25,6 @@ WAITING_MAX = 64
 PAUSE_NS = 1_000_000
 """The rest after a page, and again for each message that it has posted: about twice the time of such a message."""
 
-_FIRST = rows.key_prefix("")
-_END = rows.key_prefix("") + rows.END
-
 
 class HeadWalk:
     """One pass through a shard. `take` gets the row key and the value of each head, and may post messages.
@@ -39,7 +36,7 @@ class HeadWalk:
         self._shard = shard
         self._take = take
         self._then = then
-        self._cursor = _FIRST
+        self._cursor = ENTITY
         self.is_whole = True
 
     def go_on_soon(self) -> None:
@@ -50,7 +47,7 @@ class HeadWalk:
         shard = self._shard
         if not shard.is_running:
             return
-        is_over = self._cursor >= _END
+        is_over = self._cursor >= rows.ENTITIES_END
         if shard.backlog > (0 if is_over else WAITING_MAX) or shard.is_busy:
             self.go_on_soon()
         elif is_over:
@@ -63,14 +60,14 @@ class HeadWalk:
     def _read_page(self) -> None:
         shard = self._shard
         try:
-            found, self._cursor = shard.scan(self._cursor, _END, PAGE_ROWS)
+            found, self._cursor = shard.scan(self._cursor, rows.ENTITIES_END, PAGE_ROWS)
         except NotCached as miss:
             shard.fetch(miss, self._go_on)
             return
         except Corrupt as damage:
             self.is_whole = False
             found = []
-            self._cursor = damage.last + b"\0" if isinstance(damage, DamagedRows) else _END
+            self._cursor = damage.last + b"\0" if isinstance(damage, DamagedRows) else rows.ENTITIES_END
         backlog = shard.backlog
         for row, value in found:
             if rows.is_head(row):

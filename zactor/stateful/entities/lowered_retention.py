@@ -15,7 +15,6 @@ from zactor.message import BUILT_IN
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.head_walk import HeadWalk
 from zactor.units import format_duration
-from zactor.values.codec import decode_any
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard
@@ -44,8 +43,7 @@ class LoweredRetention:
             shard.shell.must_write |= bool(shard.stored.total)
 
     def _take_head(self, row: bytes, head: bytes) -> None:
-        _, attributes, _ = decode_any(head)
-        self.wake_if_late(rows.key_in(row), attributes)
+        self.wake_if_late(rows.key_in(row), rows.read_head(head).attributes)
 
     def wake_if_late(self, key: str, attributes: bytes) -> None:
         """Wake a run whose timer is beyond the retention. A restored run needs that without a walk."""

@@ -29,7 +29,7 @@ from zactor.stateful.entities.messages import (
     ShardCounts,
 )
 from zactor.stateful.entities.rewriting import PageRewriter, list_shared
-from zactor.stateful.entities.store import DamagedRows
+from zactor.stateful.entities.store import ENTITY, DamagedRows
 from zactor.stateful.erasing.messages import CountLeftovers, PurgeEntities, PurgeFormerValues
 from zactor.stateful.erasing.purged_runs import LateSignal
 from zactor.stateful.erasing.purging import PARKED_RUN, count_leftovers, purge_entities, purge_former_values
@@ -163,9 +163,9 @@ class ShardOperating:
         return bool(found)
 
     def _read(self, message: ReadEntities) -> RowPage:
-        start = max(message.start, rows.key_prefix(""))
+        start = max(message.start, ENTITY)
         try:
-            return self._read_to(start, rows.key_prefix("") + rows.END, b"")
+            return self._read_to(start, rows.ENTITIES_END, b"")
         except DamagedRows as block:
             if not message.skips_damage:
                 raise

@@ -9,13 +9,14 @@ A *channel* has the messages from one slot to one durable node, or to one slot o
 
 from __future__ import annotations
 
+import secrets
 from typing import TYPE_CHECKING
 
-from zactor.kernel.addresses import slot_of
+from zactor.kernel.addresses import channel_of, slot_of
 from zactor.kernel.cell import Mail
-from zactor.message import Message, decoder, encode
+from zactor.message import Message, encode
 from zactor.stateful.durable.delivery import KnownReceivers
-from zactor.stateful.durable.entries import Kept
+from zactor.stateful.durable.entries import Entries, Kept
 from zactor.stateful.durable.kept_values import KeptValue, kept_value
 from zactor.stateful.durable.outbox import Outbox, Outgoing, is_too_much
 from zactor.stateful.entities import rows
@@ -31,8 +32,6 @@ PAGE_SIZE = 1 << 20
 
 LARGE_SIZE = 16 * PAGE_SIZE // PAGE
 """The mean size above which messages are read one at a time."""
-
-_decode = decoder(tuple[Kept, str, str, int])
 
 
 class EntityOutboxes:
@@ -87,6 +86,10 @@ class ShardOutboxes:
             if outbox is None or int(number) <= outbox.log.last - len(outbox):
                 shard.entries.drop(name)
 
+    def last_numbers(self) -> dict[str, int]:
+        """Return the last number of each outbox, by the name of the outbox's counter."""
+        return {rows.CHANNEL + name: last for name, (_epoch, last) in self._shard.entries.of(rows.CHANNEL)}
+
     def count_from(self, keys: set[str]) -> int:
         """Count the messages that these entities may have told. Unread messages of the same slots all count."""
         slots = set(map(slot_of, keys))
@@ -108,8 +111,7 @@ class ShardOutboxes:
             if values and size > PAGE_SIZE:
                 return values, row
             _, target, _ = rows.parse_outgoing(row)
-            kept, *_ = _decode(content)
-            value = kept_value(target, kept)
+            value = kept_value(target, rows.read_outgoing(content).kept)
             if value.mark in marks:
                 values.append(value)
         return values, None if reached == end else reached
@@ -122,7 +124,7 @@ class ChannelRows:
         self._shard = shard
         self.slot = slot
         self.target = target
-        self.counter = f"{rows.CHANNEL}{slot:02}{target}"
+        self.counter = _counter_of(slot, target)
         known: tuple[str, int] = shard.entries.values.get(self.counter) or (self._new_epoch(), 0)
         self.epoch, self.last = known
         # With several messages in flight, `leave_reused` would repeat those that the receiver has taken meanwhile.
@@ -142,7 +144,7 @@ class ChannelRows:
         message.number = self.last
         self._shard.entries.put(self.counter, (self.epoch, self.last))
         _, _, key = message.sender.name.partition(":")
-        value = encode((message.kept, key, message.address, message.cause.root))
+        value = encode(rows.OutgoingRow(message.kept, key, message.address, message.cause.root))
         self._shard.put(self._prefix + self.last.to_bytes(8), value)
         if message.cause.trace is not None:
             self._shard.entries.put(f"{self._traces}{self.last}", message.cause.trace)
@@ -153,25 +155,25 @@ class ChannelRows:
         if self._is_reading:
             return []
         shard = self._shard
-        node = self._shard.node
         start = self._prefix + first.to_bytes(8)
         end = self._prefix + (last + 1).to_bytes(8)
         try:
             found = shard.store.scan(start, end, 1 if mean_size > LARGE_SIZE else PAGE)
         except NotCached as miss:
             self._is_reading = True
-            shard.fetch(miss, self._has_read)
+            shard.fetch(miss, self._on_read)
             return []
         messages = []
         for row, value in found:
-            kept, key, address, root = _decode(value)
-            sender = shard.sender(f"{node}:{key}" if key else node)
+            stored = rows.read_outgoing(value)
+            sender = shard.sender(shard.address_of(stored.sender_key))
             _, _, number = rows.parse_outgoing(row)
-            cause = Mail(None, root, 0, root, 0, None, trace=shard.entries.values.get(f"{self._traces}{number}"))
-            messages.append(Outgoing(kept, address, sender, cause, number=number))
+            trace = shard.entries.values.get(f"{self._traces}{number}")
+            cause = Mail(None, stored.root, 0, stored.root, 0, None, trace=trace)
+            messages.append(Outgoing(stored.kept, stored.address, sender, cause, number=number))
         return messages
 
-    def _has_read(self) -> None:
+    def _on_read(self) -> None:
         self._is_reading = False
         delivery = self._shard.shell.delivery
         delivery.due[self.slot, self.target] = None
@@ -197,3 +199,17 @@ class ChannelRows:
     def forget(self) -> None:
         """Remove the counter."""
         self._shard.entries.drop(self.counter)
+
+
+def append_offline(entries: Entries, slot: int, address: str, kept: Kept) -> rows.Row:
+    """Number a message in the entries of a shard that does not run, and return its row. No entity is its sender."""
+    channel = channel_of(address)
+    counter = _counter_of(slot, channel)
+    epoch, last = entries.values.get(counter) or (f"${secrets.randbits(63):x}", 0)
+    number = last + 1
+    entries.put(counter, (epoch, number))
+    return rows.channel_prefix(slot, channel) + number.to_bytes(8), encode(rows.OutgoingRow(kept, "", address, 0))
+
+
+def _counter_of(slot: int, channel: str) -> str:
+    return f"{rows.CHANNEL}{slot:02}{channel}"

@@ -7,7 +7,6 @@ comes a second time, the rewritten entities are passed over.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from zactor.actor import Handler
@@ -17,7 +16,7 @@ from zactor.message import BUILT_IN, Message
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.messages import RewriteEntities, RewrittenPage, SharedList
-from zactor.stateful.entities.store import DamagedRows, NotCached
+from zactor.stateful.entities.store import ENTITY, DamagedRows, NotCached
 from zactor.stateful.sql.shard_pages import lacks_a_default
 
 if TYPE_CHECKING:
@@ -64,29 +63,29 @@ class PageRewriter:
 
     def run(self) -> RewrittenPage:
         """Rewrite one page. Raises `NotCached` only before anything has changed."""
-        first = rows.key_prefix("")
-        start = max(self._message.start, first)
-        end = first + rows.END
+        start = max(self._message.start, ENTITY)
         try:
-            found, reached = self._shard.scan(start, end, PAGE_ROWS)
+            found, reached = self._shard.scan(start, rows.ENTITIES_END, PAGE_ROWS)
         except DamagedRows as block:
             if block.first <= start:
-                return RewrittenPage(
-                    0, 0, {rows.key_in(start) if start > first else "": str(block)}, block.last + b"\0"
-                )
+                key = rows.key_in(start) if start > ENTITY else ""
+                return RewrittenPage(0, 0, {key: str(block)}, block.last + b"\0")
             found, reached = self._shard.scan(start, block.first, PAGE_ROWS)
-        for key, head in _heads(found):
+        for row, head in found:
+            if not rows.is_head(row):
+                continue
+            key = rows.key_in(row)
             if self._opened >= OPENED_MAX or self._opened_size >= OPENED_SIZE_MAX:
-                return self._page(rows.head_of(key))
+                return self._page(row)
             try:
                 if self._rewrite_run is not None or self._is_outdated(head):
                     self._visit(key)
             except NotCached:
                 if not self._opened:
                     raise
-                return self._page(rows.head_of(key))
+                return self._page(row)
             self._seen += 1
-        return self._page(b"" if reached == end else reached)
+        return self._page(b"" if reached == rows.ENTITIES_END else reached)
 
     def _is_outdated(self, head: bytes) -> bool:
         return not _is_current(self._shard, rows.shared_name_in(head)) or lacks_a_default(self._shard, head)
@@ -134,10 +133,3 @@ def _open_and_handle(entity: Entity, handler: Handler, message: Message[object])
     if error is None:
         _, _, error = entity.handle(handler, message)
     return error
-
-
-def _heads(found: list[tuple[bytes, bytes]]) -> Iterator[tuple[str, bytes]]:
-    """Yield the key and the value of the head, for each entity that begins in these rows."""
-    for row, value in found:
-        if rows.is_head(row):
-            yield rows.key_in(row), value

@@ -1,10 +1,10 @@
-"""The layout of a shard's rows: how row keys are made, and to which slot each row belongs. Values are msgpack. Pure.
+"""The layout of a shard's rows: their keys, their values in msgpack, and the slot to which each belongs. Pure.
 
 | row key | value |
 | --- | --- |
-| `e` KEY | the head of an entity: the id of the shared entries, the attributes, the counters |
-| `e` KEY NAME | another entry of that entity: a row of a table, a timer, an item of its feed |
-| `o` SLOT CHANNEL NUMBER | a message that its receiver has not acknowledged |
+| `e` KEY | the `EntityHead` |
+| `e` KEY NAME | another entry of that entity: a `TableRow`, a timer, an item of its feed |
+| `o` SLOT CHANNEL NUMBER | an `OutgoingRow`: a message that its receiver has not acknowledged |
 | `p` SLOT STAMP HASH | a purge, if the topology lists them: see `erasing/purge_list.py` |
 | `s` NAME | an entry of the shard itself; all of these are in memory |
 | `t` DUE KEY NUMBER | the root id of a timer, sorted by due time |
@@ -17,8 +17,8 @@ a NAME gives the sort of entry, as in `zactor.stateful.durable.entries`.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping
-from typing import Any, Literal
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -38,9 +38,12 @@ from zactor.stateful.durable.entries import (
     RNG,
     ROW,
     TIMER,
+    Kept,
+    outgoing_entries,
 )
 from zactor.stateful.durable.timers import CANCELLED, sort_of
-from zactor.stateful.entities.store import ENTITY
+from zactor.stateful.entities.store import ENTITY, RowChanges
+from zactor.values.codec import decode_any
 
 OUTBOX = b"o"
 PURGES = b"p"
@@ -49,6 +52,12 @@ DUE = b"t"
 
 END = b"\xff"
 """A byte that never occurs in UTF-8. So `prefix + END` sorts behind all rows with that prefix."""
+
+ENTITIES_END = ENTITY + END
+"""The rows of all entities lie from `ENTITY` up to here."""
+
+NO_LIMIT = 1 << 40
+"""The limit of a scan that wants all rows."""
 
 # Entries of a shard. Those of a slot have its two digits after their letter: also `RECEIVED` and `IDEMPOTENT`.
 # `zactor.stateful.durable.ordered_sessions` has the letters S and Q.
@@ -81,13 +90,56 @@ IN_THE_HEAD = ATTRIBUTES + NUMBER
 """The first letters of the entries that are stored in the head of an entity."""
 IS_SHARED = CLASS + LAYOUT
 """The first letters of the entries that the shard stores once for many entities."""
+IS_WAITING = NUMBER + WAITING
+"""The counter in the head of a run that has not ended."""
+
+Row: TypeAlias = tuple[bytes, bytes]
+"""A row key and its value."""
 
 
-class _Head(msgspec.Struct, array_like=True, gc=False):
-    shared: bytes
+class EntityHead(msgspec.Struct, array_like=True, gc=False):
+    """The value of an entity's first row. `shared_id` names the entries that the entity shares with others."""
+
+    shared_id: bytes
+    attributes: bytes
+    counters: dict[str, int]
 
 
-_read_head = msgspec.msgpack.Decoder(_Head).decode
+class StoredEntity(NamedTuple):
+    """The rows of one entity. `entries` has the values of all but the head, encoded, by name."""
+
+    key: str
+    head: EntityHead
+    entries: dict[str, bytes]
+
+
+class TableRow(NamedTuple):
+    """A row of a `Table`. Both parts are encoded."""
+
+    key: bytes
+    value: bytes
+
+
+class OutgoingRow(msgspec.Struct, array_like=True, gc=False):
+    """A message in an outbox. `root` is the id that began its trace. Older versions refuse a row with more fields."""
+
+    kept: Kept
+    sender_key: str
+    address: str
+    root: int
+
+
+class ScheduleEntry(NamedTuple):
+    """The line of a workflow's schedule, and its next time."""
+
+    line: str
+    zone: str
+    due_ns: int
+
+
+read_head = msgspec.msgpack.Decoder(EntityHead).decode
+read_outgoing = msgspec.msgpack.Decoder(OutgoingRow).decode
+_read_table_row = msgspec.msgpack.Decoder(TableRow).decode
 
 
 def key_prefix(key: str) -> bytes:
@@ -110,9 +162,61 @@ def is_head(row: bytes) -> bool:
     return row.endswith(b"\0\0")
 
 
+def belongs_to_entity(row: Row) -> bool:
+    """Return whether a row is one of an entity, and not of the shard."""
+    row_key, _ = row
+    return row_key.startswith(ENTITY)
+
+
+def shared_name(shared_id: bytes) -> str:
+    """Return the name of the shard's entry with the shared entries that have this id."""
+    return SHARED + shared_id.hex()
+
+
 def shared_name_in(head: bytes) -> str:
     """Return the name of an entity's shared entries, from the value of the head."""
-    return SHARED + _read_head(head).shared.hex()
+    return shared_name(read_head(head).shared_id)
+
+
+def entities_in(found: Iterable[Row]) -> Iterator[StoredEntity]:
+    """Yield the entities whose heads are among some sorted rows."""
+    entity = None
+    head = b""
+    for row, value in found:
+        if row.startswith(ENTITY) and is_head(row):
+            if entity is not None:
+                yield entity
+            head = row
+            entity = StoredEntity(key_in(row), read_head(value), {})
+        elif entity is not None and row.startswith(head):
+            entity.entries[row.removeprefix(head).decode()] = value
+    if entity is not None:
+        yield entity
+
+
+def table_prefix(number: int) -> str:
+    """Return the beginning of the names of a table's entries. `loads` can put this in the place of each table."""
+    return f"{ROW}{number}."
+
+
+def table_rows(entries: Iterable[tuple[str, Any]], prefix: str) -> list[TableRow]:
+    """Return the rows of one table, from the names and encoded values of an entity's entries."""
+    return [_read_table_row(value) for name, value in entries if name.startswith(prefix)]
+
+
+def own_entries(found: Iterable[Row]) -> dict[str, Any]:
+    """Return the decoded entries in some rows of the shard itself, by name."""
+    return {row.removeprefix(OWN).decode(): decode_any(value) for row, value in found}
+
+
+def own_changes(changes: Mapping[str, object]) -> RowChanges:
+    """Return the changes of rows that store these changes of the shard's entries. None removes an entry."""
+    return {OWN + name.encode(): None if value is None else encode(value) for name, value in changes.items()}
+
+
+def schedule_in(entry: Any) -> ScheduleEntry:
+    """Return the value of an entry `SCHEDULE`. Further fields of a later version are skipped."""
+    return ScheduleEntry(*entry[: len(ScheduleEntry._fields)])
 
 
 def due_row(due_ns: int, key: str, number: int) -> bytes:
@@ -146,10 +250,10 @@ def shared_entries(values: Mapping[str, object]) -> tuple[str, bytes]:
     return SHARED + hashlib.blake2b(content, digest_size=8).hexdigest(), content
 
 
-def encode_head(shared: str, values: Mapping[str, object], counters: list[str]) -> bytes:
-    """Return the value of an entity's first row."""
+def encode_head(shared: str, values: Mapping[str, Any], counters: list[str]) -> bytes:
+    """Return the encoded `EntityHead`."""
     numbers = {name: values[name] for name in counters} if counters else {}
-    return encode((bytes.fromhex(shared[1:]), values[ATTRIBUTES], numbers))
+    return encode(EntityHead(bytes.fromhex(shared[1:]), values[ATTRIBUTES], numbers))
 
 
 def deal(row: bytes, _value: bytes) -> int | Literal["all", "none"]:
@@ -186,18 +290,17 @@ def rows_of_durable(values: Mapping[str, Any]) -> dict[bytes, bytes]:
             rows[head + name.encode()] = encode(value)
         if name[0] == TIMER and (due_ns := due_of(value)) is not None:
             rows[due_row(due_ns, "", int(name[1:]))] = encode(0)
-        elif name[0] == OUTGOING:
-            number, _, channel = name[1:].partition(" ")
-            kind, body, *addresses = value  # the address of an entity may follow, and then a trace context
-            address = addresses[0] if addresses else channel
-            rows[channel_prefix(0, channel) + int(number).to_bytes(8)] = encode(((kind, body), "", address, 0))
-            if len(addresses) > 1:
-                own[f"{OUTGOING_TRACE}00{channel} {number}"] = addresses[1]
-        own.update(_own_entries(name, value, values))
+        own.update(_converted_entries(name, value, values))
+    for message in outgoing_entries(values):
+        row = channel_prefix(0, message.channel) + message.number.to_bytes(8)
+        rows[row] = encode(OutgoingRow(message.kept, "", message.address, 0))
+        if message.trace is not None:
+            own[f"{OUTGOING_TRACE}00{message.channel} {message.number}"] = message.trace
     return rows | {OWN + name.encode(): encode(value) for name, value in own.items()}
 
 
-def _own_entries(name: str, value: Any, values: Mapping[str, object]) -> Iterator[tuple[str, object]]:
+def _converted_entries(name: str, value: Any, values: Mapping[str, object]) -> Iterator[tuple[str, object]]:
+    """Yield the entry that the shard itself has for an entry of a durable actor, if any. All belong to slot 0."""
     if name[0] in CLASS + LAYOUT + RNG + PUBLISHED:
         yield name, value
     elif name[0] == RECEIVED:

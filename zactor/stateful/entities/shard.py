@@ -24,7 +24,7 @@ from zactor.kernel.addresses import SLOTS, WAITING, NotServed, NotYet, OutOfOrde
 from zactor.kernel.cell import Cell, Mail, Wait
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.runtime import class_of
-from zactor.message import Message, encode
+from zactor.message import Message
 from zactor.stateful.durable.commits import RECORDS_MAX, CommitQueue, PendingTurn
 from zactor.stateful.durable.entries import CLASS, RNG, Changes, Entries
 from zactor.stateful.durable.kept_values import KeptValue
@@ -51,7 +51,6 @@ from zactor.stateful.feeds.shard_feeds import BatchRequest, ShardFeeds
 from zactor.stateful.holds.messages import DuePage
 from zactor.stateful.holds.of_shards import due_page_of_shard
 from zactor.stateful.sql.shard_pages import ShardScans
-from zactor.values.codec import decode_any
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.runtime import EntityRuntime
@@ -67,8 +66,6 @@ RECORD_SIZE = 4 << 20
 
 WRITE_NS = 100_000_000
 """The time after which acknowledged messages leave the disk, if no record has come."""
-
-ALL = 1 << 40
 
 
 class ShardParked(ParkedMessages):
@@ -143,7 +140,7 @@ class Shard:
         values = self.entries.values
         about = class_of(self.cell.kind)
         while found := self.store.scan(self._cursor, rows.OWN + rows.END, 4096):
-            values.update((row[1:].decode(), decode_any(value)) for row, value in found)
+            values.update(rows.own_entries(found))
             last_row, _ = found[-1]
             self._cursor = last_row + b"\0"
         _, version = values.get(CLASS, ("", 0))
@@ -331,7 +328,7 @@ class Shard:
         if entity is None:
             head = rows.head_of(key)
             try:
-                found = self.store.scan(head, head + rows.END, ALL)
+                found = self.store.scan(head, head + rows.END, rows.NO_LIMIT)
             except Corrupt as error:
                 raise Corrupt(f"{runtime.node}{key and ':'}{key} cannot be read: {error}") from None
             entity = Entity(self, key, found)
@@ -366,7 +363,7 @@ class Shard:
             head = rows.head_of(key)
             try:
                 if key not in self.runtime.active:
-                    self.store.scan(head, head + rows.END, ALL)
+                    self.store.scan(head, head + rows.END, rows.NO_LIMIT)
             except NotCached as miss:
                 self.fetch(miss, None)
             except Corrupt:
@@ -377,9 +374,9 @@ class Shard:
         self._fetches += 1
         if then is not None:
             self._fetched.append(then)
-        self.store.fetch(miss, self._has_fetched)
+        self.store.fetch(miss, self._on_fetched)
 
-    def _has_fetched(self) -> None:
+    def _on_fetched(self) -> None:
         self._fetches -= 1
         if not self._fetches:
             self.wake()
@@ -401,6 +398,10 @@ class Shard:
         node, _, key = address.partition(":")
         return key if node == self.node and self.runtime.shard_of(key) == self.store.shard else None
 
+    def address_of(self, key: str) -> str:
+        """Return the address of an entity. The only entity of a node without keys has the node's address."""
+        return f"{self.node}:{key}" if key else self.node
+
     def sender(self, name: str) -> Cell:
         """Return the cell in whose name the messages of an entity leave."""
         return self.runtime.sender(name)
@@ -419,7 +420,7 @@ class Shard:
 
     def sent_numbers(self) -> dict[str, int]:
         """Return the last number of each outbox, by the name of the outbox's counter."""
-        return {rows.CHANNEL + name: last for name, (_, last) in self.entries.of(rows.CHANNEL)}
+        return self.outboxes.last_numbers()
 
     def sender_entry(self, slot: int, sender: str) -> str:
         """Return the name under which the numbers of a durable sender are stored."""
@@ -455,8 +456,8 @@ class Shard:
 
     def keep_soon(self, changes: Changes) -> None:
         """Write entries for which nobody waits."""
-        for name, value in changes.items():
-            self.put(rows.OWN + name.encode(), encode(value))
+        for row, value in rows.own_changes(changes).items():
+            self.put(row, value)
         self.write_soon()
 
     def write_soon(self) -> None:
@@ -541,8 +542,7 @@ class Shard:
         # neither, and answers a repeated call without calling the handler again.
         self.shell.receiving.inbox.ordered.write()
         changes = self._changes
-        for name, value in self.entries.record().items():
-            changes[rows.OWN + name.encode()] = None if value is None else encode(value)
+        changes.update(rows.own_changes(self.entries.record()))
         self._changes = {}
         self._size = 0
         turn = self.commits.close_turn(has_record=True)
@@ -570,7 +570,7 @@ class Shard:
         if shell.delivery.due:
             shell.delivery.flush()
         # The released effects may have made new changes, and a busy shard now has room for messages and timers.
-        # Both need another turn. While blocks are being read, `_has_fetched` wakes the shard for the messages.
+        # Both need another turn. While blocks are being read, `_on_fetched` wakes the shard for the messages.
         if shell.must_write or self.commits.held or ((self._waiting or self.timers.is_due) and not self._fetches):
             self.wake()
 

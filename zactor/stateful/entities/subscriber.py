@@ -33,7 +33,6 @@ from zactor.stateful.entities.published_offers import PublishedOffers, ask_insta
 from zactor.stateful.entities.published_progress import IdSpan, PublishedProgress, is_same_life
 from zactor.stateful.entities.remembered import REMEMBERED_SIZE_MAX, ForgottenRun, Publication, RememberedMessages
 from zactor.stateful.entities.store import HEARTBEAT_NS, CommittedRows, NotCached
-from zactor.values.codec import decode_any
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.runtime import EntityRuntime
@@ -53,8 +52,6 @@ STALL_NS = 1_000_000_000
 
 LINGER_NS = HEARTBEAT_NS * 5 // 4
 """A stopping leader stays for this time after its last mark, since only a heartbeat tells the others of the commit."""
-
-_ALL = 1 << 30
 
 
 class PublishedRequest(DurableRequest):
@@ -188,7 +185,7 @@ class CopiedSubscriber:
             return
         starts = [rows.OWN + letter.encode() for letter in (PUBLISHED, rows.PUBLISHED_GAPS)]
         try:
-            found = [row for start in starts for row in committed.scan(start, start + rows.END, _ALL)]
+            found = [row for start in starts for row in committed.scan(start, start + rows.END, rows.NO_LIMIT)]
         except NotCached as miss:
             committed.fetch(miss, self._look)
             return
@@ -197,7 +194,7 @@ class CopiedSubscriber:
         if (found, memory.count) == self._judged:
             return
         count = memory.count
-        progress = self._progress_in(Entries({row[1:].decode(): decode_any(value) for row, value in found}))
+        progress = self._progress_in(Entries(rows.own_entries(found)))
         memory.drop_taken(progress)
         if memory.count < count:
             self._progressed_ns = self._kernel.now_ns

@@ -62,24 +62,19 @@ def listed_purge(key: str, seed: int, stamp: int, *, is_erased: bool) -> ListedP
 
 
 class PurgedKeys:
-    """Tests whether some purges name a key. `found` has the keys for which the answer was yes."""
+    """The keys that some purges name. They cannot be listed, and only be tested by `in`."""
 
     def __init__(self, purges: Iterable[ListedPurge]) -> None:
         self._hashes: dict[int, dict[bytes, set[bytes]]] = {}  # by slot and key of the hash
-        self.found: set[str] = set()
         for row, value in purges:
-            self._hashes.setdefault(row[_SLOT], {}).setdefault(_read_value(value).hash_key, set()).add(row[_HASH])
-
-    def note(self, key: str) -> None:
-        """Add a key to `found` if a purge names it."""
-        self.__contains__(key)
+            of_slot = self._hashes.setdefault(row[_SLOT], {})
+            of_slot.setdefault(_read_value(value).hash_key, set()).add(row[_HASH])
 
     def __contains__(self, key: str) -> bool:
-        of_slot = self._hashes.get(slot_of(key), {}) if self._hashes and key else {}
-        if not any(_hash(key, hash_key) in hashes for hash_key, hashes in of_slot.items()):
+        if not self._hashes or not key:
             return False
-        self.found.add(key)
-        return True
+        of_slot = self._hashes.get(slot_of(key), {})
+        return any(_hash(key, hash_key) in hashes for hash_key, hashes in of_slot.items())
 
 
 def _hash(key: str, hash_key: bytes) -> bytes:

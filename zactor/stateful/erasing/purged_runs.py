@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.errors import Corrupt, Refused
 from zactor.kernel.addresses import slot_of
 from zactor.kernel.cell import sender_name
+from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.idempotency import digest
 from zactor.stateful.durable.state_store import DurableRequest
 from zactor.stateful.entities import rows
@@ -51,10 +52,10 @@ class PurgedRuns:
         if not shard.runtime.has_runs:
             return
         now_ns = shard.cell.kernel.world.wall_ns()
-        for name in map(entry_of_purged_run, keys):
-            if name not in self._entries.values:
+        for key in keys:
+            if (name := entry_of_purged_run(key)) not in self._entries.values:
                 self.names.append(name)
-                self._entries.put(name, now_ns)
+                put_purged_run(self._entries, key, now_ns)
         self._forget_old()
 
     def screened(self, request: DurableRequest) -> DurableRequest:
@@ -62,11 +63,8 @@ class PurgedRuns:
         shard = self._shard
         kind: Any = shard.cell.kind
         sort = request.message.__class__
-        if (
-            sort not in kind._signal_classes
-            or sort in kind._first
-            or entry_of_purged_run(request.key) not in self._entries.values
-        ):
+        is_only_signal = sort in kind._signal_classes and sort not in kind._first  # a first message starts a new run
+        if not is_only_signal or entry_of_purged_run(request.key) not in self._entries.values:
             return request
         try:
             if shard.entity(request.key).is_stored:  # the key has a new run
@@ -103,6 +101,11 @@ class PurgedRuns:
     def _on_timer(self) -> None:
         self._has_timer = False
         self._forget_old()
+
+
+def put_purged_run(entries: Entries, key: str, purged_ns: int) -> None:
+    """Mark a run as purged, in the entries of its shard."""
+    entries.put(entry_of_purged_run(key), purged_ns)
 
 
 def entry_of_purged_run(key: str) -> str:

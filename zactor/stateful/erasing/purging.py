@@ -26,13 +26,15 @@ def count_leftovers(shard: Shard, keys: Collection[str]) -> ShardLeftovers:
     """Count the messages and steps from these entities that the shard still has."""
     addresses = {f"{shard.node}:{key}" for key in keys}
     parked = list(map(shard.shell.parked.about, shard.shell.parked.numbers))
+    parked_from = [each for each in parked if each.sender in addresses and each.target not in addresses]
+    parked_for = [each for each in parked if each.target in addresses and each.message != PARKED_RUN]
     return ShardLeftovers(
         index=shard.store.committed_index,
         told=shard.outboxes.count_from(set(keys)),
-        parked=sum(1 for each in parked if each.sender in addresses and each.target not in addresses),
+        parked=len(parked_from),
         steps=shard.erased_steps.count_of(set(keys)),
         older_processes=tuple(shard.erasures.older_processes()),
-        parked_for=sum(1 for each in parked if each.target in addresses and each.message != PARKED_RUN),
+        parked_for=len(parked_for),
     )
 
 

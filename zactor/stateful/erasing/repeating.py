@@ -6,145 +6,156 @@ are filtered before any is written. The filter does what an erasure and `purging
 - The entity's rows and timers go, with its unfinished steps, which had ended before the first purge was complete.
 - Its kept answers lose their content and its key, and the messages that are parked for it go.
 - The workflows that wait for a purged run get a failure, and the run refuses late signals.
-- What the entity has told others stays, since a receiver counts on it. `leftovers` has these entities.
+- What the entity has told others stays, since a receiver counts on it.
 
 Rows come sorted: entities, outboxes, the list of purges, the shard's own entries, timers. So the filter knows all that
-the entities change in later rows when the first of those comes.
+the entities change in later rows when the first of those comes. Read `filtered` first.
 """
 
 from __future__ import annotations
 
 import heapq
 import itertools
-import secrets
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Iterable, Iterator, Sequence
 
-from zactor.kernel.addresses import channel_of, slot_of
-from zactor.message import encode
+from zactor.kernel.addresses import slot_of
 from zactor.stateful.durable.durable_asks import failure_of
-from zactor.stateful.durable.entries import NUMBER, PARKED, ROW, Entries
+from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.idempotent_answers import IdempotentAnswers
+from zactor.stateful.durable.parked import parked_entries
 from zactor.stateful.entities import rows
+from zactor.stateful.entities.common import SlotCounter
 from zactor.stateful.entities.messages import NoSuchEntity
-from zactor.stateful.entities.store import ENTITY
+from zactor.stateful.entities.outboxes import append_offline
+from zactor.stateful.entities.rows import Row, StoredEntity
 from zactor.stateful.erasing.purge_list import ListedPurge, PurgedKeys
-from zactor.stateful.erasing.purged_runs import entry_of_purged_run
-from zactor.values.codec import decode_any
+from zactor.stateful.erasing.purged_runs import put_purged_run
+from zactor.stateful.erasing.steps import erased_steps
+from zactor.stateful.workflows.history import ASKERS
 from zactor.values.stored import loads
-
-Row: TypeAlias = tuple[bytes, bytes]
-
-_ASKERS = "_askers"
-"""The table of a run with the workflows that wait for it: `ASKERS` of the package `workflows`, which is above this one.
-"""
 
 
 class RepeatedPurges:
     """Filters the rows of one node. `own_rows` are the entries of its shards, and `purges` join its list.
 
-    Afterwards `erased.found` has the keys that were purged, and `changed.found` those whose former values are back.
+    `erased` tells whether a purge erases a key. The three sets of keys are complete when all rows have passed.
     """
 
     def __init__(self, node: str, own_rows: Iterable[Row], purges: Sequence[ListedPurge], *, has_runs: bool) -> None:
         self._node = node
         self._purges = sorted(purges)
-        self._last_ns = max((each.wall_ns for each in purges), default=0)
+        self._last_purge_ns = max((each.wall_ns for each in purges), default=0)
         self._has_runs = has_runs
-        self._own = dict(own_rows)
-        self._entries = Entries({row[1:].decode(): decode_any(value) for row, value in self._own.items()})
-        self._answers: list[Row] = []  # for the outboxes
+        self._saved_own_rows: dict[bytes, bytes] = dict(own_rows)
+        self._entries = Entries(rows.own_entries(self._saved_own_rows.items()))
+        self._failures: list[Row] = []  # new messages in the outboxes, for the workflows that wait for a purged run
         self.erased = PurgedKeys(each for each in purges if each.is_erased)
-        self.changed = PurgedKeys(each for each in purges if not each.is_erased)
-        self.leftovers: set[str] = set()
+        self._without_former_values = PurgedKeys(each for each in purges if not each.is_erased)
+        self.removed: set[str] = set()  # the erased entities of which the filter has removed something
+        self.senders: set[str] = set()  # the erased entities whose told messages stay
+        self.reverted: set[str] = set()  # the entities that stay, and whose purged former values are back
 
-    def filtered(self, found: Iterable[Row]) -> Iterator[Row]:
-        """Yield the rows that stay, with the changed and the new rows, in order."""
-        rest = iter(found)
-        behind: list[Row] = []
+    def filtered(self, saved: Iterable[Row]) -> Iterator[Row]:
+        """Yield the saved rows that stay, with the changed and the new rows, in order."""
+        later_rows: Iterable[Row] = ()
+        for is_entity, part in itertools.groupby(saved, rows.belongs_to_entity):
+            if not is_entity:
+                later_rows = part  # not read yet: a save may be larger than the memory
+                break
+            yield from self._filter_entities(part)
+        self._erase_answers()
+        self._drop_steps()
+        self._drop_parked_messages()
+        yield from heapq.merge(self._filter_later(later_rows), sorted(self._failures), self._purges, self._own_rows())
 
-        def of_entities() -> Iterator[Row]:
-            for row in rest:
-                if not row[0].startswith(ENTITY):
-                    behind.append(row)
-                    return
-                yield row
-
-        for key, own in itertools.groupby(of_entities(), lambda row: rows.key_in(row[0])):
+    # --- the rows of entities
+    def _filter_entities(self, saved: Iterable[Row]) -> Iterator[Row]:
+        for key, own_rows in itertools.groupby(saved, _key_of):
             if key in self.erased:
-                self._erase(key, list(own))
-            else:
-                self.changed.note(key)
-                yield from own
-        self._purge_entries()
-        kept = filter(self._stays, itertools.chain(behind, rest))
-        yield from heapq.merge(kept, sorted(self._answers), self._purges, self._own_rows())
+                [entity] = rows.entities_in(own_rows)
+                self._erase(entity)
+                continue
+            if key in self._without_former_values:
+                self.reverted.add(key)
+            yield from own_rows
 
-    def _erase(self, key: str, own: list[Row]) -> None:
-        slot = slot_of(key)
-        (head, value), *others = own
-        _, attributes, counters, *_ = decode_any(value)
-        self._count_down(f"{rows.STORED}{slot:02}")
-        if NUMBER + rows.WAITING in counters:
-            self._count_down(f"{rows.WAITING}{slot:02}")
-        if self._has_runs:
-            self._entries.put(entry_of_purged_run(key), self._last_ns)
-            for asker, ask_key in _askers_of(attributes, {row[len(head) :].decode(): each for row, each in others}):
-                self._fail_ask(slot, asker, ask_key)
+    def _erase(self, entity: StoredEntity) -> None:
+        """Take an entity out of the counts of its slot. A run also fails its askers, and refuses late signals."""
+        slot = slot_of(entity.key)
+        self.removed.add(entity.key)
+        SlotCounter(self._entries, rows.STORED).add(slot, -1)
+        if rows.IS_WAITING in entity.head.counters:
+            SlotCounter(self._entries, rows.WAITING).add(slot, -1)
+        if not self._has_runs:
+            return
+        put_purged_run(self._entries, entity.key, self._last_purge_ns)
+        error = NoSuchEntity(f"a run of {self._node} was purged")
+        for asker, ask_key in _askers_of(entity):
+            failure = self._entries.message(failure_of(ask_key, error))
+            self._failures.append(append_offline(self._entries, slot, asker, failure))
 
-    def _count_down(self, name: str) -> None:
-        self._entries.put(name, self._entries.values[name] - 1)
+    # --- the entries of the shards. An entity that was erased before the save may have left some, too.
+    def _erase_answers(self) -> None:
+        answers = IdempotentAnswers(self._entries)
+        for key in answers.entities():
+            if key not in self.erased:
+                continue
+            self.removed.add(key)
+            for name in answers.names_of(key):
+                answers.erase(name, hides_name=True)
+                sweep_mark = rows.ERASED_ANSWER + name  # has the key, and no sweep needs it any more
+                if sweep_mark in self._entries.values:
+                    self._entries.drop(sweep_mark)
 
-    def _fail_ask(self, slot: int, asker: str, ask_key: str) -> None:
-        """Add the answer for a waiting workflow to the outbox of a slot, as `ChannelRows.append` does."""
-        channel = channel_of(asker)
-        counter = f"{rows.CHANNEL}{slot:02}{channel}"
-        epoch, last = self._entries.values.get(counter) or (f"${secrets.randbits(63):x}", 0)
-        self._entries.put(counter, (epoch, last + 1))
-        kept = self._entries.message(failure_of(ask_key, NoSuchEntity(f"a run of {self._node} was purged")))
-        self._answers.append(
-            (rows.channel_prefix(slot, channel) + (last + 1).to_bytes(8), encode((kept, "", asker, 0)))
-        )
+    def _drop_steps(self) -> None:
+        for name, step in erased_steps(self._entries).items():
+            if step.key in self.erased:
+                self.removed.add(step.key)
+                self._entries.drop(name)
 
-    def _purge_entries(self) -> None:
-        entries = self._entries
-        answers = IdempotentAnswers(entries)
-        for name in [name for key in answers.entities() if key in self.erased for name in answers.names_of(key)]:
-            answers.erase(name, hides_name=True)
-            if rows.ERASED_ANSWER + name in entries.values:
-                entries.drop(rows.ERASED_ANSWER + name)
-        for name, (key, *_) in list(entries.of(rows.ERASED_STEP)):
-            if key in self.erased:
-                entries.drop(rows.ERASED_STEP + name)
-        for number, (_, _, sender, target, _) in list(entries.of(PARKED)):
-            if self._is_erased(target):
-                entries.drop(PARKED + number)
-            elif self._is_erased(sender):
-                self.leftovers.add(sender.partition(":")[2])
+    def _drop_parked_messages(self) -> None:
+        for name, parked in parked_entries(self._entries).items():
+            if target := self.erased_key_in(parked.target):
+                self.removed.add(target)
+                self._entries.drop(name)
+            elif sender := self.erased_key_in(parked.sender):
+                self.senders.add(sender)
 
-    def _is_erased(self, address: str) -> bool:
+    def erased_key_in(self, address: str) -> str:
+        """Return the key in an address, if that is an entity of this node which a purge erases; else ""."""
         node, _, key = address.partition(":")
-        return node == self._node and key in self.erased
-
-    def _stays(self, row: Row) -> bool:
-        """Return whether a saved row behind the entities stays. The shard's own rows come from `_own_rows`."""
-        row_key, value = row
-        if row_key.startswith(rows.DUE):
-            _, key, _ = rows.parse_due(row_key)
-            return key not in self.erased
-        if row_key.startswith(rows.OUTBOX):
-            _, key, *_ = decode_any(value)
-            if key in self.erased:
-                self.leftovers.add(key)
-        return not row_key.startswith(rows.OWN)
+        return key if node == self._node and key in self.erased else ""
 
     def _own_rows(self) -> list[Row]:
-        changes = {rows.OWN + name.encode(): value for name, value in self._entries.record().items()}
-        kept = {row: value for row, value in self._own.items() if row not in changes}
-        return sorted((kept | {row: encode(value) for row, value in changes.items() if value is not None}).items())
+        """Return the rows of the shards themselves, with all changes of the filter. Other rows keep their bytes."""
+        own_rows = self._saved_own_rows | rows.own_changes(self._entries.record())
+        return sorted((row, value) for row, value in own_rows.items() if value is not None)
+
+    # --- the rows behind the entities
+    def _filter_later(self, saved: Iterable[Row]) -> Iterator[Row]:
+        for row, value in saved:
+            if row.startswith(rows.OWN):
+                continue  # `_own_rows` has them
+            if row.startswith(rows.DUE):
+                _, key, _ = rows.parse_due(row)
+                if key in self.erased:
+                    self.removed.add(key)
+                    continue
+            elif row.startswith(rows.OUTBOX):
+                sender = rows.read_outgoing(value).sender_key
+                if sender in self.erased:
+                    self.senders.add(sender)
+            yield row, value
 
 
-def _askers_of(attributes: bytes, entries: Mapping[str, bytes]) -> list[Any]:
+def _key_of(row: Row) -> str:
+    row_key, _ = row
+    return rows.key_in(row_key)
+
+
+def _askers_of(run: StoredEntity) -> list[tuple[str, str]]:
     """Return the address and the idempotency key of each ask that waits for a run."""
-    table = loads(attributes, lambda number: f"{ROW}{number}.", for_people=True).get(_ASKERS)
-    return [loads(decode_any(value)[0]) for name, value in entries.items() if table and name.startswith(table)]
+    attributes = loads(run.head.attributes, rows.table_prefix, for_people=True)  # needs no class of the user
+    if ASKERS not in attributes:
+        return []
+    return [loads(row.key) for row in rows.table_rows(run.entries.items(), attributes[ASKERS])]

@@ -15,7 +15,7 @@ from zactor.kernel.addresses import slot_of
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.versions import read_message
 from zactor.message import Message
-from zactor.stateful.durable.entries import Kept
+from zactor.stateful.durable.entries import Entries, Kept
 from zactor.stateful.durable.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.stateful.durable.step_jobs import StepEnded, StepOptions, StepsInterrupted
 from zactor.stateful.durable.step_runner import WATCHDOG_NS_MAX
@@ -31,7 +31,7 @@ _STEP_KEY = slice(3, None)
 """The idempotency key of the step in the name of an entry, behind one letter and the two digits of the slot."""
 
 
-class _Entry(NamedTuple):
+class ErasedStepEntry(NamedTuple):
     """A step of the entity `key`. `due` is a `StepDue` with the step's row; `due_ns` ends a pause, or is 0."""
 
     key: str
@@ -39,6 +39,16 @@ class _Entry(NamedTuple):
     attempt: int = 1
     due_ns: int = 0
     losses: int = 0
+
+
+def erased_steps(entries: Entries) -> dict[str, ErasedStepEntry]:
+    """Return the steps of erased entities by the names of their entries."""
+    return {rows.ERASED_STEP + name: _step_in(value) for name, value in entries.of(rows.ERASED_STEP)}
+
+
+def _step_in(value: Any) -> ErasedStepEntry:
+    key, (kind, body), *others = value  # after a load, `due` is a list
+    return ErasedStepEntry(key, (kind, body), *others)
 
 
 class ErasedSteps:
@@ -50,26 +60,24 @@ class ErasedSteps:
 
     def load(self) -> None:
         """Go on with the steps that the term before has left."""
-        for name, _ in self._shard.entries.of(rows.ERASED_STEP):
-            self._look(rows.ERASED_STEP + name)
+        for name in erased_steps(self._shard.entries):
+            self._look(name)
 
     def add(self, key: str, step_key: str, row: dict[str, object]) -> None:
         """Take over a step that has not begun, and make the first attempt when this turn is committed."""
         name = f"{rows.ERASED_STEP}{slot_of(key):02}{step_key}"
         due = StepDue(step=name_in(row), key=step_key, row=dumps(row | {ERASED: True}))
-        self._put(name, _Entry(key, self._shard.entries.message(due)))
+        self._put(name, ErasedStepEntry(key, self._shard.entries.message(due)))
         self._attempt(name)
 
     def count_of(self, keys: set[str]) -> int:
         """Count the steps of these entities that have not ended."""
-        names = [rows.ERASED_STEP + name for name, _ in self._shard.entries.of(rows.ERASED_STEP)]
-        return sum(1 for name in names if self._get(name).key in keys)
+        return sum(1 for step in erased_steps(self._shard.entries).values() if step.key in keys)
 
-    def _get(self, name: str) -> _Entry:
-        key, (kind, body), *others = self._shard.entries.values[name]
-        return _Entry(key, (kind, body), *others)
+    def _get(self, name: str) -> ErasedStepEntry:
+        return _step_in(self._shard.entries.values[name])
 
-    def _put(self, name: str, entry: _Entry | None) -> None:
+    def _put(self, name: str, entry: ErasedStepEntry | None) -> None:
         shard = self._shard
         if entry is None:
             shard.entries.drop(name)
@@ -94,16 +102,15 @@ class ErasedSteps:
         if not self._shard.is_running or (row := self._row(name)) is None:
             return
         entry = self._get(name)
-        left_ns = min(
-            entry.due_ns - (self._kernel.hlc & WALL_MASK), StepOptions(*row["options"]).pause_after(entry.attempt)
-        )
+        pause_ns = StepOptions(*row["options"]).pause_after(entry.attempt)
+        left_ns = min(entry.due_ns - (self._kernel.hlc & WALL_MASK), pause_ns)  # the clock may have been set back
         if left_ns > 0 and not has_paused:
             self._look_after(name, left_ns)
             return
         runner = self._shard.shell.step_runner()
-        losses = (
-            0 if entry.due_ns else runner.count_loss(self._owner(entry), name_in(row), name[_STEP_KEY], entry.losses)
-        )
+        losses = 0
+        if not entry.due_ns:  # no pause was begun, so an attempt was lost
+            losses = runner.count_loss(self._owner(entry), name_in(row), name[_STEP_KEY], entry.losses)
         if losses == KILLS:
             self._park(name, killer_text(name_in(row)))
             return
@@ -116,7 +123,7 @@ class ErasedSteps:
     def _look_after(self, name: str, span_ns: int) -> None:
         self._shard.later(span_ns, partial(self._look, name, has_paused=True))
 
-    def _owner(self, entry: _Entry) -> str:
+    def _owner(self, entry: ErasedStepEntry) -> str:
         return f"{self._shard.node}:{entry.key}"
 
     def _attempt(self, name: str) -> None:
@@ -143,7 +150,8 @@ class ErasedSteps:
                 self._park(name, f"the step {message.step} has failed after the erasure: {error_text(message.body)}")
                 return
             pause_ns = options.pause_after(entry.attempt)
-            self._put(name, _Entry(entry.key, entry.due, entry.attempt + 1, (self._kernel.hlc & WALL_MASK) + pause_ns))
+            due_ns = (self._kernel.hlc & WALL_MASK) + pause_ns
+            self._put(name, ErasedStepEntry(entry.key, entry.due, entry.attempt + 1, due_ns))
             self._look_after(name, pause_ns)
 
     def _park(self, name: str, because: str) -> None:

@@ -9,7 +9,7 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel.cell import Cell
 from zactor.kernel.versions import read_message
 from zactor.message import BUILT_IN
-from zactor.stateful.durable.entries import OUTGOING, TIMER, Entries, Kept, name_of
+from zactor.stateful.durable.entries import OUTGOING, TIMER, Entries, Kept, name_of, outgoing_entries
 from zactor.stateful.durable.step_runner import WATCHDOG_NS_MAX
 from zactor.stateful.durable.timers import BY_PERMIT_NS, CANCELLED, Timer
 from zactor.stateful.holds.messages import DueItem, DuePage
@@ -38,9 +38,8 @@ def due_page_of_actor(cell: Cell, entries: Entries, start: bytes) -> DuePage:
     for name in names:
         value = entries.values[name]
         if name[0] == OUTGOING:
-            kind, body, *addresses = value  # only a message to an entity has an address besides the channel
-            to = addresses[0] if addresses else name.partition(" ")[2]
-            items.append(DueItem(cell.name, "message", name_of((kind, body)), to))
+            [message] = outgoing_entries({name: value})
+            items.append(DueItem(cell.name, "message", name_of(message.kept), message.address))
         elif (timer := Timer(*value)).sort != CANCELLED and timer.due_ns <= horizon_ns(cell):
             items.append(item_of_timer(cell, cell.name, entries, timer))
     return DuePage(items, names[-1].encode() if len(names) == PAGE_ITEMS else None)

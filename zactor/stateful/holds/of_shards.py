@@ -9,9 +9,9 @@ from zactor.stateful.durable.entries import TIMER, name_of
 from zactor.stateful.durable.timers import Timer
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.store import NotCached
+from zactor.stateful.erasing.steps import erased_steps
 from zactor.stateful.holds.messages import DueItem, DuePage
 from zactor.stateful.holds.of_actors import PAGE_ITEMS, horizon_ns, item_of_timer, step_in
-from zactor.values.codec import decode_any
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard
@@ -39,22 +39,19 @@ def due_page_of_shard(shard: Shard, start: bytes) -> DuePage:
     return DuePage(items, None if reached == end else reached)
 
 
-def _address(shard: Shard, key: str) -> str:
-    return f"{shard.node}:{key}" if key else shard.node
-
-
 def _of_the_shard(shard: Shard) -> Iterator[DueItem]:
     """Yield the schedules of a workflow that are due, and the steps that erased entities have left."""
-    for name, (_, _, due_ns, *_) in shard.entries.of(rows.SCHEDULE):
+    for name, entry in shard.entries.of(rows.SCHEDULE):
+        due_ns = rows.schedule_in(entry).due_ns
         if due_ns <= horizon_ns(shard.cell):
             yield DueItem(shard.node, "schedule", name[2:], due_ns=due_ns)
-    for _, (key, kept, *_) in shard.entries.of(rows.ERASED_STEP):
-        yield DueItem(_address(shard, key), "step", step_in(shard.cell, shard.entries, tuple(kept)))
+    for step in erased_steps(shard.entries).values():
+        yield DueItem(shard.address_of(step.key), "step", step_in(shard.cell, shard.entries, step.due))
 
 
 def _of_message(shard: Shard, value: bytes) -> DueItem:
-    kept, key, address, _ = decode_any(value)
-    return DueItem(_address(shard, key), "message", name_of(tuple(kept)), address)
+    message = rows.read_outgoing(value)
+    return DueItem(shard.address_of(message.sender_key), "message", name_of(message.kept), message.address)
 
 
 def _of_entity(shard: Shard, row: bytes) -> list[DueItem]:
@@ -68,7 +65,7 @@ def _of_entity(shard: Shard, row: bytes) -> list[DueItem]:
     due_ns = rows.due_of(entry)
     if entry is None or due_ns is None or due_ns > horizon_ns(shard.cell):
         return []
-    item = item_of_timer(shard.cell, _address(shard, key), entries, Timer(*entry))
+    item = item_of_timer(shard.cell, shard.address_of(key), entries, Timer(*entry))
     if shard.runtime.has_runs and item.sort == "timer":
         workflow: Any = shard.cell.kind
         return [DueItem(item.address, "run", workflow._next_move(key, entries), due_ns=due_ns)]

@@ -105,14 +105,12 @@ class ShardQueuedSteps:
     def remove(self, key: str, number: int, timer: Timer) -> None:
         """Note that the timer of a queued step has fired, or was cancelled or erased."""
         self._shard.put(rows.due_row(BY_PERMIT_NS, key, number), None)
-        self._shard.shell.step_runner().gate.unqueue(self._owner(key), timer.queued_step.key)
-
-    def _owner(self, key: str) -> str:
-        return f"{self._shard.node}:{key}" if key else self._shard.node
+        self._shard.shell.step_runner().gate.unqueue(self._shard.address_of(key), timer.queued_step.key)
 
     def _queue(self, row: bytes, value: _QueuedValue) -> None:
         _, key, _ = rows.parse_due(row)
-        self._shard.shell.step_runner().gate.queue(self._owner(key), value.step, partial(self._fire, row, value.root))
+        gate = self._shard.shell.step_runner().gate
+        gate.queue(self._shard.address_of(key), value.step, partial(self._fire, row, value.root))
 
     def _fire(self, row: bytes, root: int) -> None:
         if self._shard.is_running:

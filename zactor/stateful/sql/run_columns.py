@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 
-import msgspec
 from msgspec import Raw
 
-from zactor.stateful.durable.entries import ROW
+from zactor.stateful.entities.rows import table_prefix, table_rows
 from zactor.stateful.limits.queued_in_runs import limit_in
 from zactor.stateful.sql.scans.messages import ClassOutline
 from zactor.stateful.sql.scans.pages import PageWriter, TableRows, split_attributes
@@ -33,8 +32,6 @@ from zactor.values.stored import dumps, loads
 _FROM_THE_HISTORY = ("line", "waits_for", "updated", "message", "result", "error")
 _OF_TROUBLE = ("attempt", "last_error", "next_attempt", "is_cancelled")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-
-_read_row = msgspec.msgpack.Decoder(tuple[bytes, bytes]).decode
 
 
 def is_run(content: bytes) -> bool:
@@ -91,9 +88,10 @@ class WorkflowColumns:
                 values[name] = Raw(dumps(_EPOCH + timedelta(microseconds=at_ns // 1000)))
         if history and writer.wants("message") and (first := read_turn(history[0])).event == STARTED:
             values["message"] = Raw(first.body)
-        for arrival in () if history else map(read_arrival, arrivals):  # the run was parked in its first turn
-            if isinstance(arrival, BeginArrival):
-                values["message"] = Raw(arrival.body)
+        if not history:  # the run was parked in its first turn
+            for arrival in map(read_arrival, arrivals):
+                if isinstance(arrival, BeginArrival):
+                    values["message"] = Raw(arrival.body)
         if last is not None and status.status == DONE:
             values["result"] = Raw(last.outcome)
         writer.add_values(key, shared_id, values)
@@ -109,6 +107,5 @@ def _masked(error: str, rows: Iterable[bytes]) -> str:
 def _table(attribute: Raw | None, rows: TableRows) -> dict[object, bytes]:
     if attribute is None or not rows:
         return {}
-    prefix = loads(bytes(attribute), lambda number: f"{ROW}{number}.")
-    pairs = (_read_row(entry) for name, entry in rows if name.startswith(prefix))
-    return {decode_any(row_key): decode_any(value) for row_key, value in pairs}
+    prefix = loads(bytes(attribute), table_prefix)
+    return {decode_any(row.key): decode_any(row.value) for row in table_rows(rows, prefix)}

@@ -15,15 +15,15 @@ from zactor.launchers.state.files import states_in
 from zactor.stateful.durable import homefiles
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, RUN_SHAPES, SHAPES
 from zactor.stateful.entities import rows
-from zactor.stateful.entities.shard_files import shard_files
+from zactor.stateful.entities.shard_files import ShardedFolders, shard_files
 from zactor.stateful.entities.store import ENTITY
 from zactor.stateful.sql.run_columns import WorkflowColumns, is_run
 from zactor.stateful.sql.scanning import read_page
 from zactor.stateful.sql.scans.messages import ClassOutline, PresentClass, ScanPage, ScanState
 from zactor.stateful.sql.scans.pages import PageWriter, page_of_actor
-from zactor.stateful.sql.shard_pages import PAGE_ROWS, PAGE_SIZE, add_entities, read_head
+from zactor.stateful.sql.shard_pages import PAGE_ROWS, PAGE_SIZE, add_entities
 from zactor.storage.statefolder import DURABLE
-from zactor.topology.statekinds import KEYED, stored_shards
+from zactor.topology.statekinds import stored_shards
 from zactor.values.changes import Shape, decode_shapes
 from zactor.values.codec import decode_any
 
@@ -58,7 +58,8 @@ class SavedState:
                 for _ in content_of(self._folder, file):
                     await asyncio.sleep(0)
         try:
-            for page in self._of_shards(folders, request) if folders else self._of_actors(node, request):
+            pages = self._of_shards(node, folders, request) if folders else self._of_actors(node, request)
+            for page in pages:
                 yield page
                 await asyncio.sleep(0)  # lets Ctrl-C in
         except Corrupt as problem:
@@ -73,29 +74,28 @@ class SavedState:
                 page.entities[0].key = name.partition("/")[2]
                 yield page
 
-    def _of_shards(self, names: list[str], request: ScanState) -> Iterator[ScanPage]:
-        folders = [self._state / name for name in names]
-        kind = self._sharded[names[0]]
-        is_keyed = kind.startswith(KEYED)
-        shared: dict[bytes, dict[str, Any]] = {}
+    def _of_shards(self, node: str, names: list[str], request: ScanState) -> Iterator[ScanPage]:
+        folders = ShardedFolders(node, self._sharded[names[0]], [self._state / name for name in names])
+        shared: dict[str, dict[str, Any]] = {}
         version = 0
-        for row, value in shard_files().read_own_rows(folders, stored_shards(kind), is_keyed=is_keyed):
-            name = row.removeprefix(rows.OWN).decode()
+        for row in folders.own_rows():  # one by one: each shard has an entry `CLASS`, and the highest version counts
+            [(name, entry)] = rows.own_entries([row]).items()
             if name.startswith(rows.SHARED):
-                shared[bytes.fromhex(name[1:])] = decode_any(decode_any(value))
+                shared[name] = decode_any(entry)
             elif name == CLASS:
-                _, of_the_shard = decode_any(value)
+                _, of_the_shard = entry
                 version = max(version, of_the_shard)
-        read_rows = partial(shard_files().read_rows, folders, stored_shards(kind), is_keyed=is_keyed, own_first=True)
+        read_rows = partial(shard_files().read_rows, folders.paths, folders.shards, is_keyed=folders.is_keyed)
         used = set()  # a shard also keeps the shapes that no entity has any more
-        for batch in _batches(read_rows()) if len(shared) > 1 else ():
-            used |= {read_head(value).shared_id for row, value in batch if rows.is_head(row)}
-            yield ScanPage(None)  # lets the query look at its time
-        classes = _newest_classes(shared[each] for each in sorted(used or shared))
-        for batch in _batches(read_rows()):
+        if len(shared) > 1:
+            for batch in _batches(read_rows(own_first=True)):
+                used |= {rows.shared_name_in(value) for row, value in batch if rows.is_head(row)}
+                yield ScanPage(None)  # lets the query look at its time
+        classes = _newest_classes(shared[name] for name in sorted(used or shared))
+        for batch in _batches(read_rows(own_first=True)):
             _, first = batch[0]
-            runs = WorkflowColumns() if is_run(read_head(first).attributes) else None
-            writer = PageWriter(request, None, shared.__getitem__)
+            runs = WorkflowColumns() if is_run(rows.read_head(first).attributes) else None
+            writer = PageWriter(request, None, lambda shared_id: shared[rows.shared_name(shared_id)])
             add_entities(writer, batch, runs)
             yield _finished(writer, classes, 0 if runs else version)
 
@@ -104,9 +104,9 @@ def _node_of(name: str) -> str:
     return name.partition("/")[0]
 
 
-def _batches(found: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
+def _batches(found: Iterable[rows.Row]) -> Iterator[list[rows.Row]]:
     """Group sorted rows into batches of about one page. No entity is split between two batches."""
-    batch: list[tuple[bytes, bytes]] = []
+    batch: list[rows.Row] = []
     size = 0
     for row, value in found:
         if row.startswith(ENTITY):
@@ -132,13 +132,19 @@ def _newest_classes(shared: Iterable[Mapping[str, Any]]) -> dict[str, PresentCla
     """Return the newest stored shape of each class: the shape that can have evolved from all others, if any."""
     shapes: dict[str, list[Shape]] = {}
     for entries, entry in itertools.product(shared, (SHAPES, RUN_SHAPES)):
-        for name, shape in decode_shapes(entries[entry]).items() if entry in entries else ():
-            shapes.setdefault(name, []).append(shape)
+        if entry in entries:
+            for name, shape in decode_shapes(entries[entry]).items():
+                shapes.setdefault(name, []).append(shape)
     newest = {}
     for name, known in shapes.items():
-        former = {was for shape in known for _, was in shape.fields.values()}
+        former = {was for shape in known for was in _former_names(shape)}
         fields = {field for shape in known for field in shape.fields} - former
         members = {member for shape in known for member in shape.members.items()}
-        if fitting := [each for each in known if each.fields.keys() >= fields and each.members.items() >= members]:
-            newest[name] = PresentClass(max(fitting, key=lambda shape: len({was for _, was in shape.fields.values()})))
+        complete = [each for each in known if each.fields.keys() >= fields and each.members.items() >= members]
+        if complete:  # of several, the newest has the most renames
+            newest[name] = PresentClass(max(complete, key=lambda shape: len(_former_names(shape))))
     return newest
+
+
+def _former_names(shape: Shape) -> set[str | None]:
+    return {was for _, was in shape.fields.values()}

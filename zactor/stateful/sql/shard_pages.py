@@ -16,6 +16,7 @@ from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE
 from zactor.stateful.durable.entries import ROW
 from zactor.stateful.entities import rows
+from zactor.stateful.entities.store import ENTITY
 from zactor.stateful.introspection.outlines import outline_of, outline_with
 from zactor.stateful.sql.scans.messages import ClassOutline, ScanState
 from zactor.stateful.sql.scans.pages import PageWriter, TableRows, deleted_in, split_attributes
@@ -26,18 +27,6 @@ if TYPE_CHECKING:
 PAGE_ROWS = 512
 PAGE_SIZE = 1 << 20
 """The most rows and bytes of one page. Calls to the process wait while a page is made."""
-
-_ALL = 1 << 40
-
-
-class EntityHead(msgspec.Struct, array_like=True, gc=False):
-    """The beginning of an entity's first row."""
-
-    shared_id: bytes
-    attributes: bytes
-
-
-read_head = msgspec.msgpack.Decoder(EntityHead).decode
 
 
 class RunColumns(Protocol):
@@ -53,9 +42,9 @@ class RunColumns(Protocol):
 
 def add_entities(
     writer: PageWriter,
-    found: list[tuple[bytes, bytes]],
+    found: list[rows.Row],
     runs: RunColumns | None,
-    rest_of: Callable[[bytes], list[tuple[bytes, bytes]]] | None = None,
+    rest_of: Callable[[bytes], list[rows.Row]] | None = None,
 ) -> bytes:
     """Add the entities in sorted rows to a page, and return the row key behind the last one that was added.
 
@@ -83,7 +72,7 @@ def add_entities(
         position = index
         key = rows.key_in(row)
         try:
-            stored = read_head(value)
+            stored = rows.read_head(value)
             add(writer, key, stored.shared_id, stored.attributes, rows_of)
         except (*UNDECODABLE, LookupError) as problem:
             raise Corrupt(f"the key {key!r} cannot be read: {problem}") from None
@@ -104,21 +93,19 @@ class ShardScans:
         cell = shard.cell
         runs: RunColumns | None = getattr(cell.kind, "_run_columns", None)
         outline = outline_with(cell.kind, shard.runtime.given) if runs is None else runs.outline
-        writer = PageWriter(request, outline, lambda shared_id: shard.shared.named(rows.SHARED + shared_id.hex()))
-        first = rows.key_prefix("")
-        end = first + rows.END
-        found, start = shard.scan(max(request.start, first), end, PAGE_ROWS)
+        writer = PageWriter(request, outline, lambda shared_id: shard.shared.named(rows.shared_name(shared_id)))
+        found, start = shard.scan(max(request.start, ENTITY), rows.ENTITIES_END, PAGE_ROWS)
         if found:
             behind = add_entities(writer, found, runs, self._rows_with)
             start = behind if rows.is_head(behind) else max(behind, start)
-        writer.page.start = b"" if start == end else start
+        writer.page.start = b"" if start == rows.ENTITIES_END else start
         writer.page.shards = shard.runtime.sharding.shards
         writer.page.is_busy = bool(request.start) and cell.handled > self._handled + 1
         self._handled = cell.handled
         return writer.pieces()
 
-    def _rows_with(self, prefix: bytes) -> list[tuple[bytes, bytes]]:
-        found, _ = self._shard.scan(prefix, prefix + rows.END, _ALL)
+    def _rows_with(self, prefix: bytes) -> list[rows.Row]:
+        found, _ = self._shard.scan(prefix, prefix + rows.END, rows.NO_LIMIT)
         return found
 
 
@@ -127,6 +114,6 @@ def lacks_a_default(shard: Shard, head: bytes) -> bool:
     outline = outline_of(shard.cell.kind)
     if outline.has_hidden_start:
         return True
-    stored = read_head(head)
+    stored = rows.read_head(head)
     missing = set(outline.may_be_started).difference(split_attributes(stored.attributes))
-    return bool(missing.difference(deleted_in(shard.shared.named(rows.shared_name_in(head)))))
+    return bool(missing.difference(deleted_in(shard.shared.named(rows.shared_name(stored.shared_id)))))

@@ -2,11 +2,14 @@
 
 A history and the header of a parked run name lines. With those, `zactor replay` would take a new comment for a change.
 The marks of `python_marks.py` are removed, too: a recording of another Python or an older zactor has other ones.
+
+Nothing here is stored but the digest. A replay computes it again, and compares. So any change of the result, even of
+its order, makes all recorded runs differ, unless `RUN_STATE` in `entities/recorded.py` gets a new number with it.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, TypeAlias
 
 import msgspec
 
@@ -15,28 +18,36 @@ from zactor.stateful.workflows.history import HEADER, PARKED, WRITER_MARK, read_
 from zactor.values.codec import decode_any
 from zactor.values.stored import loads
 
+ChangedEntry: TypeAlias = bytes | tuple[bytes, bytes] | None
+"""The encoded attributes, the encoded key and value of a table's row, or None for a row that was removed."""
+
 _PARKED = PARKED.encode()
 
 
-def state_without_places(changed: list[Any], attributes: bytes) -> list[object]:
-    """Return changed entries without their places. `attributes` is the present entry of that sort."""
-    state = [_row(each) if each.__class__ is tuple else each for each in changed]
+def state_without_places(changed: list[ChangedEntry], attributes: bytes) -> list[object]:
+    """Return the entries that a handler has changed, without their places. `attributes` are those of the run now."""
+    state: list[object] = [_row_without_places(*each) if isinstance(each, tuple) else each for each in changed]
+    # Only the header of a parked run has a place. A search for the word spares all other runs the decoding.
     if _PARKED not in attributes:
         return state
-    values = loads(attributes, lambda number: number)
+    # The attributes count even if they are unchanged: a retry that fails at a moved line changes only the place.
+    table_rows = [each for each in state if each != attributes]
+    return [_attributes_without_places(attributes), *table_rows]
+
+
+def _attributes_without_places(attributes: bytes) -> dict[str, object]:
+    values: dict[str, Any] = loads(attributes, lambda number: number)  # a table stays its number
     header = read_header(values[HEADER])
     header.place = ""
     header.error = without_line_numbers(header.error)
-    # The attributes count even if they are unchanged: a retry that fails at a moved line changes only the place.
-    return [values | {HEADER: header}, *(each for each in state if each != attributes)]
+    return values | {HEADER: header}
 
 
-def _row(entry: tuple[bytes, bytes]) -> object:
-    row_key, content = entry
+def _row_without_places(row_key: bytes, value: bytes) -> tuple[bytes, object]:
     try:
-        turn = read_turn(decode_any(content))
+        turn = read_turn(decode_any(value))
     except (msgspec.DecodeError, TypeError):  # a row of another table than the history
-        return entry
+        return row_key, value
     turn.place = ""
     turn.waits_for = without_line_numbers(turn.waits_for)
     turn.commands = [each for each in turn.commands if not each.name.startswith(WRITER_MARK)]

@@ -142,14 +142,6 @@ def _misfit_of(schedule: Schedule) -> str:
     return ""
 
 
-class _NextTime(NamedTuple):
-    """The entry of a schedule. Further fields of a later version are skipped."""
-
-    line: str
-    zone: str
-    due_ns: int
-
-
 class _OwnSchedule(NamedTuple):
     entry: str
     cron: Cron
@@ -228,13 +220,13 @@ class ShardSchedules:
         shard.hold(self._world.log, "info", shard.cell.name, "run_scheduled", {"schedule": name, "key": key})
         return True
 
-    def _stored(self, own: _OwnSchedule) -> _NextTime | None:
+    def _stored(self, own: _OwnSchedule) -> rows.ScheduleEntry | None:
         entry = self._shard.entries.values.get(own.entry)
-        return None if entry is None else _NextTime(*entry[: len(_NextTime._fields)])
+        return None if entry is None else rows.schedule_in(entry)
 
     def _store(self, own: _OwnSchedule, due_ns: int) -> None:
         shard = self._shard
-        shard.entries.put(own.entry, (own.cron.line, own.cron.zone, due_ns))
+        shard.entries.put(own.entry, tuple(rows.ScheduleEntry(own.cron.line, own.cron.zone, due_ns)))
         shard.shell.must_write = True
         shard.wake()
 

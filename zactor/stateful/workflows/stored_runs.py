@@ -5,14 +5,14 @@ None of this needs the users' code.
 
 from __future__ import annotations
 
-import itertools
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 import msgspec
 
-from zactor.stateful.durable.entries import ATTRIBUTES, ROW, RUN_SHAPES, Entries
+from zactor.stateful.durable.entries import ATTRIBUTES, RUN_SHAPES, Entries
 from zactor.stateful.durable.stored_errors import error_text
 from zactor.stateful.entities import rows
 from zactor.stateful.limits.queued_in_runs import limit_in
@@ -48,8 +48,6 @@ from zactor.units import format_duration
 from zactor.values.codec import decode_any
 from zactor.values.stored import loads
 
-_read_row = msgspec.msgpack.Decoder(tuple[bytes, bytes]).decode
-
 
 class StoredRun(msgspec.Struct):
     """A run with the encoded rows of the history, and the `signals` that wait.
@@ -75,49 +73,49 @@ class StoredRun(msgspec.Struct):
 
 def runs_in(page: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> Iterator[StoredRun]:
     """Yield the runs in rows of a shard. `shared` has the entries that runs share, as in a `RowPage`."""
-    shapes = {bytes.fromhex(name[1:]): decode_any(content).get(RUN_SHAPES) for name, content in shared.items()}
-    for head, own in itertools.groupby(page, lambda row: row[0][: row[0].index(b"\0\0") + 2]):
-        (first, value), *others = own
-        if first == head:
-            tables = ((row[len(head) :].decode(), each) for row, each in others)
-            found = [(name, _read_row(each)) for name, each in tables if name[0] == ROW]
-            shared_id, attributes, *_ = decode_any(value)
-            if run := _run(rows.key_in(head), attributes, found, shapes.get(shared_id)):
-                yield run
+    shapes = {name: decode_any(content).get(RUN_SHAPES) for name, content in shared.items()}
+    for key, head, entries in rows.entities_in(page):
+        own_shapes = shapes.get(rows.shared_name(head.shared_id))
+        if run := _run(key, head.attributes, partial(rows.table_rows, entries.items()), own_shapes):
+            yield run
 
 
 def run_of(key: str, entries: Entries) -> StoredRun | None:
     """Return the run in the export of an entity, or None for another entity."""
-    found = [(name, row) for name, row in entries.values.items() if name.startswith(ROW)]
-    return _run(key, entries.values[ATTRIBUTES], found, entries.values.get(RUN_SHAPES))
+
+    def table_rows(prefix: str) -> list[rows.TableRow]:
+        return [rows.TableRow(*value) for name, value in entries.values.items() if name.startswith(prefix)]
+
+    return _run(key, entries.values[ATTRIBUTES], table_rows, entries.values.get(RUN_SHAPES))
 
 
 def next_move(key: str, entries: Entries) -> str:
     """Return what a run does when its timer is due, for `zactor hold list`."""
     run = run_of(key, entries)
-    status = None if run is None else run.status()
-    if status is None or status.status == RUNNING:
-        return "goes on" if status is None or not status.waits_for else f"{status.waits_for} at {status.place}"
+    if run is None:
+        return "goes on"
+    status = run.status()
+    if status.status == RUNNING:
+        return f"{status.waits_for} at {status.place}" if status.waits_for else "goes on"
     return "is parked" if status.status == PARKED else "answers its askers, or ends its retention"
 
 
-def _run(key: str, attributes: bytes, found: list[tuple[str, Any]], shapes: bytes | None) -> StoredRun | None:
-    state = loads(attributes, lambda number: f"{ROW}{number}.", for_people=True)
+def _run(
+    key: str, attributes: bytes, table_rows: Callable[[str], list[rows.TableRow]], shapes: bytes | None
+) -> StoredRun | None:
+    state = loads(attributes, rows.table_prefix, for_people=True)
     if state.get(HEADER).__class__ is not bytes or not (HISTORY in state or SIGNALS in state):
         return None
 
     def table(name: str) -> list[tuple[Any, bytes]]:
-        prefix = state.get(name, " ")
-        own = (row[:2] for entry, row in found if entry.startswith(prefix))
-        return sorted((loads(row_key), decode_any(value)) for row_key, value in own)
+        found = table_rows(state[name]) if name in state else []
+        return sorted((loads(row.key), decode_any(row.value)) for row in found)
 
     history = [row for _, row in table(HISTORY)]
-    signals = table(SIGNALS) if SIGNALS in state else []
-    arrivals = [row for _, row in table(ARRIVALS)] if ARRIVALS in state else []
-    limit = min((limit_in(str(row)) for _, row in table(QUEUED)), default="") if QUEUED in state else ""
-    return StoredRun(
-        key, read_header(state[HEADER]), history, signals, arrivals, shapes, limit, failing=state.get(FAILING)
-    )
+    arrivals = [row for _, row in table(ARRIVALS)]
+    limit = min((limit_in(str(row)) for _, row in table(QUEUED)), default="")
+    header = read_header(state[HEADER])
+    return StoredRun(key, header, history, table(SIGNALS), arrivals, shapes, limit, failing=state.get(FAILING))
 
 
 def described(run: StoredRun) -> dict[str, Any]:

@@ -157,6 +157,7 @@ class Workflow(Actor):
     _entity_size_max: ClassVar[int] = RUN_SIZE_MAX
     _run_columns: ClassVar[WorkflowColumns] = WorkflowColumns()
     _has_late_alarm = staticmethod(has_late_alarm)
+    _state_to_record = staticmethod(state_without_places)  # what `zactor replay` compares
     _next_move = staticmethod(next_move)
     _schedules_in = ShardSchedules
     _has_step = staticmethod(run_feed.has_step)
@@ -205,11 +206,6 @@ class Workflow(Actor):
         from zactor.stateful.workflows.debugging import break_where_run_goes_on  # only now: it loads pdb
 
         break_where_run_goes_on(debugger, cls.__module__)
-
-    @staticmethod
-    def _state_to_record(changed: list[Any], attributes: bytes) -> list[object]:
-        """Return the part of a changed state that `zactor replay` compares."""
-        return state_without_places(changed, attributes)
 
     # --- what a run awaits
     @overload
