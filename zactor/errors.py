@@ -13,7 +13,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import sys
-from typing import ClassVar
+import warnings
+from typing import Any, ClassVar
 
 _SHIPPED_FOLDER = __file__.rsplit("/", 2)[0] + "/nodes/"
 
@@ -247,3 +248,12 @@ class Cancelled(BaseException):
 
     As in asyncio and trio, it is a `BaseException`, so that `except Exception` does not keep a cancelled handler alive.
     """
+
+
+_warned: dict[Any, Any] = {}
+"""The registry in which Python notes the texts of `warn_user`, so that it shows each one once."""
+
+
+def warn_user(text: str) -> None:
+    """Issue a `UserWarning` about code that may still work. The text names its place, so no line of zactor is shown."""
+    warnings.warn_explicit(text, UserWarning, "zactor", 0, module="zactor", registry=_warned)

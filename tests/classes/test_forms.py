@@ -154,6 +154,11 @@ def test_a_form_works_or_is_refused(virtual: Stage, define: Callable[[Form], Any
     if sort == "refused":
         with pytest.raises(TypeError, match=rf"form\.py:\d+: .*{re.escape(text)}"):
             describe(define(form))
+    elif sort == "warns":
+        value, _, text = text.partition(" ")
+        with pytest.warns(UserWarning, match=rf"form\.py:\d+: .*{re.escape(text)}"):
+            kind = define(form)
+        assert answers(virtual, kind, form) == [int(value)] * 2
     elif sort == "fails":
         kind = define(form)
         raised = ""

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MemberDescriptorType
 from typing import Any
 
+from zactor.errors import warn_user
 from zactor.values.hints import signature_of
 
 MARK = "__zactor_interleave__"
@@ -57,6 +58,11 @@ _HOOK_ARGUMENT_COUNTS = {
     "upgrade": 1,
 }
 """The methods that zactor calls on an actor, with the number of their arguments."""
+
+_OCCASIONAL_HOOKS = frozenset(
+    ("status", "early_warnings", "checkpoint", "from_checkpoint", "on_given_up", "on_synced", "on_disk_failed")
+)
+"""The hooks that an actor can do without. A program may work although such a method of its class cannot be a hook."""
 
 _CLASS_HOOKS = ("check_config", "misplaced", "needs", "disk_bytes", "room_on_disk")
 
@@ -224,7 +230,10 @@ def _passes_result_on(wrapper: Any) -> bool:
 
 
 def check_hooks(kind: type, members: dict[str, Any]) -> None:
-    """Raise TypeError for a hook whose body would not run. `members` are the methods of `kind`, without handlers."""
+    """Raise TypeError for a hook whose body would not run, or warn if the actor can do without that hook.
+
+    `members` are the methods of `kind`, without handlers.
+    """
     for name in members.keys() & {*_HOOK_ARGUMENT_COUNTS, *_CLASS_HOOKS}:
         layers = layers_of(members[name], name)
         outer = next(filter(inspect.isfunction, layers), None)
@@ -233,10 +242,15 @@ def check_hooks(kind: type, members: dict[str, Any]) -> None:
         where = f"{place_of(layers[-1])}: {kind.__name__}.{name}"
         if is_async(outer) and name not in ("on_start", "on_stop"):
             fix = "write a plain def, and do what has to wait in a handler; or choose another name"
-            raise TypeError(f"{where} is async, but zactor calls this hook without waiting for it; {fix}")
-        if name in _HOOK_ARGUMENT_COUNTS and never_runs(layers):
+            problem = f"{where} is async, but zactor calls this hook without waiting for it; {fix}"
+        elif name in _HOOK_ARGUMENT_COUNTS and never_runs(layers):
             fix = "set up in on_start, and clean up in on_stop" if name == "on_start" else "or choose another name"
-            raise TypeError(f"{where} has `yield`, so its body would never run; remove `yield`; {fix}")
+            problem = f"{where} has `yield`, so its body would never run; remove `yield`; {fix}"
+        else:
+            continue
+        if name not in _OCCASIONAL_HOOKS:
+            raise TypeError(problem)
+        warn_user(problem)
 
 
 def _is_called_as_hook(kind: type, name: str, member: Any, written: Any) -> bool:

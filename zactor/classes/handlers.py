@@ -22,7 +22,7 @@ from zactor.classes.callables import is_async, is_marked, never_runs, place_of
 from zactor.classes.method_messages import MessageMethod, has_keywords, spreading
 from zactor.classes.methods import ClassMethod, classes_of, members_of
 from zactor.context import Later
-from zactor.errors import Failure
+from zactor.errors import Failure, warn_user
 from zactor.message import Message, bulk_fields, check_sendable, decoder, is_stream, item_type
 from zactor.units import TimeSpan, to_ns
 from zactor.values.hints import type_hints, written_annotations
@@ -92,6 +92,10 @@ class MarkedMethod(NamedTuple):
 
 OwnHandlers: TypeAlias = dict[str, MarkedMethod]
 """The methods with `@on` in the body of one class, by name."""
+
+
+class _NoOverride(Exception):
+    """A method has the name of an inherited handler, and cannot take its message. The text says why."""
 
 
 class _ReturnType(NamedTuple):
@@ -249,11 +253,11 @@ def read_handlers(kind: type) -> tuple[dict[type, Handler], frozenset[str]]:
 
     A handler replaces an inherited handler of the same message. A method without `@on` takes over the messages of the
     inherited handler with its name, and None removes that handler. Only the last override is checked against the
-    message. Raises TypeError.
+    message. A method that cannot take the message overrides nothing, and gets a warning. Raises TypeError.
     """
     handlers: dict[type, Handler] = {}
     names: dict[type, str] = {}  # by message: the name of the method that a subclass can override
-    overrides: dict[type, ClassMethod | None] = {}  # by message; None removes the handler
+    overrides: dict[type, list[ClassMethod | None]] = {}  # by message, the base's first; None removes the handler
     for owner in classes_of(kind):
         defined: OwnHandlers = vars(owner).get("_own_handlers", {})
         marked = read_own_handlers(owner, defined)  # a decorator of the class, or a mock, may have replaced some
@@ -267,28 +271,38 @@ def read_handlers(kind: type) -> tuple[dict[type, Handler], frozenset[str]]:
             messages = [message for message, each in names.items() if each == name and name not in marked]
             if not messages or constructors.is_computed(member):
                 continue
-            if member is not None:
-                overrides |= dict.fromkeys(messages, ClassMethod(owner, name, member))
-            elif name not in written_annotations(owner):  # else None is the default of a setting or a link
-                overrides |= dict.fromkeys(messages)
+            if member is None and name in written_annotations(owner):  # the default of a setting or a link
+                continue
+            override = None if member is None else ClassMethod(owner, name, member)
+            for message in messages:
+                overrides.setdefault(message, []).append(override)
     read: dict[ClassMethod, Callable[..., Any]] = {}  # the messages of a union share one function
-    for message, method in overrides.items():
-        if method is None:
-            del handlers[message]
-        else:
-            handlers[message] = _read_override(method, handlers[message])
+    for message, methods in overrides.items():
+        for method in reversed(methods):
+            if method is None:
+                del handlers[message]
+                break
+            try:
+                handlers[message] = _read_override(method, handlers[message])
+            except _NoOverride as because:
+                warn_user(str(because))
+                continue
             handlers[message].function = read.setdefault(method, handlers[message].function)
+            break
     return handlers, frozenset(name for message, name in names.items() if message in handlers)
 
 
 def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
-    """Return the entry for a method without `@on`. It takes the message and the options of the overridden handler."""
+    """Return the entry for a method without `@on`. It takes the message and the options of the overridden handler.
+
+    Raises `_NoOverride` if the method cannot take the message, and TypeError if it cannot answer it.
+    """
     kind = inherited.message
     if inherited.takes_fields:  # a mock: `bind_overrides` has made a `@method` of each override in a class's body
         mode = inherited.mode if inherited.mode == INTERLEAVED else ASYNC if method.is_async else SYNC
         return _calling_with_fields(msgspec.structs.replace(inherited, mode=mode), method)
     where = f"{method.where} overrides the handler of {kind.__name__}, and"
-    fix = "give it the parameters of that handler, or another name"
+    unused = f"{method.where} gets no {kind.__name__}, which stays with the inherited handler of that name, since it"
     signature = method.signature(method.written)
     parameters = list(signature.parameters.values())
     is_variadic = any(each.kind is each.VAR_POSITIONAL for each in parameters)
@@ -298,7 +312,8 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
     try:
         signature.bind(*[None] * (2 if has_envelope or inherited.takes_laters else 1))
     except TypeError:
-        raise TypeError(f"{where} takes {list(signature.parameters)}; {fix}") from None
+        fix = "give it the parameters of that handler, or another name"
+        raise _NoOverride(f"{unused} takes {list(signature.parameters)}; {fix}") from None
     try:
         hints, returned = _hints_of(method, method.written)
     except (NameError, TypeError):  # names of `TYPE_CHECKING`, or a mock: zactor needs no annotation of an override
@@ -308,7 +323,8 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
     arms = arms_of(_element(taken) or taken)
     names_classes = all(isinstance(each, type) and each is not Any for each in arms)
     if names_classes and not any(each in kind.__mro__ for each in arms):
-        raise TypeError(f"{where} takes {type_name(taken)}; write @on above it to handle that, or choose another name")
+        fix = "write @on above it to handle that, or choose another name"
+        raise _NoOverride(f"{unused} takes {type_name(taken)}; {fix}")
     _check_form(where, method, kind)
     if hints.get("return", Any) is not Any and not is_stream(kind) and not inherited.takes_laters:
         check = _check_answers if inherited.batch else _check_answer

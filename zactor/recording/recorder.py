@@ -23,6 +23,7 @@ from typing import Any
 
 from msgspec.msgpack import Ext
 
+from zactor.classes.callables import check_result
 from zactor.errors import DiskFull
 from zactor.kernel.cell import Cell, Mail, chain_of
 from zactor.kernel.formats.wire import FRAME_BYTES
@@ -676,7 +677,9 @@ class Recorder:
         if track.transient or self._room <= 0:
             return
         try:
-            state = freeze(without_cell(cell.variables.copy().run(actor.checkpoint)), items_max=CHECKPOINT_ITEMS_MAX)
+            returned = cell.variables.copy().run(actor.checkpoint)
+            check_result(returned, "checkpoint")
+            state = freeze(without_cell(returned), items_max=CHECKPOINT_ITEMS_MAX)
         except Exception:  # such an actor is replayed from its start, as long as the ring has the start
             track.transient = True
             return
