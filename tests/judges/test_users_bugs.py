@@ -111,6 +111,26 @@ def test_an_invariant_needs_no_annotations(write: Write, source: str) -> None:
     assert not is_judge(write(source), None)
 
 
+def test_an_invariant_that_only_counts_the_actors_runs_with_a_warning(write: Write) -> None:
+    with pytest.warns(UserWarning, match="may be a judge or an invariant.*It runs as an invariant"):
+        result = simulate(write("def f(x) -> str | None: return 'some run' if len(x) else None"))
+
+    assert (result.verdict, "some run" in result.because) == ("violation", True)
+
+
+def test_a_judge_that_runs_as_an_invariant_is_warned_of_and_fails(write: Write) -> None:
+    source = "def f(x): assert all(each.outcome == 'ok' for each in x[1:])"
+
+    with pytest.warns(UserWarning, match="may be a judge"), pytest.raises(UserError, match=r"invariant .* failed"):
+        simulate(write(source))
+
+
+def test_an_invariant_that_returns_a_list_of_problems_reports_them(write: Write) -> None:
+    result = simulate(write("def f(actors): return ['too few'] if actors else None"))
+
+    assert (result.verdict, "returned ['too few']; expected a sentence" in result.because) == ("violation", True)
+
+
 def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> None:
     source = "def f(x):\n for name in x:\n  if name.startswith('idle') and x[name]: return 'seen'"
 
@@ -122,9 +142,7 @@ def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> No
     ("source", "said"),
     [
         (f"def f(x): return {MANY}", "may be a judge or an invariant"),
-        ("def f(x): assert all(each.outcome == 'ok' for each in x[1:])", "may be a judge or an invariant"),
         ("def f(operations) -> str | None: pass", "takes operations as a judge does, and returns a text"),
-        ("def f(x) -> str | None: return 'many' if len(x) > 5 else None", "may be a judge or an invariant"),
         ("def f(x: Sequence) -> str | None: pass", "takes a sequence as a judge does, and returns a text"),
         ("def f(x: list[dict]): pass", "returned None; expected a Verdict"),
         ("def f(actors) -> Verdict: pass", "returns a Verdict as a judge does, and takes actors"),
@@ -141,7 +159,7 @@ def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> No
         ("async def f(actors): pass", "is async"),
         ("class f:\n def __call__(self, actors): yield", "is a generator"),
         ("@wrapped\ndef f(actors): yield", "returned a generator"),
-        ("def f(actors): return True", "returned True; expected a sentence"),
+        ("def f(actors): return False", "returned False; expected a sentence"),
         ("def f(actors): return ''", "returned ''; expected a sentence"),
         ("def f(actors): sys.exit(0)", "invariant .* failed: .*SystemExit"),
         ("class f:\n def __init__(self, limit): pass", "cannot be made: TypeError"),

@@ -38,19 +38,23 @@ Invariant = Callable[[Actors], str | None]
 def broken(invariants: Mapping[str, Invariant], actors: Actors) -> tuple[str, str] | None:
     """Check the invariants, and return the name and the sentence of the first violated invariant; None if all hold.
 
-    Raises `UserError` if an invariant raises, or returns neither a sentence nor None.
+    A true result that is no text, such as a list of problems, is a violation, too. Raises `UserError` if an invariant
+    raises, if its body does not run, or if it returns a false value other than None.
     """
     for name, invariant in invariants.items():
         try:
-            problem = invariant(actors)
+            problem: object = invariant(actors)
         except roles.BUGS as error:
             raise UserError(f"the invariant {name} failed: {roles.described(error)}") from error
         if problem is None:
             continue
-        if not isinstance(problem, str) or not problem:
-            expected = "a sentence that says what is wrong, or None if all is right"
-            raise UserError(f"the invariant {name} returned {roles.discard(problem)}; expected {expected}")
-        return name, problem
+        if isinstance(problem, str) and problem:
+            return name, problem
+        expected = "a sentence that says what is wrong, or None if all is right"
+        described = f"returned {roles.discard(problem)}; expected {expected}"
+        if not problem or isinstance(problem, Coroutine | Generator | AsyncGenerator):
+            raise UserError(f"the invariant {name} {described}")
+        return name, f"it {described}"
     return None
 
 

@@ -7,7 +7,7 @@ from collections.abc import Set as AbstractSet
 from pathlib import Path
 from typing import Any, get_args
 
-from zactor.errors import UserError
+from zactor.errors import UserError, warn_user
 from zactor.judges import roles
 from zactor.judges.convergence import judge_convergence
 from zactor.judges.history import Operation
@@ -56,9 +56,10 @@ def judge_named(name: str, steps_max: int | None = None, base: Path | None = Non
 
 
 def is_judge(name: str, base: Path | None, actors: Sequence[str] = ()) -> bool:
-    """Return True if `./file.py:name` is a judge, and False if it is an invariant. Raises `UserError` when in doubt.
+    """Return True if `./file.py:name` is a judge, and False if it is an invariant.
 
-    The code is imported, and code whose signature shows no role is called once with fake actors.
+    The code is imported, and code whose signature shows no role is called once with fake actors. If that shows no role
+    either, the code is an invariant, with a warning; or `UserError` is raised if the code makes a `Verdict`.
 
     `actors` are the names of the topology's actors. An invariant without annotations is recognised when it looks up an
     actor, and may do so only for certain names.
@@ -69,7 +70,10 @@ def is_judge(name: str, base: Path | None, actors: Sequence[str] = ()) -> bool:
     roles.check_plain(found, repr(name))
     role = roles.declared_role(found, name)
     if role is None and not roles.looks_up_actors(found, actors):
-        raise UserError(f"{name!r} may be a judge or an invariant, so annotate it: {roles.FORMS}")
+        doubt = f"{name!r} may be a judge or an invariant, so annotate it: {roles.FORMS}"
+        if roles.names_verdict(found):
+            raise UserError(doubt)
+        warn_user(f"{doubt}. It runs as an invariant.")
     return role == "judge"
 
 

@@ -1,8 +1,9 @@
-"""Tells a user's judge from a user's invariant, and refuses code whose role is not certain.
+"""Tells a user's judge from a user's invariant, and finds code whose role is not certain.
 
 A topology names judges and invariants in one list. A judge that is taken for an invariant gets a few actors in place of
 many operations, finds nothing wrong, and every seed passes. So the role must be certain. Either the annotations or the
-name of the parameter show the role, or a trial call shows that the code looks up an actor. All other code is refused.
+name of the parameter show the role, or a trial call shows that the code looks up an actor. Other code may be a right
+invariant that only counts the actors, so it runs as one, with a warning. It is refused if it makes a `Verdict`.
 """
 
 from __future__ import annotations
@@ -98,6 +99,12 @@ def looks_up_actors(function: Callable[[Any], object], names: Sequence[str] = ()
     with contextlib.suppress(_LookedUp, *BUGS):  # a judge fails, since the names of actors are no operations
         discard(function(actors))
     return actors.is_used
+
+
+def names_verdict(function: Any) -> bool:
+    """Return whether the body of a function has the name `Verdict`, which no invariant needs."""
+    code = getattr(inspect.unwrap(_body_of(function)), "__code__", None)
+    return code is not None and "Verdict" in code.co_names
 
 
 def described(error: BaseException) -> str:
