@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, TypeAlias
@@ -14,6 +15,8 @@ from zactor.values.text import did_you_mean
 
 from .dialects import MMI
 from .policies import BY_NAME, WEIGHTED
+from .policies import policy as policy_named
+from .policies.checked import occasional_bugs
 
 FORMS = "an address such as tcp://127.0.0.1:5555 (* chooses a port), tcp://0.0.0.0:5555 or ipc:///tmp/name"
 
@@ -58,17 +61,19 @@ def weight_of(weights: Mapping[str, float], name: str) -> float:
 def errors(settings: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the name and the error text of each setting with which a balancer cannot work."""
     for name, weight in settings["weights"].items():
-        if weight != 0 and not WEIGHT_MIN <= weight <= WEIGHT_MAX:
-            expected = f"0 for no requests, or a number from {WEIGHT_MIN:g} to {WEIGHT_MAX:g}"
-            yield "weights", f"the weight of {name} is {weight:g}; expected {expected}"
-    if settings["queue"] < 0:
-        yield "queue", f"expected the number of requests that may wait, found {settings['queue']}"
+        if settings["policy"] in WEIGHTED and not 0 <= weight < math.inf:
+            yield "weights", _odd_weight(name, weight)
     if settings["queue_bytes"] < 1:
         yield "queue_bytes", "each request would be refused; expected a size such as 256MiB"
-    if settings["plain"].startswith(MMI):
+    if settings["listen"] and settings["plain"].startswith(MMI):
         yield "plain", f"services that begin with {MMI!r} are the balancer's own; choose another name"
     if settings.get("keys") is False and is_beyond_loopback(settings["listen"]):
         yield "keys", f"other computers can reach {settings['listen']}, so programs need keys: remove this setting"
+
+
+def _odd_weight(name: str, weight: float) -> str:
+    expected = f"0 for no requests, or a number from {WEIGHT_MIN:g} to {WEIGHT_MAX:g}"
+    return f"the weight of {name} is {weight:g}; expected {expected}"
 
 
 def without_effect(placed: NodeConfig, defaults: Mapping[str, Any]) -> Iterator[str]:
@@ -82,23 +87,28 @@ def without_effect(placed: NodeConfig, defaults: Mapping[str, Any]) -> Iterator[
             yield f"its {name} has no effect without `listen`"
         if name in FOR_LINKED and settings[name] != default and not has_linked:
             yield f"its {name} has no effect without linked workers"
-    if not settings["queue"]:
-        yield "its queue is 0, so it refuses each request but those for free places of concurrent and batch handlers"
+    if settings["queue"] <= 0:
+        refused = "each request but those for free places of concurrent and batch handlers"
+        yield f"its queue is {settings['queue']}, so it refuses {refused}"
     if not settings["target"] and not settings["patience"]:
         yield "its target and patience are 0s, so it drops each request that has to wait at all"
     if settings["listen"] and not settings["plain"]:
         yield "its plain is empty, so plain programs share the queue of linked workers; give their service a name"
+    if settings["policy"] not in BY_NAME:
+        yield from occasional_bugs(policy_named(settings["policy"])())
     yield from _idle_weights(placed)
     yield from _idle_names(placed)
 
 
 def _idle_weights(placed: NodeConfig) -> Iterator[str]:
-    """Yield a warning for each weight that names no worker, or that the policy ignores."""
+    """Yield a warning for each weight that is beyond its limits, names no worker, or is ignored by the policy."""
     weights = placed.settings["weights"]
     policy = placed.settings["policy"]
     linked = placed.links.get("workers", ())
     known = [*linked, *(name.partition("/")[0] for name in linked)]
     for name, weight in weights.items():
+        if weight != 0 and not WEIGHT_MIN <= weight <= WEIGHT_MAX:
+            yield _odd_weight(name, weight)
         idle = f"{name} in its weights has no effect"
         if name not in known and not placed.settings["listen"]:
             yield f"{idle}: no worker has that name.{did_you_mean(name, known)}"

@@ -10,7 +10,7 @@ import ast
 import inspect
 import textwrap
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     from random import Random
 
 METHODS = ("pick", "run_length", "on_joined", "on_sent", "on_reply", "on_error", "on_gone", "why")
+
+OCCASIONAL_METHODS = ("run_length", "on_error", "on_gone", "why")
+"""The methods that a balancer may never call. So a policy with a bug in one of them may work, and gets a warning."""
 
 _UNRUN = (GeneratorType, CoroutineType, AsyncGeneratorType)
 """The types that a generator or async function returns. The call of such a function does not run its body."""
@@ -42,7 +45,7 @@ def objection(kind: type[Policy]) -> str:
     if kind.pick is Policy.pick:
         return f"{name} has no method pick{_parameters('pick')}"
     for method in METHODS:
-        if because := _objection_to(method, getattr(policy, method)):
+        if method not in OCCASIONAL_METHODS and (because := _objection_to(method, getattr(policy, method))):
             return f"{name}.{method} {because}"
     if _never_returns(kind.pick):
         return f"{name}.pick has no `return`, so no request would reach a worker; return one of `workers`"
@@ -50,6 +53,13 @@ def objection(kind: type[Policy]) -> str:
     if not isinstance(credit, int | float) or not credit >= 1:
         return f"{name}.credit is {credit!r:.40}; expected a number of requests from 1 on"
     return ""
+
+
+def occasional_bugs(policy: Policy) -> Iterator[str]:
+    """Yield a warning for each of the `OCCASIONAL_METHODS` of a policy that would fail when it is called."""
+    for method in OCCASIONAL_METHODS:
+        if because := _objection_to(method, getattr(policy, method)):
+            yield f"{type(policy).__name__}.{method} {because}"
 
 
 def _objection_to(method: str, function: Any) -> str:

@@ -213,10 +213,9 @@ def checked(settings: str) -> str:
 @pytest.mark.parametrize(
     ("settings", "said"),
     [
-        ("weights: {cook: -1}", "the weight of cook is -1; expected 0 for no requests"),
-        ("weights: {cook: .inf}", "weights"),
-        ("weights: {cook: .nan}", "weights"),
-        ("queue: -1", "expected the number of requests that may wait"),
+        ("policy: least_request, weights: {cook: -1}", "the weight of cook is -1; expected 0 for no requests"),
+        ("policy: least_request, weights: {cook: .inf}", "weights"),
+        ("policy: least_request, weights: {cook: .nan}", "weights"),
         ("queue_bytes: 0B", "each request would be refused"),
         ("listen: 'tcp://0.0.0.0:5555', keys: false", "so programs need keys"),
         ("listen: 'tcp://127.0.0.1:70000'", "expected an address"),
@@ -242,6 +241,10 @@ def test_a_senseless_setting_is_refused(settings, said):
         ("plain: echo", "its plain has no effect without `listen`"),
         ("keys: true", "its keys has no effect without `listen`"),
         ("queue: 0", "its queue is 0"),
+        ("queue: -1", "its queue is -1"),
+        ("weights: {cook: -1}", "the weight of cook is -1; expected 0 for no requests"),
+        ("policy: least_request, weights: {cook: 1.0e+10}", "the weight of cook is 1e+10"),
+        ("plain: mmi.mine", "its plain has no effect without `listen`"),
         ("target: 0s, patience: 0s", "drops each request that has to wait"),
     ],
 )

@@ -8,7 +8,7 @@ import pytest
 
 from nodes.balancer import Broker, Policy
 from nodes.balancer.policies import PolicyName
-from nodes.balancer.policies.checked import METHODS, objection
+from nodes.balancer.policies.checked import METHODS, OCCASIONAL_METHODS, objection, occasional_bugs
 from zactor import Actor, Message, on
 from zactor.errors import ActorFailed, Failure, UserError
 
@@ -142,8 +142,8 @@ def _generator(self, *values):
 @pytest.mark.parametrize(
     ("attributes", "said"),
     [
-        *(({name: _async}, f"Mine.{name} is async") for name in METHODS),
-        *(({name: _generator}, f"Mine.{name} is a generator") for name in METHODS),
+        *(({name: _async}, f"Mine.{name} is async") for name in METHODS if name not in OCCASIONAL_METHODS),
+        *(({name: _generator}, f"Mine.{name} is a generator") for name in METHODS if name not in OCCASIONAL_METHODS),
         ({"on_sent": lambda self, worker: None}, "on_sent has other parameters than (self, worker, request, now_ns)"),
         ({"pick": Policy.pick}, "Mine has no method pick(self, workers, request, now_ns, rng)"),
         ({"pick": Forgetful.pick}, "Mine.pick has no `return`"),
@@ -153,6 +153,14 @@ def _generator(self, *values):
 )
 def test_a_bug_that_needs_no_request_is_found_in_the_class(attributes, said):
     assert said in objection(type("Mine", (Buggy,), attributes))
+
+
+@pytest.mark.parametrize("name", OCCASIONAL_METHODS)
+def test_a_bug_in_a_method_that_may_never_be_called_is_only_a_warning(name):
+    kind = type("Mine", (Buggy,), {name: _async})
+
+    assert objection(kind) == ""
+    assert list(occasional_bugs(kind())) == [f"Mine.{name} is async, and a policy cannot wait; write `def`"]
 
 
 def test_a_topology_with_such_a_policy_is_refused():
