@@ -112,7 +112,14 @@ def test_new_code_must_keep_the_link_or_the_node_for_which_a_step_waits(virtual,
     assert "keep the link crm, or another link to crm" in objection_to("api", "other")
 
 
-@pytest.mark.parametrize(("rate", "text"), [("1.000/h", "1000 .* else 1;"), ("12.500 per day", "12500 .* else 12.5;")])
-def test_a_rate_with_a_point_for_thousands_is_refused(checked, rate, text):
-    with pytest.raises(UserError, match=f"is a decimal point: write {text}"):
-        checked(RIGHT.replace("1/s", rate))
+@pytest.mark.parametrize(
+    ("rate", "text"),
+    [
+        ("1.000/h", "1000 if you mean thousands, or else 1"),
+        ("12.500 per day", "12500 if you mean thousands, or else 12.5"),
+    ],
+)
+def test_a_rate_with_a_point_for_thousands_gets_a_warning(checked, rate, text):
+    (warning,) = checked(RIGHT.replace("1/s", rate))
+
+    assert warning.endswith(f"is a decimal point: write {text}")

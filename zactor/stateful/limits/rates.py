@@ -51,9 +51,6 @@ def doubt_about(rate: str) -> str:
 
 def _checked(written: object) -> str:
     interval_ns(written)
-    grouped = _GROUPED.match(str(written))
-    if grouped is not None and grouped["count"].endswith("0"):  # no fraction is written so
-        raise UserError(f"{doubt_about(str(written))}; expected {RATE_FORMS}")
     return str(written)
 
 
