@@ -95,7 +95,7 @@ def test_a_paused_store_is_not_waited_for_beyond_the_timeout(alone: Place) -> No
     assert (done.code, done.err.startswith("zactor: AskTimeout: no answer came for 0.1 s")) == (124, True)
 
 
-def test_a_gateway_serves_neither_of_two_messages_of_one_name() -> None:
+def test_a_gateway_serves_the_last_of_two_messages_of_one_name_and_warns() -> None:
     class Get(Message[str], wire="users.Get"):
         pass
 
@@ -111,6 +111,7 @@ def test_a_gateway_serves_neither_of_two_messages_of_one_name() -> None:
         handle.__annotations__ = {"message": message, "return": str}
         return on(handle)
 
-    contract = contract_of(type("Desk", (Actor,), {"user": handler(first), "order": handler(Get)}), layout_of)
+    with pytest.warns(UserWarning, match=r"serves orders\.Get as Get, and not users\.Get"):
+        contract = contract_of(type("Desk", (Actor,), {"user": handler(first), "order": handler(Get)}), layout_of)
 
-    assert (contract.handled, list(contract.left_out)) == ({}, ["Get"])
+    assert {name: each.wire for name, each in contract.handled.items()} == {"Get": "orders.Get"}

@@ -12,7 +12,7 @@ from zactor.contracts.model import FailureContract, LayoutParts, MessageContract
 from zactor.contracts.outputs import form_of
 from zactor.contracts.schemas import docstring_of, schema_of
 from zactor.declarations import by_names
-from zactor.errors import Failure
+from zactor.errors import Failure, warn_user
 from zactor.message import Message, Opaque, Ref, is_stream, item_type
 from zactor.values.secret import holds_secret
 from zactor.values.shapes import class_of, types_in
@@ -28,12 +28,9 @@ def contract_of(kind: type[Actor], layout_of: Callable[[Any], LayoutParts]) -> N
 
     def contracts(messages: dict[str, type[Message[Any]]], *, is_published: bool) -> dict[str, MessageContract]:
         found = {}
-        for name, message in messages.items():
+        for name, message in _by_routes(kind, messages).items():
             try:
-                if name != message.__name__:  # a route has only the name of the class
-                    if not message.wire.startswith("zactor."):
-                        left_out[message.__name__] = "the node has several messages of that name; rename one class"
-                elif not is_published and Ref in map(class_of, types_in(message)):
+                if not is_published and Ref in map(class_of, types_in(message)):
                     left_out[name] = "it has a Ref, by which a caller could reach any actor"
                 elif message is not Opaque:
                     found[name] = _contract(message, layout_of(message), is_published)
@@ -44,6 +41,20 @@ def contract_of(kind: type[Actor], layout_of: Callable[[Any], LayoutParts]) -> N
     handled = contracts(describe(kind).messages, is_published=False)
     published = contracts(published_by(kind), is_published=True)
     return NodeContract(handled, published, left_out, passes_on=Opaque in kind._handlers)
+
+
+def _by_routes(kind: type[Actor], messages: dict[str, type[Message[Any]]]) -> dict[str, type[Message[Any]]]:
+    """Return messages by the names of their classes, which are all that a route has. Of namesakes the last one wins."""
+    routes: dict[str, type[Message[Any]]] = {}
+    for name, message in messages.items():
+        route = message.__name__
+        if name != route and message.wire.startswith("zactor."):  # a user's message has that name
+            continue
+        if route in routes:
+            choice = f"a gateway serves {message.wire} as {route}, and not {routes[route].wire}"
+            warn_user(f"{kind.__name__} has two messages of one name: {choice}; rename one class")
+        routes[route] = message
+    return routes
 
 
 def published_by(kind: type[Actor]) -> dict[str, type[Message[Any]]]:
