@@ -143,8 +143,8 @@ def note_of(where: Path) -> TrialNote:
     return TrialNote(where.name)
 
 
-def check_node(pattern: str | None, where: Path) -> None:
-    """Raise `UserError` if `-n` matches no node of a run. The log is read only if the topology has no such node."""
+def warn_of_unknown_node(pattern: str | None, where: Path) -> None:
+    """Warn if `-n` matches no node of a run. The log is read only if the topology has no such node."""
     if pattern is None:
         return
     processes = note_of(where).processes
@@ -162,7 +162,7 @@ def check_node(pattern: str | None, where: Path) -> None:
     if not any(is_like(name, pattern) for name in names):
         known = sorted(groups - {""} or nodes or names)
         hint = did_you_mean(pattern, known) or f" The nodes are {', '.join(known)}."
-        raise UserError(f"no node of {where.name} is like {pattern!r}.{hint}")
+        say(f"no node of {where.name} is like {pattern!r}.{hint}")
 
 
 def _rest_ns(written: str) -> int:

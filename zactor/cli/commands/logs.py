@@ -28,7 +28,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.gaps import say_holes, say_starts
 from zactor.cli.loglines import show_event as show_event
-from zactor.cli.selection import RunTimes, TimeSpan, check_node
+from zactor.cli.selection import RunTimes, TimeSpan, warn_of_unknown_node
 from zactor.cli.terminal import has_colours
 from zactor.debug.coverage import log_starts
 from zactor.debug.event_text import HIDDEN, node_of, text_of
@@ -104,7 +104,7 @@ def logs(
     number = None if trace is None or trace_id else parse_id(trace)
     home, where = home_and_run(topology, folder, run, only_logs=number is None)
     if follow:
-        _say_if_unknown(node, where)
+        warn_of_unknown_node(node, where)
     screen = _EventFormatter(as_json, has_ids=bool(conditions or names or grep or trace))
     times = RunTimes(where)
     span = times.span(since, until, follows=follow)
@@ -126,7 +126,8 @@ def logs(
     if request is not None:
         request.say_what_is_left()
     if not screen.has_shown:
-        check_node(node, where)
+        if not follow:  # else it was said at the start
+            warn_of_unknown_node(node, where)
         _explain_nothing(where, conditions, names or ())
         if trace_id:
             say(f"no event of {where.name} fits the trace {trace_id}; its messages: {command_name()} trace {trace_id}")
@@ -161,14 +162,6 @@ def _followed(
             yield log.read(is_last=True, may_fit=may_fit)
         say(f"{where.name} has ended; following {newest}")
         where = where.with_name(newest)
-
-
-def _say_if_unknown(node: str | None, where: Path) -> None:
-    """Warn if no node matches `-n`. That is no error for `--follow`, since `up` may still add the node."""
-    try:
-        check_node(node, where)
-    except UserError as problem:
-        say(str(problem))
 
 
 def _tests(

@@ -38,7 +38,7 @@ from zactor.cli.common import (
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.gaps import LogGaps
 from zactor.cli.node_reports import PARKED_COMMANDS, ParkedRow, parker_of
-from zactor.cli.selection import RunTimes, check_node
+from zactor.cli.selection import RunTimes, warn_of_unknown_node
 from zactor.clients.addresses import node_of
 from zactor.clients.node_states import ANSWER_S, states
 from zactor.debug.coverage import counts_no_mailboxes
@@ -116,7 +116,7 @@ def lost(
     aside = list((known | {each.id: each for each in itertools.chain(*kept.values())}).values())
     aside = [each for each in aside if first_ns <= each.at_ns <= last_ns and is_like(each.target, node)]
     if not found and not aside:
-        check_node(node, where)
+        warn_of_unknown_node(node, where)
     if as_json:
         for one in aside:
             print_json(msgspec.structs.asdict(one) | {"reason": SET_ASIDE, "process": "", "count": 1})
