@@ -4,7 +4,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.scripts import own_modules
+from zactor.errors import UserError
 from zactor.plugins import clashes
+from zactor.topology import read
 
 RATES = {"north/rates.py": "A = 1", "south/rates.py": "A = 2"}
 
@@ -17,7 +20,8 @@ def found_in(project: Path, files: dict[str, str], *, is_shared: bool = True) ->
     north, south = clashes.files_of(["./north/a.py:A", 3, "./south/b.py:B"], project)
     both = clashes.folders_of([north, south])
     folders = both if is_shared else south.folders
-    found = clashes.clash(south, folders) or clashes.borrowed(south, folders, both)
+    clash = clashes.clash(south, folders)
+    found = clash.text if clash else clashes.borrowed(south, folders, both)
     return found.replace(f"{project}/", "")
 
 
@@ -77,3 +81,30 @@ def test_names_that_are_alike_and_do_no_harm_are_allowed(tmp_path: Path, files: 
 )
 def test_a_module_that_only_another_process_has_is_missed(tmp_path: Path, source: str, said: str) -> None:
     assert found_in(tmp_path, {"north/rates.py": "", "south/b.py": source}, is_shared=False) == said
+
+
+@pytest.mark.parametrize(
+    ("south", "use", "is_refused"),
+    [
+        ("A = 2", "from rates import A", True),
+        ("A = 2", "import rates; rates.A", True),
+        ("A = 1\ndef half(x): ...", "import rates; USE = lambda: rates.half(2)", True),
+        ("A = 1  # as in the north", "from rates import A", False),
+        ("A = 1\ndef half(x): ...", "from rates import A", False),
+    ],
+)
+def test_a_shared_process_is_refused_only_if_a_file_uses_a_difference(
+    tmp_path: Path, south: str, use: str, is_refused: bool
+) -> None:
+    actor = "from zactor import Actor\nclass Kind(Actor): ..."
+    found_in(tmp_path, RATES | {"north/a.py": actor, "south/b.py": f"{use}\n{actor}", "south/rates.py": south})
+    nodes = "{a: {kind: ./north/a.py:Kind}, b: {kind: ./south/b.py:Kind}}"
+    text = f"name: t\nnodes: {nodes}\nprocesses: {{both: {{nodes: [a, b]}}}}"
+
+    with own_modules(tmp_path):
+        if is_refused:
+            with pytest.raises(UserError, match="imports rates, and would get"):
+                read.read(text, tmp_path / "t.yaml")
+        else:
+            (notice,) = read.read(text, tmp_path / "t.yaml").notices
+            assert "imports rates, and would get" in notice

@@ -183,6 +183,10 @@ def test_a_class_that_only_the_path_finds_is_named_by_its_module_and_shipped_kin
                     ["-m", "store.till"],
                     {"store/till.py": f"from .rates import PRICE{TILL}", "store/rates.py": "PRICE=7"},
                 ),
+                (
+                    ["-m", "store.till"],
+                    {"store/till.py": f"from rates import PRICE{TILL}", "rates.py": "PRICE=7", "store/rates.py": ""},
+                ),
                 (["-"], {name.removeprefix("src/"): source for name, source in STORE.items()}),
                 (["-m", "pytest", "-qs", "-o", "pythonpath=src"], STORE | {"test_till.py": LAUNCH}),
             ]
@@ -198,6 +202,37 @@ def test_a_node_imports_what_its_script_imports(folder: Path, words: list[str], 
         done = subprocess.run(command, input=f"{LAUNCH}\ntest_it()", env=environment, capture_output=True, text=True)
 
     assert done.stdout.startswith("7 []\n"), done.stdout + done.stderr
+
+
+@pytest.mark.live
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["tests/run.py"],
+        pytest.param(["-m", "pytest", "-s", "--log-cli-level=WARNING", "tests/run.py"], marks=pytest.mark.extra),
+    ],
+)
+def test_a_module_beside_the_script_hides_none_beside_the_file_of_a_node(folder: Path, words: list[str]) -> None:
+    script = """
+from zactor import launch
+
+def test_it():
+    with launch("topology.yaml", timeout_s=60) as client:
+        from till import Price
+        print(client.ask("till", Price(), 60))
+
+if __name__ == "__main__":
+    test_it()
+"""
+    topology = "name: t\nnodes: {till: {kind: ./till.py:Till}}"
+    write(folder, {"till.py": f"from rates import PRICE{TILL}", "rates.py": "PRICE = 7", "topology.yaml": topology})
+    write(folder, {"tests/run.py": script, "tests/rates.py": "PRICE = 5"})
+
+    with private_runtime():
+        done = subprocess.run([sys.executable, *words], capture_output=True, text=True)
+
+    assert "7 []\n" in done.stdout, done.stdout + done.stderr
+    assert f"in this program, but from {folder / 'rates.py'} in a process" in done.stdout + done.stderr
 
 
 @pytest.mark.live

@@ -3,7 +3,7 @@
 The folder of each file is added to `sys.path`, and a process has only one module of a name. So if two folders have a
 `rates.py`, the second file gets the `rates` of the first file, although it would get its own in a separate process.
 Renaming the second module would change the names of its messages and of its stored classes. So such a placement is
-refused.
+refused if the file uses a name in which the two modules differ, and else gets a warning.
 
 The sources are read and not run, since an import within a handler counts, too.
 """
@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from zactor.plugins import kept_code, registry
+from zactor.plugins import import_path, kept_code, main_file, registry
 from zactor.plugins.module_names import folders_for, module_names
 
 Folders = tuple[Path, ...]
@@ -33,6 +33,13 @@ class UsersFile(NamedTuple):
     path: Path
     module: str
     folders: Folders
+
+
+class Clash(NamedTuple):
+    """An import that gets another module than its own. `is_harmful`: the two differ in something that is used."""
+
+    text: str
+    is_harmful: bool
 
 
 class _Import(NamedTuple):
@@ -61,21 +68,62 @@ def folders_of(files: Iterable[UsersFile], before: Iterable[Path] = ()) -> Folde
     return tuple(dict.fromkeys([*before, *(folder for file in files for folder in file.folders)]))
 
 
-def clash(file: UsersFile, folders: Folders) -> str:
-    """Describe an import of a file that gets another module from `folders` than from the file's own folders; or ""."""
+def clash(file: UsersFile, folders: Folders) -> Clash | None:
+    """Return the worst import of a file that gets another module from `folders` than from the file's own folders."""
     if folders[: len(file.folders)] == file.folders:
-        return ""
+        return None
     counts = Counter(name for folder in folders for name in _names_in(folder))
     if all(counts[name] < 2 for folder in file.folders for name in _names_in(folder)):
-        return ""
+        return None
+    return max(_clashes(file, folders), key=lambda each: each.is_harmful, default=None)
+
+
+def _clashes(file: UsersFile, folders: Folders) -> Iterator[Clash]:
     for each in _imports_from(file):
         own = _files_for(each.name, file.folders)
         got = _files_for(each.name, folders)
         for name, path in own.items():
-            if not _is_same(path, got.get(name)) and not _is_installed(name):
-                other = got.get(name) or next(iter(got.values()), "nothing")
-                return f"{each.file}:{each.line} imports {name}, and would get {other} in the place of {path}"
-    return ""
+            if _is_same(path, got.get(name)) or _is_installed(name):
+                continue
+            other = got.get(name) or next(iter(got.values()), "nothing")
+            text = f"{each.file}:{each.line} imports {name}, and would get {other} in the place of {path}"
+            yield Clash(text, name not in got or _uses_a_difference(each.file, path, got[name]))
+
+
+def _uses_a_difference(importer: Path, own: Path, other: Path) -> bool:
+    """Return whether `importer` has a name that the module `own` defines, and that `other` does not define alike."""
+    try:
+        importer_tree, own_tree, other_tree = (ast.parse(kept_code.read_bytes(each)) for each in (importer, own, other))
+    except (OSError, SyntaxError, ValueError, RecursionError):
+        return True
+    others = _definitions(other_tree)
+    differing = {name for name, code in _definitions(own_tree).items() if others.get(name) != code}
+    return not differing.isdisjoint(_identifiers(importer_tree))
+
+
+def _definitions(module: ast.Module) -> dict[str, list[str]]:
+    """Return the statements at the top of a module, without their comments, by each name that they define."""
+    found: dict[str, list[str]] = {}
+    for statement in module.body:
+        if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            names = [statement.name]
+        else:
+            variables = (node for node in ast.walk(statement) if isinstance(node, ast.Name))
+            names = [each.id for each in variables if isinstance(each.ctx, ast.Store)]
+        for name in names:
+            found.setdefault(name, []).append(ast.dump(statement))
+    return found
+
+
+def _identifiers(module: ast.Module) -> Iterator[str]:
+    """Yield the names of variables, attributes and imports in a module."""
+    for node in ast.walk(module):
+        if isinstance(node, ast.Name):
+            yield node.id
+        elif isinstance(node, ast.Attribute):
+            yield node.attr
+        elif isinstance(node, ast.alias):
+            yield node.name
 
 
 def borrowed(file: UsersFile, folders: Folders, others: Folders) -> str:
@@ -96,18 +144,25 @@ def hidden(file: UsersFile) -> Iterator[str]:
     """Describe each module in a file's own folders that the file imports in vain, since an installed one hides it."""
     # Within a package, `logging.py` is imported by its full name, and so is not meant by `import logging`.
     folders = [each for each in file.folders if "." not in file.module or not kept_code.is_file(each / "__init__.py")]
-    texts = {name: text for folder in folders for name in _names_in(folder) if (text := hiding(name, folders))}
+    is_script = main_file.script_at(file.path) is not None
+    names = {name for folder in folders for name in _names_in(folder)}
+    texts = {name: text for name in names if (text := hiding(name, folders, is_kept_in_nodes=not is_script))}
     for each in _imports_from(file) if texts else ():
         if text := texts.pop(each.name.partition(".")[0], ""):
             yield f"{each.file}:{each.line} {text}"
 
 
-def hiding(top: str, folders: Sequence[Path]) -> str:
-    """Describe the installed module that an import gets in place of the module `top` in these folders; or ""."""
+def hiding(top: str, folders: Sequence[Path], *, is_kept_in_nodes: bool = False) -> str:
+    """Describe the installed module that an import gets in place of the module `top` in these folders; or "".
+
+    `is_kept_in_nodes` says that the processes of nodes prefer these folders to those of a launching program.
+    """
     own = _files_for(top, folders).get(top)
     origin = "" if own is None or top == registry.SHIPPED else _installed_at(top)
     if own is None or not origin or kept_code.is_same(own, origin):
         return ""
+    if is_kept_in_nodes and import_path.is_of_program_alone(origin):
+        return f"imports {top} from {origin} in this program, but from {own} in a process of its own"
     return f"imports {top} from {origin}, and not from {own}"
 
 

@@ -21,10 +21,11 @@ from msgspec.structs import replace
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.message import Message
-from zactor.plugins import registry, shipped
+from zactor.plugins import clashes, main_file, registry, shipped
 from zactor.plugins.apart import is_throwaway, within
 from zactor.plugins.import_path import ImportPath
 from zactor.topology.model import Process, Topology
+from zactor.topology.shared_modules import files_of
 from zactor.tracing.variables import SETUP
 
 _NAME_OF_CODE = re.compile(r"\w:[^\W\d]")
@@ -81,11 +82,20 @@ def with_import_path(topology: Topology, path: ImportPath) -> Topology:
 
     A process without code of the user keeps its own path: a `calendar.py` beside the script would break its libraries.
     """
-    processes = [
-        replace(each, import_path=path) if not each.host and _may_run_users_code(each) else each
-        for each in topology.processes
-    ]
+    processes = []
+    for process in topology.processes:
+        if process.host or not _may_run_users_code(process):
+            processes.append(process)
+        else:
+            processes.append(replace(process, import_path=replace(path, own=_own_folders(process))))
     return replace(topology, processes=tuple(processes))
+
+
+def _own_folders(process: Process) -> tuple[str, ...]:
+    """Return the folders of the files of a process. The script is left out: as a node it imports what it does here."""
+    files = (file for instance in process.instances for file in files_of(instance))
+    folders = clashes.folders_of(file for file in files if main_file.script_at(file.path) is None)
+    return tuple(map(str, folders))
 
 
 def _may_run_users_code(process: Process) -> bool:

@@ -1,5 +1,6 @@
-"""Refuses the placements in which an import of a user's file would get another module than in a process of its own.
+"""Finds the placements in which an import of a user's file would get another module than in a process of its own.
 
+Such a placement is refused if the file uses something in which the two modules differ, and else gets a warning.
 An import that gets an installed module in place of the user's own has always done so, and only gets a warning.
 """
 
@@ -9,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zactor.errors import UserError
+from zactor.errors import UserError, warn_user
 from zactor.plugins import clashes, registry
 from zactor.plugins.clashes import UsersFile
 from zactor.topology.diagnostics import Diagnostics, join
@@ -27,7 +28,7 @@ _checked: dict[tuple[tuple[str, ...], str], tuple[Path, ...]] = {}
 def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagnostics) -> None:
     """Report each node whose imports depend on the other nodes of its process. `tree` is the mapping `nodes`."""
     first = {each.node: each for process in processes for each in process.instances}
-    files = {node: _files_of(instance) for node, instance in first.items()}
+    files = {node: files_of(instance) for node, instance in first.items()}
     everywhere = clashes.folders_of(file for own in files.values() for file in own)
     groups = {tuple(dict.fromkeys(each.node for each in process.instances)): process for process in processes}
     for nodes, process in groups.items():
@@ -35,9 +36,13 @@ def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagno
         others = () if "PYTHONPATH" in process.environment else everywhere
         for node, file in [(each, one) for each in nodes for one in files[each]]:
             place = (tree.place(node, "kind"), join("nodes", node, "kind"))
-            if found := clashes.clash(file, folders):
-                report.add(*place, f"{found}, since process {process.name} has only one module of a name; {_FIX}")
-            elif found := clashes.borrowed(file, folders, others):
+            if clash := clashes.clash(file, folders):
+                text = f"{clash.text}, since process {process.name} has only one module of a name; {_FIX}"
+                if clash.is_harmful:
+                    report.add(*place, text)
+                else:
+                    report.add_notice(tree.place(node, "kind"), text)
+            if found := clashes.borrowed(file, folders, others):
                 report.add(*place, f"{found}; import it by its folder, or move it beside the topology")
     _warn_of_hidden(first, files, tree, report)
 
@@ -60,7 +65,7 @@ def _warn_of_hidden(
 
 
 def check_here(instance: Instance) -> None:
-    """Raise `UserError` if a node would get the modules of other files that this Python has imported.
+    """Raise `UserError`, or warn, if a node would get the modules of other files that this Python has imported.
 
     A simulation runs all its processes in one Python, and the tests of a project share one, too.
     """
@@ -69,10 +74,13 @@ def check_here(instance: Instance) -> None:
     added = registry.added_folders()
     if not names or _checked.get(key) == added:
         return
-    files = _files_of(instance)
+    files = files_of(instance)
     for file in files:
-        if found := clashes.clash(file, clashes.folders_of(files, added)):
-            raise UserError(f"{instance.name}: {found}, since they run in one Python here; {_FIX}")
+        if clash := clashes.clash(file, clashes.folders_of(files, added)):
+            text = f"{instance.name}: {clash.text}, since they run in one Python here; {_FIX}"
+            if clash.is_harmful:
+                raise UserError(text)
+            warn_user(text)
     _checked[key] = added
 
 
@@ -80,5 +88,6 @@ def _names_of(instance: Instance) -> tuple[str, ...]:
     return tuple(name for name in (instance.kind, *instance.settings.values()) if registry.names_class(name))
 
 
-def _files_of(instance: Instance) -> list[UsersFile]:
+def files_of(instance: Instance) -> list[UsersFile]:
+    """Return the users' files that a node names as its kind, or in its settings."""
     return clashes.files_of(_names_of(instance), Path(instance.folder))
