@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import msgspec
 import typer
 
-from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, print_json, print_table, say
+from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, say
 from zactor.cli.flags import Commands
-from zactor.errors import Failure
-from zactor.replication.commands import (
+from zactor.cli.group_commands import (
     ENTRIES_SHOWN,
     FromOption,
     LimitOption,
     PeersArgument,
+    YesOption,
+    print_statuses,
     recover_peer,
     repair_peer,
     report_troubles,
-    status_rows,
 )
 
 from .admin import PaxosAdmin, why_nobody_leads
@@ -70,16 +70,10 @@ def status(flags: PaxosFlags = ONLY, json: JsonOption = False) -> None:
         found = await _admin(client, flags).status()
         head = ("PEER", "ROLE", "BALLOT", "LEADER", "CHOSEN", "SLOTS", "COMMANDS")
         no_leader = why_nobody_leads(found, client.nodes(*PROPOSER_KINDS), client.nodes(*ACCEPTOR_KINDS))
-        if json:
-            for name, peer in found:
-                print_json({"node": name} | ({"error": str(peer)} if isinstance(peer, Failure) else _dict(peer)))
-        else:
-            print_table(head, status_rows(found, len(head), partial(_row, client.nodes("paxos.peer"))))
+        print_statuses(found, head, partial(_row, client.nodes("paxos.peer")), _dict, as_json=json)
         return OK if report_troubles(found, say, no_leader, is_part=flags.node is not None) else FAILED
 
-    from zactor.cli.client import run  # not needed for help
-
-    run(work, flags.topology, flags.folder)
+    _run(work, flags)
 
 
 @app.command()
@@ -114,9 +108,7 @@ def resign(flags: PaxosFlags = ONLY) -> None:
     async def work(client: TopologyClient) -> None:
         await _admin(client, flags).hand_over(client.nodes(*PROPOSER_KINDS))
 
-    from zactor.cli.client import run  # not needed for help
-
-    run(work, flags.topology, flags.folder)
+    _run(work, flags)
 
 
 @app.command()
@@ -126,7 +118,8 @@ def reconfigure(
 ) -> None:
     """Make these nodes the acceptors, and no others. When the command ends, the others are no longer needed."""
 
-    async def work(operator: PaxosAdmin) -> None:
+    async def work(client: TopologyClient) -> None:
+        operator = _admin(client, flags)
         await operator.find_leader()
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
 
@@ -136,7 +129,7 @@ def reconfigure(
 @app.command()
 def repair(
     peer: Annotated[str, typer.Argument(metavar="PEER", help="A peer, a proposer or a learner, such as kv/2.")],
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    yes: YesOption = False,
     flags: PaxosFlags = ONLY,
 ) -> None:
     """Give a peer whose state differs the state of the leader.
@@ -149,15 +142,13 @@ def repair(
         operator = _admin(client, flags._replace(node=flags.node or own_group))
         return OK if await repair_peer(operator, peer, yes=yes) else FAILED
 
-    from zactor.cli.client import run  # not needed for help
-
-    run(work, flags.topology, flags.folder)
+    _run(work, flags)
 
 
 @app.command()
 def recover(
     peer: Annotated[str, typer.Argument(metavar="PEER", help="A peer or a proposer, such as kv/2.")],
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    yes: YesOption = False,
     flags: PaxosFlags = ONLY,
 ) -> None:
     """Go on with one peer when the disks of a quorum of acceptors are gone for good.
@@ -166,8 +157,8 @@ def recover(
     not.
     """
 
-    async def work(operator: PaxosAdmin) -> int:
-        return OK if await recover_peer(operator, peer, yes=yes) else FAILED
+    async def work(client: TopologyClient) -> int:
+        return OK if await recover_peer(_admin(client, flags), peer, yes=yes) else FAILED
 
     _run(work, flags)
 
@@ -195,14 +186,11 @@ def roles_of(role: str, *, has_all_roles: bool) -> str:
     return roles + _DOING.get(role, "")
 
 
-def _run(work: Callable[[PaxosAdmin], Coroutine[object, object, int | None]], flags: PaxosFlags) -> None:
-    """Join the topology, call `work` with the group, and exit with its code."""
+def _run(work: Callable[[TopologyClient], Coroutine[object, object, int | None]], flags: PaxosFlags) -> None:
+    """Join the topology, call `work`, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 
-    async def joined(client: TopologyClient) -> int | None:
-        return await work(_admin(client, flags))
-
-    run(joined, flags.topology, flags.folder)
+    run(work, flags.topology, flags.folder)
 
 
 def _admin(client: TopologyClient, flags: PaxosFlags) -> PaxosAdmin:

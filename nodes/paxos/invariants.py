@@ -6,10 +6,10 @@ the checks remember each durable acceptance, and count the quorums themselves.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from zactor.actor import Actor
-from zactor.replication.judging import EachLineage, groups, machine_trouble
+from zactor.replication.judging import EachLineage, groups, machine_trouble, members
 
 from .ballots import ZERO, Ballot
 from .core import MultiPaxos
@@ -41,7 +41,7 @@ class PaxosIsSafe:
 
     def __call__(self, actors: Actors) -> str | None:
         """Describe the first violation, or return None."""
-        for name, peer in _members(actors):
+        for name, peer in members(actors, PaxosMember):
             if peer.has_group and (problem := self._logs.of(peer).check(name, peer)) is not None:
                 return problem
         return None
@@ -129,7 +129,3 @@ def _agree(group: Mapping[str, PaxosMember]) -> str | None:
         if (peer.applied, peer.hosted.digest()) != (leader.applied, leader.hosted.digest()):
             return f"{name} has applied {peer.applied} commands, {leader_name}, who leads, {leader.applied}"
     return None
-
-
-def _members(actors: Actors) -> Iterator[tuple[str, PaxosMember]]:
-    return ((name, actor) for name, actor in actors.items() if isinstance(actor, PaxosMember))

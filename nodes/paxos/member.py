@@ -11,12 +11,11 @@ from typing import ClassVar, TypeAlias
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
-from zactor.errors import Refused, UserError
+from zactor.errors import UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.plugins.machines import code_of, machine_in, wrong_machine
-from zactor.replication import member
+from zactor.replication import member, peering
 from zactor.replication.batches import BULK_SIZE
-from zactor.replication.election_log import DISK_IS_FULL, IS_IN_DOUBT
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.lineage import Superseded
 from zactor.replication.log_pages import LogPage, ReadLog, with_machine
@@ -220,13 +219,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     # --- state, for reading
     def status(self) -> str:
         """Show the role, the promised ballot and the last chosen slot."""
-        if self._core is None:
-            return f"joining: it {self._member_parts.founding.lack}"
-        paxos = self._core
-        role = "proposer" if paxos.role == "replica" else paxos.role  # `paxos status --json` keeps the former word
-        line = f"{role}, ballot {shown(paxos.slots.promised)}, chosen {paxos.slots.chosen}, {self.applied} commands"
-        trouble = self._member_parts.group_health.trouble
-        return f"{line}; {trouble}" if trouble else line
+        return peering.status_text(self, _described)
 
     # --- peers
     @on
@@ -244,25 +237,17 @@ class PaxosMember(member.Member[MultiPaxos]):
         ),
         envelope: Envelope,
     ) -> None:
-        """Give a peer's message to the core. To ignore a message is always safe: the network may lose it, too."""
-        if message.lineage != self._member_parts.lineage_guard.current:
-            self._member_parts.lineage_guard.meet_other(message.lineage, envelope.sender)
+        """Give a peer's message to the core, unless this acceptor must keep out of the election."""
+        sender = peering.admitted_sender(self, message.lineage, envelope.sender)
+        paxos = self._core
+        if not sender or paxos is None:
             return
-        if self._core is None or envelope.sender is None or self._member_parts.snapshotter.is_installing:
-            return
-        if self.saving.is_full and isinstance(message, PrepareSlots):
-            self._core.note_promise(envelope.sender.name, message, DISK_IS_FULL)
-            return  # the promise could not be saved, and the acceptor would refuse the present leader meanwhile
-        if (
-            self._member_parts.founding.doubt
-            and isinstance(message, PrepareSlots)
-            and not self._member_parts.founding.may_help(envelope.sender.name)
-        ):
-            self._core.note_promise(envelope.sender.name, message, IS_IN_DOUBT)
+        if isinstance(message, PrepareSlots) and (reason := peering.objection(self, sender)):
+            paxos.note_promise(sender, message, reason)
             return
         if message.__class__ in _HEARTBEATS and (reports := message.digests):
             self._member_parts.digests.comparison.hear(reports)
-        self._core.receive(envelope.sender.name, message, self.now_ns())
+        paxos.receive(sender, message, self.now_ns())
 
     @on
     def bulk_slots(self, message: BulkSlots, envelope: Envelope) -> None:
@@ -285,12 +270,7 @@ class PaxosMember(member.Member[MultiPaxos]):
                 chosen=message.chosen,
                 values=encode(message.values),
             )
-        roster = self._member_parts.roster
-        ref = roster.refs.get(target) or roster.refs.get(roster.node_of(target))
-        if ref is not None:  # else the node is no longer in this topology, which is as if it were down
-            if ref.name in self._member_parts.digests.untold and message.__class__ in _HEARTBEATS:
-                message = self._member_parts.digests.with_reports(message, ref.name)
-            self.tell(ref, roster.stamped(message) if self._member_parts.lineage_guard.floor else message)
+        peering.send(self, target, message, is_heartbeat=message.__class__ in _HEARTBEATS)
 
     def on_synced(self, write_id: int) -> None:
         """Go on after a sync. A scout may lead now, and its timeouts count from now, however long the sync took."""
@@ -312,18 +292,15 @@ class PaxosMember(member.Member[MultiPaxos]):
     @on
     def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
         """Tell a follower the last chosen slot, once a quorum has confirmed this leader. Raises `NotLeader`."""
-        self._member_parts.lineage_guard.check(message.lineage, envelope.sender)
-        return self._member_parts.log_service.reads.read_index()
+        return peering.read_index(self, message.lineage, envelope.sender)
 
     @on(interleave=True)
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
         """Store a part of the leader's snapshot. Raises `NotLeader`, `Refused`, `DiskFull`."""
-        assert envelope.sender is not None, "peers have names"
-        self._member_parts.snapshotter.check()
-        self._member_parts.lineage_guard.check(message.lineage, envelope.sender)
-        if not self.core.hear_snapshot(envelope.sender.name, message.ballot, self.now_ns()):
+        sender = peering.sender_of_chunk(self, message.lineage, envelope.sender)
+        if not self.core.hear_snapshot(sender, message.ballot, self.now_ns()):
             raise self.not_leader()
-        return await self._member_parts.snapshotter.take_chunk(message, envelope.sender.name)
+        return await self._member_parts.snapshotter.take_chunk(message, sender)
 
     # --- membership
     @on
@@ -335,9 +312,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     @on
     def report(self, message: Status) -> PaxosStatus:  # noqa: ARG002
         """Return the status of this peer. Raises `Refused` while it has no group."""
-        if self._core is None:
-            raise Refused(f"{self.ref.name} {self._member_parts.founding.lack}")
-        paxos = self._core
+        paxos = peering.core_for_operator(self)
         return PaxosStatus(
             name=self.ref.name,
             role=paxos.role,
@@ -356,9 +331,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     @on
     def _read_log_by_member_parts(self, message: ReadLog) -> LogPage:
         """Return a page of the accepted values. Raises `Refused` while this peer has no group."""
-        if self._core is None:
-            raise Refused(f"{self.ref.name} {self._member_parts.founding.lack}")
-        paxos = self._core
+        paxos = peering.core_for_operator(self)
         return with_machine(paxos_page(paxos.slots, paxos.configs, paxos.identity, message), message, self.hosted)
 
     @on
@@ -375,6 +348,11 @@ class PaxosMember(member.Member[MultiPaxos]):
     async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002
         """Write a snapshot, and delete the slots before it. Raises `Refused`, `DiskFull`."""
         return await self._member_parts.snapshotter.take_now()
+
+
+def _described(paxos: MultiPaxos) -> str:
+    role = "proposer" if paxos.role == "replica" else paxos.role  # `paxos status --json` keeps the former word
+    return f"{role}, ballot {shown(paxos.slots.promised)}, chosen {paxos.slots.chosen}"
 
 
 Member = PaxosMember  # the former name, which programs may import

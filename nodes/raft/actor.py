@@ -12,12 +12,11 @@ from typing import ClassVar
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
-from zactor.errors import Refused
 from zactor.message import Envelope, Message, Refs
 from zactor.plugins.machines import code_of, machine_in, wrong_machine
 from zactor.plugins.registry import MachineName, machine
+from zactor.replication import peering
 from zactor.replication.batches import decode_batch
-from zactor.replication.election_log import DISK_IS_FULL, IS_IN_DOUBT
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.idle_settings import idle_settings_of_member
 from zactor.replication.lineage import Superseded
@@ -176,56 +175,42 @@ class RaftPeer(ServingMember[Raft]):
     # --- peers
     @on
     def rpc(self, message: RaftRpc, envelope: Envelope) -> None:
-        """Give a peer's message to the core. To ignore a message is always safe: the network may lose it, too."""
-        if message.lineage != self._member_parts.lineage_guard.current:
-            self._member_parts.lineage_guard.meet_other(message.lineage, envelope.sender)
+        """Give a peer's message to the core, unless this peer must keep out of the election."""
+        sender = peering.admitted_sender(self, message.lineage, envelope.sender)
+        raft = self._core
+        if not sender or raft is None:
             return
-        if self._core is None or envelope.sender is None or self._member_parts.snapshotter.is_installing:
+        if isinstance(message, RequestVote) and (reason := peering.objection(self, sender)):
+            raft.note_vote(sender, message, reason)
             return
-        if self.saving.is_full and isinstance(message, TimeoutNow | RequestVote):
-            if isinstance(message, RequestVote):
-                self._core.note_vote(envelope.sender.name, message, DISK_IS_FULL)
-            return  # the new term could not be saved, and the peer would refuse the present leader meanwhile
-        if (
-            self._joining.doubt
-            and isinstance(message, RequestVote)
-            and not self._joining.may_help(envelope.sender.name)
-        ):
-            self._core.note_vote(envelope.sender.name, message, IS_IN_DOUBT)
-            return
-        if message.__class__ is TimeoutNow and self.sessions.guard.halt is not None:
-            return
+        if isinstance(message, TimeoutNow) and (self.saving.is_full or self.sessions.guard.halt is not None):
+            return  # it could not save the new term, or could not serve clients
         if message.__class__ in _HEARTBEATS and (reports := message.digests):
             self._member_parts.digests.comparison.hear(reports)
-        self._core.receive(self._identity_of(envelope.sender.name), message, self.now_ns())
+        raft.receive(self._identity_of(raft, sender), message, self.now_ns())
 
     @on
     def bulk_entries(self, message: BulkEntries, envelope: Envelope) -> None:
         """Handle entries that came by the bulk lane."""
         self.rpc(from_bulk(message), envelope)
 
-    def _identity_of(self, node: str) -> str:
-        if self._members is not self.core.members:
-            self._members = self.core.members
+    def _identity_of(self, raft: Raft, node: str) -> str:
+        if self._members is not raft.members:
+            self._members = raft.members
             self._identities = {self._member_parts.roster.node_of(name): name for name in self._members.all}
         return self._identities.get(node, node)
 
     def send_to(self, target: str, message: Message[None]) -> None:
         """Send a message to a peer, or drop the message if the peer's mailbox is full."""
-        roster = self._member_parts.roster
-        ref = roster.refs.get(target) or roster.refs.get(roster.node_of(target))
-        if ref is None:
-            return  # no node of this topology: as if it were down
         if self.explain:
             self._explain(message, target)
         if isinstance(message, AppendEntries):
             message = to_bulk_if_large(message)
-        elif ref.name in self._member_parts.digests.untold and message.__class__ in _HEARTBEATS:
-            message = self._member_parts.digests.with_reports(message, ref.name)
-        self.tell(ref, roster.stamped(message) if self._member_parts.lineage_guard.floor else message)
+        peering.send(self, target, message, is_heartbeat=message.__class__ in _HEARTBEATS)
 
     def _explain(self, message: Message[None], target: str) -> None:
-        if (explanation := explain(message)) is not None:
+        roster = self._member_parts.roster
+        if roster.node_of(target) in roster.refs and (explanation := explain(message)) is not None:
             event, fields = explanation
             self.log.info(event, to=target, **fields)
 
@@ -257,16 +242,13 @@ class RaftPeer(ServingMember[Raft]):
     @on
     def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
         """Tell a follower the commit index, once a majority has confirmed this leader. Raises `NotLeader`."""
-        self._member_parts.lineage_guard.check(message.lineage, envelope.sender)
-        return self._member_parts.log_service.reads.read_index()
+        return peering.read_index(self, message.lineage, envelope.sender)
 
     @on(interleave=True)
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
         """Store a part of the leader's snapshot. Raises `NotLeader`, `Refused`, `DiskFull`."""
-        assert envelope.sender is not None, "peers have names"
-        self._member_parts.snapshotter.check()
-        self._member_parts.lineage_guard.check(message.lineage, envelope.sender)
-        source = self._identity_of(envelope.sender.name)
+        sender = peering.sender_of_chunk(self, message.lineage, envelope.sender)
+        source = self._identity_of(self.core, sender)
         if not self.core.hear_snapshot(source, message.term, self.now_ns()):
             raise self.not_leader()
         return await self._member_parts.snapshotter.take_chunk(message, source)
@@ -293,9 +275,7 @@ class RaftPeer(ServingMember[Raft]):
     @on
     def _read_log_by_member_parts(self, message: ReadLog) -> LogPage:
         """Return a page of the log. Raises `Refused` while this peer has no group."""
-        if self._core is None:
-            raise Refused(f"{self.ref.name} {self._member_parts.founding.lack}")
-        raft = self._core
+        raft = peering.core_for_operator(self)
         return with_machine(raft_page(raft.log, raft.me, raft.term, raft.commit_index, message), message, self.hosted)
 
     @on

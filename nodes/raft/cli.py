@@ -8,22 +8,23 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import msgspec
 import typer
 
-from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, print_json, print_table, say
+from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, say
 from zactor.cli.flags import Commands
-from zactor.errors import Failure
-from zactor.replication.commands import (
+from zactor.cli.group_commands import (
     ENTRIES_SHOWN,
     FromOption,
     LimitOption,
     PeersArgument,
+    YesOption,
+    print_statuses,
     recover_peer,
     repair_peer,
     report_troubles,
-    status_rows,
 )
 from zactor.replication.identity import node_of
 
 from .admin import RaftAdmin, why_nobody_leads
+from .members import Members
 from .messages import RaftStatus
 
 if TYPE_CHECKING:
@@ -63,13 +64,8 @@ def status(flags: RaftFlags = ONLY, json: JsonOption = False) -> None:
         leaders = [peer for _, peer in found if isinstance(peer, RaftStatus) and peer.role == "leader"]
         leader = max(leaders, key=lambda peer: (peer.lineage, peer.term), default=None)
         head = ("PEER", "ROLE", "TERM", "LEADER", "COMMIT", "LOG", "COMMANDS", "MEMBER")
-        no_leader = why_nobody_leads(found)
-        if json:
-            for name, peer in found:
-                print_json({"node": name} | ({"error": str(peer)} if isinstance(peer, Failure) else _dict(peer)))
-        else:
-            print_table(head, status_rows(found, len(head), lambda peer: _row(peer, leader)))
-        return OK if report_troubles(found, say, no_leader) else FAILED
+        print_statuses(found, head, lambda peer: _row(peer, leader), _dict, as_json=json)
+        return OK if report_troubles(found, say, why_nobody_leads(found)) else FAILED
 
     _run(work, flags)
 
@@ -143,8 +139,7 @@ def add(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     async def work(operator: RaftAdmin, client: AsyncClient) -> None:
         await operator.check_answers(client.ref(peer))
         await operator.find_leader()
-        members = await operator.add_in_turn(peer)
-        typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
+        _print_members(await operator.add_in_turn(peer))
 
     _run(work, flags)
 
@@ -155,8 +150,7 @@ def remove(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
 
     async def work(operator: RaftAdmin, _client: AsyncClient) -> None:
         await operator.find_leader()
-        members = await operator.remove(peer)
-        typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
+        _print_members(await operator.remove(peer))
 
     _run(work, flags)
 
@@ -173,9 +167,7 @@ def snapshot(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
 
 
 @app.command()
-def repair(
-    peer: PeerArgument, yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False, flags: RaftFlags = ONLY
-) -> None:
+def repair(peer: PeerArgument, yes: YesOption = False, flags: RaftFlags = ONLY) -> None:
     """Give a peer whose state differs the state of the leader.
 
     The other peers must be a quorum meanwhile. A peer that leads hands over first.
@@ -188,9 +180,7 @@ def repair(
 
 
 @app.command()
-def recover(
-    peer: PeerArgument, yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False, flags: RaftFlags = ONLY
-) -> None:
+def recover(peer: PeerArgument, yes: YesOption = False, flags: RaftFlags = ONLY) -> None:
     """Go on with one peer when the disks of a majority are gone for good.
 
     What that peer does not have is lost. The others get everything from it, whether they still have their folders or
@@ -201,6 +191,10 @@ def recover(
         return OK if await recover_peer(operator, peer, yes=yes) else FAILED
 
     _run(work, flags)
+
+
+def _print_members(members: Members) -> None:
+    typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
 
 
 def _run(work: Callable[[RaftAdmin, AsyncClient], Coroutine[object, object, int | None]], flags: RaftFlags) -> None:

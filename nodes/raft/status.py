@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zactor.errors import Refused
+from zactor.replication import peering
 
 from .core import Raft
 from .messages import Progressed, RaftStatus
@@ -24,12 +24,7 @@ def role_of(raft: Raft) -> str:
 
 def status_line(peer: Member[Raft]) -> str:
     """Return the role, the term and the commit index."""
-    if not peer.has_group:
-        return f"joining: it {peer._member_parts.founding.lack}"
-    raft = peer.core
-    line = f"{role_of(raft)} of term {raft.term}, commit {raft.commit_index}, {peer.applied} commands"
-    trouble = peer._member_parts.group_health.trouble
-    return f"{line}; {trouble}" if trouble else line
+    return peering.status_text(peer, lambda raft: f"{role_of(raft)} of term {raft.term}, commit {raft.commit_index}")
 
 
 def with_lost_entries(peer: Member[Raft], warnings: dict[str, str]) -> dict[str, str]:
@@ -43,9 +38,7 @@ def with_lost_entries(peer: Member[Raft], warnings: dict[str, str]) -> dict[str,
 
 def status_of(peer: Member[Raft]) -> RaftStatus:
     """Return the whole status of a peer. Raises `Refused` while the peer has no group."""
-    if not peer.has_group:
-        raise Refused(f"{peer.ref.name} {peer._member_parts.founding.lack}")
-    raft = peer.core
+    raft = peering.core_for_operator(peer)
     progress = raft.leadership.progress if raft.leadership is not None else {}
     followers = [
         Progressed(name, each.state.value, each.match_index, peer.now_ns() - each.heard_ns)

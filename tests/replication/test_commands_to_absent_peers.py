@@ -14,10 +14,10 @@ from tests.nodes.paxos.peers import Peers as PaxosPeers
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
 from zactor import Actor, Message, on
+from zactor.cli.group_commands import recover_peer
 from zactor.errors import Failure, Refused
 from zactor.message import Refs
 from zactor.replication.admin import AWAY_S
-from zactor.replication.commands import recover_peer
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly

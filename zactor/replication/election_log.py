@@ -35,9 +35,6 @@ class VoterReason(NamedTuple):
     rule: str
 
 
-DISK_IS_FULL = VoterReason(False, "its disk is full, so it could not store the answer", "durable before sent")
-IS_IN_DOUBT = VoterReason(False, "its log may be out of date, so it helps only the most advanced peer", "older folders")
-
 _ANSWERS = ("vote_granted", "vote_refused", "promise_given", "promise_refused")
 _ATTEMPT_BEGINS = ("became_pre_candidate", "became_scout")
 _DURING_ATTEMPT = (*_ATTEMPT_BEGINS, "became_candidate", "became_follower", "preempted")

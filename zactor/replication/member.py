@@ -337,7 +337,7 @@ class Member(Actor, Generic[C]):
     def has_stopped_serving(self) -> bool:
         """End the service if its term or ballot is over. Return whether this call ended the service."""
         service = self._member_parts.log_service
-        if not service.is_serving or self.core.leadership is service.leadership:
+        if not service.is_serving or (self._core is not None and self._core.leadership is service.leadership):
             return False
         service.end()
         return True

@@ -9,8 +9,8 @@ import pytest
 
 from nodes.paxos.admin import why_nobody_leads
 from nodes.paxos.messages import Status
+from zactor.cli.group_commands import report_troubles
 from zactor.errors import Failure
-from zactor.replication.commands import report_troubles
 from zactor.testing.faults import Simulated
 
 ACCEPTORS = ["acceptor/0", "acceptor/1", "acceptor/2"]

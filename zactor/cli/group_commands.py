@@ -8,9 +8,9 @@ from typing import Annotated, Any, Protocol, TypeAlias, TypeVar
 
 import typer
 
+from zactor.cli.common import print_json, print_table
 from zactor.errors import Failure
-
-from .admin import GroupAdmin
+from zactor.replication.admin import GroupAdmin
 
 
 class GroupStatus(Protocol):
@@ -39,6 +39,7 @@ PeersArgument = Annotated[
 ]
 FromOption = Annotated[int | None, typer.Option("--from", metavar="INDEX", min=1, help="Begin with this entry.")]
 LimitOption = Annotated[int, typer.Option("--limit", metavar="N", min=1, help="Show at most N entries.")]
+YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
 
 ENTRIES_SHOWN = 20
 
@@ -48,10 +49,22 @@ Statuses: TypeAlias = Sequence[tuple[str, S | Failure]]
 """The node of each peer, with its status or the failure of asking for the status."""
 
 
-def status_rows(found: Statuses[S], width: int, row: Callable[[S], tuple[object, ...]]) -> list[tuple[object, ...]]:
-    """Return a row of `width` cells for each peer."""
-    unknown = ("unknown", *["-"] * (width - 3))
-    return [(name, *unknown, str(peer)) if isinstance(peer, Failure) else (name, *row(peer)) for name, peer in found]
+def print_statuses(
+    found: Statuses[S],
+    head: tuple[str, ...],
+    row: Callable[[S], tuple[object, ...]],
+    fields: Callable[[S], dict[str, object]],
+    *,
+    as_json: bool,
+) -> None:
+    """Print the `row` of each peer below `head`, or its `fields` as JSON. A peer that has failed shows its error."""
+    if as_json:
+        for name, peer in found:
+            print_json({"node": name} | ({"error": str(peer)} if isinstance(peer, Failure) else fields(peer)))
+        return
+    unknown = ("unknown", *["-"] * (len(head) - 3))
+    rows = [(name, *unknown, str(peer)) if isinstance(peer, Failure) else (name, *row(peer)) for name, peer in found]
+    print_table(head, rows)
 
 
 def report_troubles(
