@@ -16,6 +16,7 @@ from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType
 from typing import Any
 
 from zactor.errors import warn_user
+from zactor.introspection.members import closure_of
 from zactor.values.hints import signature_of
 
 MARK = "__zactor_interleave__"
@@ -185,9 +186,7 @@ def _held_by(wrapper: Any) -> list[Any]:
     """Return the callables in the closure and the defaults of a function, or in the attributes of another object."""
     values: list[Any] = []
     if inspect.isfunction(wrapper):
-        for cell in wrapper.__closure__ or ():
-            with contextlib.suppress(ValueError):  # the variable has no value yet
-                values.append(cell.cell_contents)
+        values += closure_of(wrapper).values()
         values += wrapper.__defaults__ or ()
         values += (wrapper.__kwdefaults__ or {}).values()
     elif isinstance(wrapper, property):
@@ -203,7 +202,8 @@ def _held_by(wrapper: Any) -> list[Any]:
 
 def slots_of(kind: type) -> list[str]:
     """Return the names of the slots of a class and its bases."""
-    members = (each for owner in kind.__mro__ if "__slots__" in vars(owner) for each in vars(owner).items())
+    owners = (owner for owner in kind.__mro__ if "__slots__" in vars(owner))
+    members = (each for owner in owners for each in vars(owner).items())
     return [name for name, member in members if isinstance(member, MemberDescriptorType)]
 
 

@@ -25,6 +25,7 @@ from zactor.classes.callables import place_of, place_of_class, slots_of
 from zactor.introspection import bytecode
 from zactor.values.comparing import same
 from zactor.values.hints import signature_of, written_annotations
+from zactor.values.shapes import filled_type
 
 _NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
@@ -136,22 +137,13 @@ def with_type_arguments(kind: type, hints: dict[str, Any]) -> dict[str, Any]:
     for owner in kind.__mro__:
         for base in vars(owner).get("__orig_bases__", ()):
             origin = typing.get_origin(base)
-            given = [_substituted(each, arguments.get(owner, {})) for each in typing.get_args(base)]
+            given = [filled_type(each, arguments.get(owner, {})) for each in typing.get_args(base)]
             if origin is not None and len(given) == len(getattr(origin, "__parameters__", ())):
                 arguments.setdefault(origin, dict(zip(getattr(origin, "__parameters__", ()), given, strict=True)))
     if not arguments:
         return hints
     owners = {name: owner for owner in reversed(kind.__mro__) for name in written_annotations(owner)}
-    return {name: _substituted(hint, arguments.get(owners[name], {})) for name, hint in hints.items()}
-
-
-def _substituted(annotation: Any, arguments: dict[Any, Any]) -> Any:
-    if isinstance(annotation, typing.TypeVar):
-        return arguments.get(annotation, annotation)
-    variables = () if typing.get_origin(annotation) is None else getattr(annotation, "__parameters__", ())
-    if not any(each in arguments for each in variables):
-        return annotation
-    return annotation[tuple(arguments.get(each, each) for each in variables)]
+    return {name: filled_type(hint, arguments.get(owners[name], {})) for name, hint in hints.items()}
 
 
 # --- the call

@@ -28,9 +28,6 @@ from zactor.units import TimeSpan, to_ns
 from zactor.values.hints import type_hints, written_annotations
 from zactor.values.shapes import arms_of
 
-if typing.TYPE_CHECKING:
-    from zactor.actor import Actor
-
 F = TypeVar("F", bound=Callable[..., Any])
 
 # The modes of a handler.
@@ -48,6 +45,7 @@ WAIT_NS_MAX = 86_400_000_000_000
 _STREAM_FORM = "write `async def` with `yield`, and run a generator that blocks with `self.iterate`"
 _HOLDS_UP = "yields, so one slow reader would hold up all messages of its actor"
 _PARAMETERS = "a handler takes a message and, if it likes, `envelope`; for plain parameters write @method"
+_BATCH_PARAMETERS = "a batch handler takes messages and, if it likes, `laters`"
 _NO_PROPERTY = "a handler is called with a message, so it cannot be a property; remove one of the two decorators"
 
 
@@ -298,8 +296,10 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
     Raises `_NoOverride` if the method cannot take the message, and TypeError if it cannot answer it.
     """
     kind = inherited.message
+    mode = ASYNC if method.is_async else SYNC
+    if inherited.mode & INTERLEAVED:
+        mode = INTERLEAVED
     if inherited.takes_fields:  # a mock: `bind_overrides` has made a `@method` of each override in a class's body
-        mode = inherited.mode if inherited.mode == INTERLEAVED else ASYNC if method.is_async else SYNC
         return _calling_with_fields(msgspec.structs.replace(inherited, mode=mode), method)
     where = f"{method.where} overrides the handler of {kind.__name__}, and"
     unused = f"{method.where} gets no {kind.__name__}, which stays with the inherited handler of that name, since it"
@@ -331,14 +331,11 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
         check(where, kind, returned)
     if inherited.takes_laters and method.is_async:
         raise TypeError(f"{where} takes `laters`, so it is a plain def that returns None")
-    mode = ASYNC if method.is_async else SYNC
-    if inherited.mode & INTERLEAVED:
-        mode = INTERLEAVED
     function = _function_of(method, kind, mode)
     return msgspec.structs.replace(inherited, function=function, mode=mode | (WITH_ENVELOPE if has_envelope else 0))
 
 
-def check_durable_handlers(cls: type[Actor]) -> None:
+def check_durable_handlers(cls: Any) -> None:
     """Raise TypeError if a durable class has a handler with `concurrency` or `batch`, or a handler that streams."""
     for handler in cls._handlers.values():
         if handler.is_pooled:
@@ -366,10 +363,9 @@ def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
     concurrency, batch, wait_ns = _limits(where, getattr(method.marked, "__zactor_options__", _HandlerOptions()))
     signature = method.signature(function)
     parameters = list(signature.parameters)
-    if batch and not (parameters and parameters[1:] in ([], ["laters"])):
-        raise TypeError(f"{where} takes {parameters}; a batch handler takes messages and, if it likes, `laters`")
-    if not batch and not (parameters and parameters[1:] in ([], ["envelope"])):
-        raise TypeError(f"{where} takes {parameters}; {_PARAMETERS}")
+    optional = "laters" if batch else "envelope"
+    if not parameters or parameters[1:] not in ([], [optional]):
+        raise TypeError(f"{where} takes {parameters}; {_BATCH_PARAMETERS if batch else _PARAMETERS}")
     if any(each.kind is each.KEYWORD_ONLY for each in signature.parameters.values()):
         raise TypeError(f"{where} has a parameter after `*`, but a handler gets its values by position; remove the `*`")
     hints, returned = _hints_of(method, function)

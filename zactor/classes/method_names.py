@@ -13,8 +13,7 @@ from typing import Any
 from zactor.classes.callables import is_async, is_marked, is_method, layers_of, place_of
 from zactor.classes.method_messages import MessageMethod, MessageOptions, overridden_method
 from zactor.classes.methods import OWN_MODULES, classes_of
-from zactor.introspection.attribute_uses import calls_with, uses_of
-from zactor.introspection.bytecode import code_of
+from zactor.introspection.bytecode import calls_with, code_of, uses_of
 from zactor.values.hints import written_annotations
 
 
@@ -70,7 +69,7 @@ def _method_names(kind: type) -> dict[str, MessageMethod]:
 def _assignments(classes: list[type], names: dict[str, Any]) -> dict[str, int | None]:
     """Return a line for each of these names that a method assigns as an attribute of `self`."""
     uses = (use for code in _codes_of(classes) for use in uses_of(names.keys(), code, code.co_varnames[0]))
-    return {name: line for name, line, is_assigned in uses if is_assigned}
+    return {use.name: use.line for use in uses if use.is_assigned}
 
 
 def _check_calls_by_class(classes: list[type], names: dict[str, Any]) -> None:

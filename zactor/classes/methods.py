@@ -10,7 +10,8 @@ from __future__ import annotations
 import functools
 import inspect
 import itertools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextvars import ContextVar
 from types import FunctionType
 from typing import Any
 
@@ -24,7 +25,6 @@ from zactor.classes.callables import (
     place_of,
     place_of_class,
 )
-from zactor.classes.pauses import pause_by_actor, retried_actor
 from zactor.introspection.bytecode import line_of_dropped_super_call
 from zactor.introspection.members import function_in
 from zactor.values.hints import signature_of
@@ -36,6 +36,9 @@ _CACHES = ("_description", "_blank", "__zactor_init__", "__zactor_methods__", "_
 """The attributes in which zactor caches the results of inspecting a class."""
 
 _DESCRIPTORS = (staticmethod, classmethod, functools.partialmethod, functools.singledispatchmethod, functools.partial)
+
+_retried_actor: ContextVar[Any] = ContextVar("retried_actor", default=None)
+"""The actor whose handler runs under tenacity's `@retry`."""
 
 
 class ClassMethod:
@@ -66,9 +69,9 @@ class ClassMethod:
         A method that merely wraps another handler is not marked.
         """
         is_own = inspect.isfunction(self.written) and is_same_name(self.written.__name__, self.name)
-        marked = [each for each in (self.layers if is_own else self.layers[:1]) if is_marked(each)]
-        # A wrapper such as `staticmethod` lacks the attributes of the function inside.
-        return next((each for each in marked if hasattr(each, MARK)), None)
+        layers = self.layers if is_own else self.layers[:1]
+        # A wrapper such as `staticmethod` counts as marked, but lacks the attributes of the function inside.
+        return next((each for each in layers if is_marked(each) and hasattr(each, MARK)), None)
 
     @property
     def is_async(self) -> bool:
@@ -106,7 +109,7 @@ class ClassMethod:
         With `is_awaited`, each `@retry` of the method is also changed to pause by the actor's `sleep`.
         """
         member: Callable[..., Any] = self.member
-        has_retry = is_awaited and pause_by_actor(self.layers)
+        has_retry = is_awaited and _pause_by_actor(self.layers)
         is_plain = not has_retry and type(self.member) is FunctionType and inspect.unwrap(member) is self.written
         if is_plain and (inspect.iscoroutinefunction(member) or not is_awaited):
             return member
@@ -134,11 +137,33 @@ def _awaiting(call: Callable[..., Any], *, has_retry: bool) -> Callable[..., Any
 
     async def call_and_await(actor: Any, *values: Any, **named: Any) -> Any:
         if has_retry:
-            retried_actor.set(actor)  # in the handler's own context variables
+            _retried_actor.set(actor)  # in the handler's own context variables
         result = call(actor, *values, **named)
         return await result if inspect.isawaitable(result) else result
 
     return call_and_await
+
+
+def _pause_by_actor(layers: list[Any]) -> bool:
+    """Make each `@retry` among a method's layers pause by the actor's `sleep`. Return whether there is any `@retry`.
+
+    By default tenacity pauses by asyncio, which a handler cannot await. The handler would work until its first error,
+    and then fail instead of trying again. The user cannot name `self` in tenacity's argument `sleep=`.
+    """
+    has_retry = False
+    for layer in layers:
+        retrying: Any = getattr(layer, "__dict__", {}).get("retry")
+        if not type(retrying).__module__.startswith(("tenacity.asyncio", "tenacity._asyncio")):
+            continue
+        has_retry = True
+        if getattr(retrying.sleep, "__module__", "").partition(".")[0] in ("tenacity", "asyncio"):
+            retrying.sleep = functools.partial(_pause, retrying.sleep)
+    return has_retry
+
+
+async def _pause(default: Callable[[float], Awaitable[None]], seconds: float) -> None:
+    actor = _retried_actor.get()
+    await (default(seconds) if actor is None else actor.sleep(float(seconds)))
 
 
 def mark_own_module(name: str) -> None:

@@ -92,7 +92,9 @@ def _declared(kind: type, annotation: Any) -> Any:
 def _arms(annotation: Any) -> list[Any]:
     """Return the types of a union, with nested unions flattened."""
     arms = arms_of(resolved(annotation))
-    return list(arms) if len(arms) == 1 else [each for arm in arms for each in _arms(arm)]
+    if len(arms) == 1:
+        return list(arms)
+    return [each for arm in arms for each in _arms(arm)]
 
 
 def _key(key: Any) -> Any:

@@ -1,7 +1,8 @@
-"""Finds the function in a member of a class, for code that reads what the methods of an actor do."""
+"""Finds the function in a member of a class, and the values in a closure."""
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
 
@@ -15,3 +16,12 @@ def function_in(member: Any) -> Any:
     """Return the function of a `FunctionHolder`. Any other member is returned unchanged."""
     # Not `isinstance`, which asks a proxy for its `__class__`.
     return member.function if issubclass(type(member), FunctionHolder) else member
+
+
+def closure_of(function: Any) -> dict[str, Any]:
+    """Return the variables in the closure of a function that have a value."""
+    values = {}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # the variable has no value yet
+            values[name] = cell.cell_contents
+    return values

@@ -68,13 +68,7 @@ def forbidden_uses(kind: type, rules: SourceRules) -> Iterator[ForbiddenUse]:
     house = sys.modules[kind.__module__]
     todo: list[Any] = [each for each in kind.__mro__ if _is_near(each, house)]
     seen = set(map(id, todo))
-    methods = [
-        Callee(method, True, partial(_callee, kind, sys.modules[base.__module__]))
-        for base in (todo if rules.has_steps else ())
-        for method in getattr(_definition(base), "body", ())
-        if isinstance(method, Function)
-    ]
-    steps = step_methods(methods)
+    steps = _step_methods_of(kind, todo) if rules.has_steps else set()
     while todo:
         piece = todo.pop(0)
         search = _SourceSearch(sys.modules[piece.__module__], piece.__qualname__, kind, steps, rules)
@@ -83,6 +77,16 @@ def forbidden_uses(kind: type, rules: SourceRules) -> Iterator[ForbiddenUse]:
             if id(other) not in seen and _is_near(other, house):
                 seen.add(id(other))
                 todo.append(other)
+
+
+def _step_methods_of(kind: type, bases: list[type]) -> set[Function]:
+    """Return the methods of a workflow, among those of these bases, that only its steps call."""
+    methods = []
+    for base in bases:
+        find = partial(_callee, kind, sys.modules[base.__module__])
+        body = getattr(_definition(base), "body", ())
+        methods += [Callee(each, True, find) for each in body if isinstance(each, Function)]
+    return step_methods(methods)
 
 
 def _definition(piece: Any) -> ast.AST | None:
@@ -142,18 +146,18 @@ class _SourceSearch(ast.NodeVisitor):
         self._path = [name]
         piece = _piece(tree, name.split("."))
         if isinstance(piece, ast.ClassDef):  # the body outside of methods runs at import
-            if self._rules.has_steps and not any(base.__qualname__ == name for base in kind.__mro__):
-                steps = step_methods(
-                    [Callee(each, True, self._find) for each in piece.body if isinstance(each, Function)]
-                )
-            for each in piece.body:
-                if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef) and each not in steps:
+            methods = [each for each in piece.body if isinstance(each, Function)]
+            is_base_of_kind = any(base.__qualname__ == name for base in kind.__mro__)
+            if self._rules.has_steps and not is_base_of_kind:
+                steps = step_methods([Callee(each, True, self._find) for each in methods])
+            for each in methods:
+                if each not in steps:
                     self._look_into(each)
-        elif isinstance(piece, ast.FunctionDef | ast.AsyncFunctionDef):
+        elif isinstance(piece, Function):
             self._path = name.split(".")[:-1]
             self._look_into(piece)
 
-    def _look_into(self, function: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda) -> None:
+    def _look_into(self, function: Function | ast.Lambda) -> None:
         """Visit a function. Its own names hide those of the module."""
         outer = self._known
         arguments = function.args
@@ -177,17 +181,12 @@ class _SourceSearch(ast.NodeVisitor):
         self._known = outer
 
     def visit(self, node: ast.AST) -> None:
-        if node not in self._in_steps:
+        if node in self._in_steps:
+            return
+        if isinstance(node, Function | ast.Lambda):
+            self._look_into(node)
+        else:
             super().visit(node)
-
-    def visit_FunctionDef(self, node: ast.FunctionDef) -> None:
-        self._look_into(node)
-
-    def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> None:
-        self._look_into(node)
-
-    def visit_Lambda(self, node: ast.Lambda) -> None:
-        self._look_into(node)
 
     def visit_AnnAssign(self, node: ast.AnnAssign) -> None:
         if node.value is not None:

@@ -44,7 +44,7 @@ def step_nodes(function: Function, find: FindCallee, depth: int = DEPTH_MAX) -> 
     labels = {each.value for each in nodes if isinstance(each, ast.Attribute) and each.attr.endswith("name__")}
     uses = [each for each in nodes if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Load)]
     count = 0
-    while count != len(found):
+    while count != len(found):  # each round may find the variable behind another variable
         count = len(found)
         elsewhere = {each.id for each in uses if each not in found and each not in labels}
         names = {each.id for each in uses if each in found} - elsewhere
@@ -56,7 +56,8 @@ def step_nodes(function: Function, find: FindCallee, depth: int = DEPTH_MAX) -> 
 def step_methods(methods: list[Callee]) -> set[Function]:
     """Return the methods of a workflow that only its steps call."""
     in_steps = {node for each in methods for node in step_nodes(each.function, each.find)}
-    uses = [node for each in methods for node in ast.walk(each.function) if isinstance(node, ast.Attribute)]
+    nodes = (node for each in methods for node in ast.walk(each.function))
+    uses = [node for node in nodes if isinstance(node, ast.Attribute)]
     found: set[Function] = set()
     while True:
         elsewhere = {each.attr for each in uses if each not in in_steps and getattr(each.value, "id", "") == "self"}

@@ -9,7 +9,6 @@ and other places whose values have at most 8 MiB, and keep their nested arrays i
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
@@ -20,7 +19,7 @@ from zactor.values import arrays
 from zactor.values.array_pieces import ALIGNMENT, ArrayPiece, as_bytes
 from zactor.values.nested_arrays import current_piece, mentions_piece
 from zactor.values.packing import packed
-from zactor.values.plain import Pack, Unkeepable, encoded
+from zactor.values.plain import Pack, Unkeepable, changed, encoded
 from zactor.values.shapes import arms_of, array_fields, bulk_fields, class_of, resolved
 
 BULK_BYTES_MAX = 1 << 30
@@ -155,7 +154,7 @@ def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
     for name, blob in zip(fields, blobs, strict=True):
         if blob.__class__ is not bytes:
             raise TypeError(f"{kind.__name__}.{name} is Bulk, so it is bytes, not {type(blob).__name__}")
-    return packed(_with_fields(value, dict.fromkeys(fields, b"")), kind), blobs
+    return packed(changed(value, dict.fromkeys(fields, b"")), kind), blobs
 
 
 def _arrays_apart(value: Any, fields: tuple[str, ...]) -> tuple[Any, tuple[Piece, ...]]:
@@ -172,18 +171,11 @@ def _arrays_apart(value: Any, fields: tuple[str, ...]) -> tuple[Any, tuple[Piece
         except Unkeepable as problem:
             raise Unkeepable(f"{type(value).__name__}.{name}: {problem}") from None
         pieces.append(b"" if array is None or not array.nbytes else ArrayPiece({0: array}, array.nbytes))
-    without_arrays = packed(_with_fields(value, dict.fromkeys(fields)), value.__class__)
-    return _with_fields(without_arrays, headers), tuple(pieces)
+    without_arrays = packed(changed(value, dict.fromkeys(fields)), value.__class__)
+    return changed(without_arrays, headers), tuple(pieces)
 
 
 def _is_declared(kind: type, known_as: Any) -> bool:
     """Return whether the type that the reader expects is exactly the class `kind`, with or without `| None`."""
     arms = {class_of(resolved(arm)) for arm in arms_of(resolved(known_as or kind))}
     return arms - {type(None)} == {kind}
-
-
-def _with_fields(struct: Any, fields: dict[str, Any]) -> Any:
-    result = copy.copy(struct)  # `replace` would run the struct's `__post_init__`
-    for name, item in fields.items():
-        msgspec.structs.force_setattr(result, name, item)
-    return result

@@ -103,7 +103,8 @@ def shape_of(kind: Any) -> Shape:
     if is_model(kind):
         sort = "open model" if classes.allows_extra(kind) else "model"
     fields = {name: (type_text(types.get(name, Any)), former.get(name)) for name in names}
-    keys = {name: found for name, each in known_types_of(kind).items() if name in names and (found := keys_in(each))}
+    declared = {name: keys_in(each) for name, each in known_types_of(kind).items() if name in names}
+    keys = {name: found for name, found in declared.items() if found}
     return Shape(sort, fields, keys=keys)
 
 
@@ -299,14 +300,15 @@ class Migration:
             gone = {name: item for name, item in gone.items() if old is not None and name in old.fields}
         self._check_gone(kind, gone, missing, old, shape)
 
-        fields = {name: item for name, item in stored.fields.items() if name not in gone or (is_dump and old is None)}
+        staying = {name: item for name, item in stored.fields.items() if name not in gone}
+        is_dump_of_0_1 = is_dump and old is None  # the model's validators get the whole dump, as in that version
+        fields = dict(stored.fields if is_dump_of_0_1 else staying)
         if not is_dump:
             for name in missing:
                 if name not in classes.defaults_of(kind) and not classes.may_be_unset(kind, name):
                     what = f"{kind.__name__} was kept without {name}"
                     fields[name] = StandIn(self._refuse(what, "give a new field a default", "sets it"), {})
         if old is not None and old != shape and shape.keys:  # checked now: reading a model's dump may drop a key
-            staying = {name: item for name, item in stored.fields.items() if name not in gone}
             self._check_keys(kind, staying, new_names, old, shape)
         value = object_of(stored._replace(fields=fields), kind, new_names)
         if old is not None and old != shape:
@@ -326,14 +328,18 @@ class Migration:
 
         During an upgrade, set `needs_upgrade` instead.
         """
-        lost = [name for name in gone if old is not None and (name in old.fields or old.sort == "open model")]
+        lost: list[str] = []  # the gone fields that the old class had; any other one was left over even then
+        if old is not None:
+            lost = [name for name in gone if name in old.fields or old.sort == "open model"]
         self._is_stale |= len(lost) < len(gone)
         self.needs_upgrade |= bool(gone) and self._is_upgrade
         if old is None or not lost:
             return
         declared_new = [name for name, (_, was) in shape.fields.items() if was == "" and name not in old.fields]
         if len(declared_new) < len(lost) and not self._is_upgrade:
-            lost = [name for name in lost if not dropped_fields.may_drop(kind, name)]
+            for name in list(lost):
+                if dropped_fields.try_to_drop(kind, name):
+                    lost.remove(name)
         if len(declared_new) >= len(lost):
             self.is_changed = True
             return

@@ -266,6 +266,14 @@ def made(kind: Any, fields: Mapping[str, Any], is_set: Collection[str] | None = 
     return with_attributes(struct, values)
 
 
+def made_as_by_msgspec(kind: Any, fields: Mapping[str, Any]) -> Any:
+    """Make a dataclass as msgspec's decoder does: by its fields and `__post_init__`, whatever its `__init__` takes."""
+    value = made(kind, fields)
+    if hasattr(value, "__post_init__"):
+        value.__post_init__()
+    return value
+
+
 def model_of(kind: Any, fields: dict[str, Any], is_set: Collection[str] | None = None) -> Any:
     """Make a model that has exactly these fields, and no private or extra values. This is a fast path of `made`."""
     model = object.__new__(kind)
@@ -278,9 +286,12 @@ def model_of(kind: Any, fields: dict[str, Any], is_set: Collection[str] | None =
 
 
 def _model(kind: Any, values: dict[str, Any], fields: Mapping[str, Any], is_set: Collection[str] | None) -> Any:
-    extra = {name: item for name, item in fields.items() if name not in values} if allows_extra(kind) else None
+    extra = None
+    if allows_extra(kind):
+        extra = {name: item for name, item in fields.items() if name not in values}
     private = {name: values.pop(name) for name in kind.__private_attributes__ if name in values}
-    given = {name for name in (fields if is_set is None else is_set) if name in values or name in (extra or ())}
+    public_names = {*values, *(extra or ())}
+    given = public_names.intersection(fields if is_set is None else is_set)
     parts: dict[str, Any] = {"__dict__": values, "__pydantic_fields_set__": given}
     if not kind.__pydantic_root_model__:
         parts |= {"__pydantic_extra__": extra, "__pydantic_private__": None}

@@ -44,7 +44,8 @@ def same(one: Any, other: Any) -> bool:
     if isinstance(one, datetime.datetime | datetime.time):
         return one.isoformat() == other.isoformat() and (one.fold, zone_of(one)) == (other.fold, zone_of(other))
     if field_names(kind) is not None and not isinstance(one, enum.Enum):
-        return _same_by_name(fields_in(one), fields_in(other)) and _same_attributes(one, other)
+        has_same_fields = _same_by_name(fields_in(one), fields_in(other))
+        return has_same_fields and _same_by_name(_compared_attributes(one), _compared_attributes(other))
     if isinstance(one, deque) and one.maxlen != other.maxlen:
         return False
     if isinstance(one, defaultdict) and _are_other_classes(one.default_factory, other.default_factory):
@@ -75,13 +76,9 @@ def _same_by_name(one: dict[str, Any], other: dict[str, Any]) -> bool:
     return one.keys() == other.keys() and all(same(item, other[name]) for name, item in one.items())
 
 
-def _same_attributes(one: Any, other: Any) -> bool:
-    """Compare the attributes that two objects have beside their fields. For a handle, only the class counts."""
-    ours, theirs = (
-        {name: type(item) if is_handle(item) else item for name, item in attributes_in(each).items()}
-        for each in (one, other)
-    )
-    return _same_by_name(ours, theirs)
+def _compared_attributes(value: Any) -> dict[str, Any]:
+    """Return the attributes that an object has beside its fields. For a handle, only the class counts."""
+    return {name: type(item) if is_handle(item) else item for name, item in attributes_in(value).items()}
 
 
 def is_handle(value: Any) -> bool:

@@ -14,7 +14,6 @@ import contextlib
 import dataclasses
 import datetime
 import enum
-import functools
 import re
 import types
 import typing
@@ -34,6 +33,7 @@ from zactor.values.secret import BLANK, holds_secret
 from zactor.values.shapes import (
     arms_of,
     bare,
+    cached_by_type,
     class_of,
     hints_of,
     is_model,
@@ -141,9 +141,9 @@ class Converter:
             others.sort(key=lambda arm: arm is not plain.__class__)
         elif isinstance(plain, str) and str in others and self.tolerated is not None:
             others.sort(key=rules.has_rules)  # a setting "2" has always been a text in `PositiveInt | str`
-        tags = [tag for arm in others if (tag := tag_of(class_of(resolved(arm)))) is not None]
+        tags = list(filter(None, (tag_of(class_of(resolved(arm))) for arm in others)))
         errors: list[WrongValueError] = []
-        for is_tolerant in (False,) if self.tolerated is None else (False, True):
+        for is_tolerant in (False,) if self.tolerated is None else (False, True):  # a type that fits exactly wins
             for arm in others:
                 tolerated: list[WrongValueError] = []
                 trial = dataclasses.replace(self, tolerated=tolerated if is_tolerant else None)
@@ -184,7 +184,9 @@ class Converter:
                     raise
                 values[field.attribute] = self._in_spite_of(wrong, field.type, plain[field.name])
         try:
-            return _without_init(own, values) if self.is_written and dataclasses.is_dataclass(own) else own(**values)
+            if self.is_written and dataclasses.is_dataclass(own):
+                return classes.made_as_by_msgspec(own, values)
+            return own(**values)
         except (ValueError, TypeError) as refusal:  # of `__post_init__`
             raise WrongValueError(path, str(refusal)) from None
 
@@ -333,7 +335,8 @@ class Converter:
             return WrongValueError((*path, *steps), got, got)
         text = got
         if mismatch := _MISMATCH.fullmatch(got):
-            forms = [] if steps else [arm._written_as for arm in arms_of(annotation) if hasattr(arm, "_written_as")]
+            arms = () if steps else arms_of(annotation)  # with steps, the wrong value is only a part of this type
+            forms = [arm._written_as for arm in arms if hasattr(arm, "_written_as")]
             text = f"expected {forms[0] if forms else mismatch[1]}"
         found = _part_at(plain, steps)
         is_explained = isinstance(found, dict) and text.endswith((".", "?"))  # by a sentence from the value's class
@@ -503,14 +506,6 @@ def _custom(kind: Any, plain: Any) -> Any:
         raise
 
 
-def _without_init(own: Any, values: dict[str, Any]) -> Any:
-    """Make a dataclass as msgspec does: by its fields and `__post_init__`, whatever its `__init__` takes."""
-    value = classes.made(own, values)
-    if hasattr(value, "__post_init__"):
-        value.__post_init__()
-    return value
-
-
 def _without_rules(annotation: Any) -> Any:
     """Return a type without pydantic's rules, but with its unit and msgspec's limits."""
     kept = [each for each in (unit_of(annotation), *limits_of(annotation)) if each is not None]
@@ -572,15 +567,8 @@ class _Traits(NamedTuple):
     convert: Callable[[Converter, Any, Any, FieldPath], Any]
 
 
+@cached_by_type
 def _traits_of(annotation: Any) -> _Traits:
-    try:
-        return _traits(annotation)
-    except TypeError:  # the metadata has no hash, so the type cannot be cached
-        return _traits.__wrapped__(annotation)
-
-
-@functools.lru_cache(maxsize=4096)
-def _traits(annotation: Any) -> _Traits:
     kind = resolved(annotation)
     own = class_of(kind)
     unit = unit_in(annotation)

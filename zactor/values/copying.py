@@ -221,9 +221,10 @@ def struct_copier(kind: Any) -> Pack | None:
     if not _is_frozen(kind) or kind.__struct_config__.dict:
         return copied
     try:
-        copiers = [(name, each) for name, type_ in types_of(kind).items() if (each := copier(type_)) is not None]
+        by_field = {name: copier(type_) for name, type_ in types_of(kind).items()}
     except NameError:
         return copied
+    copiers = [(name, each) for name, each in by_field.items() if each is not None]
     set_field = msgspec.structs.force_setattr
 
     def copy_struct(value: Any) -> Any:

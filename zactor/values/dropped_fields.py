@@ -1,7 +1,7 @@
 """The stored fields that this process may drop, since an operator has gone back to code that lacks them. Pure.
 
-A `Migration` (`changes.py`) refuses a stored field that its class has lost. It asks `may_drop` first. The check before
-a return lets every such field pass, and counts where each was found.
+A `Migration` (`changes.py`) refuses a stored field that its class has lost. It calls `try_to_drop` first. The check
+before a return lets every such field pass, and counts where each was found.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ _counts: dict[tuple[str, str], set[object]] | None = None
 _found: set[str] = set()
 
 
-def may_drop(kind: type, field: str) -> bool:
-    """Return whether a stored field that a class lacks is dropped, and not refused."""
+def try_to_drop(kind: type, field: str) -> bool:
+    """Drop a stored field that a class lacks, and note it for `count`. Return False if the field has to be refused."""
     name = f"{kind.__name__.partition('[')[0]}.{field}"
     if _counts is None:
         return name in accepted

@@ -113,5 +113,6 @@ class ExactForm:
 
     def _object(self, module: str, name: str, fields: Any, more: Any = None) -> Any:
         found = self._value(more or {})
-        parts = {key: found[key] for key in (_PARTS[:1] if self._is_canonical else _PARTS) if key in found}
+        keys = _PARTS[:1] if self._is_canonical else _PARTS
+        parts = {key: found[key] for key in keys if key in found}
         return {"$class": name if self._is_canonical else f"{module}.{name}", "value": self._value(fields), **parts}

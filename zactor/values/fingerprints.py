@@ -1,9 +1,12 @@
 """Digests of the arguments of a step, by which a replay notices that changed code makes another call. Pure.
 
 Equal values must have the same digest in every process. So a digest covers the names of classes, fields and members,
-but not the order of keys or fields. Secrets do not count. A *resource*, such as a client, changes while it is used, so
-only its place in the code and its labels count (`opaque_objects.py`). Making a digest never raises, and uses up no
-iterator.
+but not the order of keys or fields. Secrets do not count. Making a digest never raises, and uses up no iterator.
+
+A fingerprint that ignored a *resource*, such as a client, would give `Deployer("canary").deploy` the result of
+`Deployer("eu").deploy`. A fingerprint of everything in a client is no better: steps change its counters and
+connections, so the check would refuse code that has not changed. So data counts by its whole content, and a resource
+only by its place in the code and its *labels*.
 
 Some changes of code keep a value's meaning but change its digest: a class, a field or a member is renamed, or a class
 gains fields with defaults. A digest cannot be taken apart, so `has_digest` guesses each *past* that the classes may
@@ -14,9 +17,14 @@ from __future__ import annotations
 
 import enum
 import functools
+import io
 import itertools
+import re
+import sys
+import uuid
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, ValuesView
+from pathlib import PurePath
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Protocol, TypeAlias
 
@@ -32,7 +40,6 @@ from zactor.values.classes import (
     own_fields,
 )
 from zactor.values.comparing import is_handle, same
-from zactor.values.opaque_objects import hidden_content, is_of_python, labels_of
 from zactor.values.plain import EXACT, PLAIN, encode, encoded
 from zactor.values.renames import aliases_of, former_names_of
 from zactor.values.secret import BLANK, is_secret
@@ -50,6 +57,12 @@ _FUNCTIONS = (FunctionType, MethodType, BuiltinFunctionType, functools.partial)
 _NOT_FLAT = object()
 _MADE = object()
 """The placeholder for a default that a user's factory makes. Any value may be such a default."""
+
+_MODULES_OF_DATA = frozenset(["builtins", "email", "operator", "string", "urllib", "xml", "zoneinfo"])
+"""The standard modules whose objects are data even without `==`. Such objects of other modules are resources."""
+
+_CREDENTIAL = re.compile(r"key|token|secret|pass|auth|credential|session|cookie", re.IGNORECASE)
+_LOGIN_IN_URL = re.compile(r"(?<=://)[^/]*@")
 
 Past: TypeAlias = dict[Any, Any]
 """A guess at how the classes were before.
@@ -241,11 +254,11 @@ class _Digester:
         if hasattr(value, "_cell"):  # an actor
             return _RESOURCE
         kind = value.__class__
-        if is_of_python(kind) and not is_handle(value) and " at 0x" not in (text := repr(value)):
+        if _is_of_python(kind) and not is_handle(value) and " at 0x" not in (text := repr(value)):
             return self._text(text)
-        if (content := hidden_content(value)) is not None:
+        if (content := _hidden_content(value)) is not None:
             return kind.__name__, self._form(content)
-        return _RESOURCE if is_of_python(kind) else self._attributes(value)
+        return _RESOURCE if _is_of_python(kind) else self._attributes(value)
 
     def _resource(self, value: Any) -> Any:
         """Return what stands for a client or the like in a fingerprint: where the code finds it, and its labels."""
@@ -253,7 +266,7 @@ class _Digester:
             return _RESOURCE
         places = self._around.places_of(value)
         place = self._name(places[0], places) if places else self._class_name(value.__class__)
-        return place, [(name, self._text(label)) for name, label in labels_of(value)]
+        return place, [(name, self._text(label)) for name, label in _labels_of(value)]
 
     def _attributes(self, value: Any) -> Any:
         """Return an object's class and attributes, or `_RESOURCE` if the object holds a resource such as a lock."""
@@ -288,7 +301,8 @@ class _Digester:
                 self.with_defaults.setdefault(kind, {})[name] = None
                 if name in past.get((kind, None), ()):
                     continue
-            found[self._name((kind, name), (name, former[name])) if former.get(name) else name] = item
+            past_name = self._name((kind, name), (name, former[name])) if former.get(name) else name
+            found[past_name] = item
         return found
 
     def _members(self, value: Any) -> Any:
@@ -296,8 +310,10 @@ class _Digester:
         members: Any = value if isinstance(value, enum.Flag) else (value,)
         names = []
         for member in members:
-            aliases = () if self._past is None else (name for name, each in kind.__members__.items() if each is member)
-            names.append(self._name((kind, member.name), tuple(dict.fromkeys((member.name, *aliases)))))
+            known_as = [member.name]
+            if self._past is not None:  # an alias may be the member's former name
+                known_as += [name for name, each in kind.__members__.items() if each is member]
+            names.append(self._name((kind, member.name), tuple(dict.fromkeys(known_as))))
         return self._class_name(kind), sorted(names)
 
     def _class_name(self, kind: type) -> str:
@@ -336,3 +352,67 @@ def _defaults(kind: Any) -> dict[str, Any]:
         else:
             found[name] = _MADE if callable(each.default_factory) else each.default
     return found
+
+
+# --- objects whose attributes do not tell them apart: the content of a `BytesIO`, the region of a client
+def _is_of_python(kind: type) -> bool:
+    """Return whether a class belongs to the standard library."""
+    return kind.__module__.partition(".")[0] in sys.stdlib_module_names
+
+
+def _hidden_content(value: object) -> list[object] | None:
+    """Return the content of a data object whose attributes do not show that content; None for any other object.
+
+    Most classes describe their content in `__reduce_ex__`, for `copy.copy`. That description uses up no iterator.
+    """
+    kind = value.__class__
+    if isinstance(value, io.BytesIO | io.StringIO):
+        return None if value.closed else [value.getvalue()]
+    if isinstance(value, memoryview):
+        return [value.tobytes()]
+    if isinstance(value, ValuesView):
+        return list(value)
+    if _is_of_python(kind):
+        is_described = kind is not object and kind.__module__.partition(".")[0] in _MODULES_OF_DATA
+    else:
+        is_described = not hasattr(value, "__dict__") and not attributes_in(value)  # a class of a C extension
+    if not is_described:
+        return None
+    try:
+        description = value.__reduce_ex__(4)
+    except Exception:  # a generator, or a connection
+        return None
+    if isinstance(description, str):
+        return [description]
+    _constructor, *parts = description
+    return [list(part) if isinstance(part, Iterator) else part for part in parts]
+
+
+def _labels_of(resource: object) -> list[tuple[str, str]]:
+    """Return a resource's labels: the texts and ids that it keeps under the names of its constructor's parameters.
+
+    Credentials are left out. A fingerprint must not contain them, and a new password does not make another call.
+    """
+    if isinstance(resource, io.IOBase):
+        path = getattr(resource, "name", None)
+        return [("name", path)] if isinstance(path, str) else []
+    kind: type = resource.__class__
+    if _is_of_python(kind):
+        return []
+    attributes = attributes_in(resource)
+    labels = []
+    for name in _parameters_without_credentials(kind):
+        label = attributes.get(name, attributes.get(f"_{name}"))
+        is_id = label.__class__ is int and name.rpartition("_")[2] == "id"
+        if is_id or isinstance(label, str | PurePath | uuid.UUID | enum.Enum):
+            labels.append((name, _LOGIN_IN_URL.sub("", str(label))))
+    return labels
+
+
+@functools.lru_cache(maxsize=1024)
+def _parameters_without_credentials(kind: type) -> list[str]:
+    names: set[str] = set()
+    for base in kind.__mro__:
+        if code := getattr(vars(base).get("__init__"), "__code__", None):
+            names.update(code.co_varnames[1 : code.co_argcount + code.co_kwonlyargcount])
+    return sorted(name for name in names if not _CREDENTIAL.search(name))

@@ -47,7 +47,9 @@ class Ambiguous(ValueError):
 
 def check_names(kind: type, left: list[str], missing: list[str]) -> None:
     """Raise `Ambiguous` if a received object has unknown fields (`left`), and lacks fields that have no `was=`."""
-    if left and (unknown := [name for name in missing if name not in former_names_of(kind)]):
+    if not left:
+        return
+    if unknown := [name for name in missing if name not in former_names_of(kind)]:
         hint = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
         raise Ambiguous(f"{kind.__name__} was sent with {left[0]}, and has {unknown[0]} here: {hint}")
 
@@ -140,13 +142,11 @@ def _is_simple_enum(kind: Any) -> bool:
 def _is_usual_model(kind: Any) -> Callable[[Any], bool]:
     fields = kind.model_fields
     options = (type(each) for field in fields.values() for each in field.metadata)
-    if (
-        usual_fields(kind) is None
-        or kind.model_config.get("serialize_by_alias")
-        or any(field.exclude or getattr(field, "exclude_if", None) for field in fields.values())
-        or any(each.__module__ != "annotated_types" and each.__name__ not in _CHECKS for each in options)
-        or not all(getattr(kind, name).__module__.startswith("pydantic") for name in _WAYS_TO_DUMP)
-    ):
+    has_only_checks = all(each.__module__ == "annotated_types" or each.__name__ in _CHECKS for each in options)
+    hides_fields = any(field.exclude or getattr(field, "exclude_if", None) for field in fields.values())
+    has_usual_dump = all(getattr(kind, name).__module__.startswith("pydantic") for name in _WAYS_TO_DUMP)
+    has_usual_keys = usual_fields(kind) is not None and not kind.model_config.get("serialize_by_alias")
+    if hides_fields or not (has_usual_keys and has_only_checks and has_usual_dump):
         return lambda _value: False
     tests = {name: _is_usual_later(field.annotation) for name, field in fields.items()}
 
@@ -246,7 +246,8 @@ def keys_beside_fields(kind: Any) -> list[str]:
 
 
 def _computed_keys(kind: Any) -> list[str]:
-    return [key for name, field in kind.model_computed_fields.items() for key in (name, field.alias) if key]
+    computed = kind.model_computed_fields
+    return [*computed, *(field.alias for field in computed.values() if field.alias)]
 
 
 def part_of_dump(annotation: Any, plain: Any) -> Any:

@@ -24,7 +24,7 @@ def module_for_receiver(kind: type, declared: Collection[type]) -> str:
         raise Unkeepable(f"only this program knows {kind.__name__}: define it in a module that others import")
     base = next((each for each in kind.__mro__ if each in declared), kind)
     root = _root_of(module)
-    roots = [found for each in declared if (found := _root_of(each.__module__)) is not None]
+    roots = list(filter(None, (_root_of(each.__module__) for each in declared)))
     if base is kind or root is None or not roots or any(each.is_relative_to(root) for each in roots):
         return module
     for each in roots:
@@ -56,8 +56,9 @@ def _libraries() -> list[Path]:
 def _added_folders() -> list[Path]:
     """Return the folders in `PYTHONPATH`, and the folders of packages that are installed as editable."""
     files = [file for folder in _libraries() for file in folder.glob("*.pth")]
-    lines = [line for file in files for line in file.read_text(errors="replace").splitlines() if line[:1] == "/"]
-    return _resolved([*lines, *filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))])
+    lines = [line for file in files for line in file.read_text(errors="replace").splitlines()]
+    editable = [line for line in lines if line.startswith("/")]
+    return _resolved([*editable, *filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))])
 
 
 def _resolved(folders: Collection[str]) -> list[Path]:

@@ -16,8 +16,10 @@ import contextlib
 import datetime
 import enum
 import functools
+import keyword
 import re
 import typing
+from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path, PurePath
 from typing import Any
@@ -65,11 +67,13 @@ from zactor.values.shapes import (
     types_in,
     types_of,
 )
-from zactor.values.shortcuts import with_shortcut
 from zactor.values.times import has_text
 
 _NATIVE = (*PLAIN, bytearray, datetime.timedelta, Decimal, UUID, Path, Ref, Secret, msgspec.Raw, msgspec.UnsetType, Ext)
 """The types whose values the encoder either writes without a loss, or refuses."""
+
+SHORTCUT_DEPTH_MAX = 6
+"""The most levels of nested types in one expression. A class that contains itself would have endless levels."""
 
 
 def packed(value: Any, kind: Any) -> Any:
@@ -117,7 +121,7 @@ class _PackBuilder:
             pack: Pack | None = functools.partial(_with_fields, fields) if fields else None
         else:
             pack = self._of(kind)
-        return pack and with_shortcut(kind, pack, lambda part: self._of(part) is None)
+        return None if pack is None else _with_shortcut(kind, pack, lambda part: self._of(part) is None)
 
     def _of(self, annotation: Any) -> Pack | None:
         """Return the pack function for one of the types within the whole, or None if that type needs none."""
@@ -179,9 +183,8 @@ class _PackBuilder:
 
     def _loose(self, value: Any) -> Any:
         """Prepare an object for a field of the type `Any`: wrap it, in the stored form, in a msgpack extension."""
-        if value.__class__ in (Ext, msgspec.Raw, msgspec.UnsetType) or (
-            is_scalar_of_library(value) and not arrays.is_array(value)
-        ):
+        is_number = is_scalar_of_library(value) and not arrays.is_array(value)
+        if is_number or value.__class__ in (Ext, msgspec.Raw, msgspec.UnsetType):
             return value
         return Ext(LOOSE, stored.ValueWriter(_number, self._reader.find).dumps(value))
 
@@ -284,9 +287,8 @@ class _PackBuilder:
         hints = hints_of(class_of(kind))
         found = []
         for name, type_ in types_of(kind).items():
-            is_open = isinstance(hints.get(name), typing.TypeVar) and not any(
-                map(_is_enum_or_has_fields, types_in(type_))
-            )
+            is_variable = isinstance(hints.get(name), typing.TypeVar)
+            is_open = is_variable and not any(map(_is_enum_or_has_fields, types_in(type_)))
             if (pack := self._of(Any if is_open else type_)) is not None:
                 found.append((name, pack))
         return found
@@ -383,6 +385,70 @@ def _number(value: Any) -> Any:
     if not is_scalar_of_library(value):
         raise Unkeepable(refusal(value, "sent"))
     return plain_of(value)
+
+
+# --- values that need no preparation
+def _with_shortcut(kind: Any, pack: Pack, is_plain: Callable[[Any], bool]) -> Pack:
+    """Wrap `pack`, which prepares values for msgpack, in a quick test that returns a value at once if it needs none.
+
+    Most values have exactly the classes that their types declare. One generated expression checks that in about 0.1 µs
+    for each message. A walk through the fields costs ten times as much.
+
+    `is_plain` says whether a type never needs preparation. If no expression can be made for `kind`, the result is
+    `pack` itself.
+    """
+    names: dict[str, Any] = {"pack": pack}
+    try:
+        condition = _condition(kind, "value", names, is_plain, 0)
+    except NotImplementedError:
+        return pack
+    quick: Pack = eval(f"lambda value: value if {condition} else pack(value)", names)  # noqa: S307 - names of fields
+    return quick
+
+
+def _condition(annotation: Any, value: str, names: dict[str, Any], is_plain: Callable[[Any], bool], depth: int) -> str:
+    """Return Python source that is true if the expression `value` needs no preparation.
+
+    The classes that the source uses are added to `names`. Raises NotImplementedError if the values of this type always
+    need the pack function.
+    """
+
+    def part(type_: Any, expression: str) -> str:
+        return _condition(type_, expression, names, is_plain, depth + 1)
+
+    def has(own: type, *conditions: str) -> str:
+        name = f"class{len(names)}"
+        names[name] = own
+        return " and ".join((f"{value}.__class__ is {name}", *(each for each in conditions if each != "True")))
+
+    def for_all(type_: Any, items: str) -> str:
+        return "True" if is_plain(type_) else f"all([{part(type_, f'item{depth}')} for item{depth} in {items}])"
+
+    if is_plain(annotation):
+        return "True"
+    kind = resolved(annotation, (Duration,))
+    own = class_of(kind)
+    parts = typing.get_args(kind)
+    if depth > SHORTCUT_DEPTH_MAX:
+        raise NotImplementedError
+    if kind in (Duration, datetime.date):
+        return has(int if kind == Duration else kind)
+    if len(arms := arms_of(kind)) == 2 and type(None) in arms:
+        (other,) = (arm for arm in arms if arm is not type(None))
+        return f"({value} is None or {part(other, value)})"
+    key_type, item_type = pair_types(kind)
+    if own is dict and is_plain(key_type):
+        return has(own, for_all(item_type, f"{value}.values()"))
+    if own in (list, set, frozenset, tuple) and parts and (own is not tuple or parts[-1] is Ellipsis):
+        return has(own, for_all(parts[0], value))
+    if not is_struct(own) or may_change_when_made(own):
+        raise NotImplementedError
+    fields = types_of(kind)
+    is_open = any(isinstance(hint, typing.TypeVar) for hint in hints_of(own).values())
+    if is_open or not all(name.isidentifier() and not keyword.iskeyword(name) for name in fields):
+        raise NotImplementedError
+    has_only_fields = f"len({value}.__dict__) == {len(fields)}" if own.__dictoffset__ else "True"
+    return has(own, has_only_fields, *(part(type_, f"{value}.{name}") for name, type_ in fields.items()))
 
 
 # --- for processes of zactor 0.1.0

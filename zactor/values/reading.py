@@ -29,6 +29,7 @@ from zactor.values.secret import is_secret
 from zactor.values.shapes import (
     Ref,
     arms_of,
+    cached_by_type,
     class_of,
     is_model,
     is_row,
@@ -117,17 +118,10 @@ def concrete(kind: Any) -> Any:
     return set if own in (AbstractSet, MutableSet) else list
 
 
-@functools.lru_cache(maxsize=4096)
-def _reader(kind: Any) -> ValueReader:
-    return ValueReader(kind)
-
-
+@cached_by_type
 def reader_of(kind: Any) -> ValueReader:
-    """Return the `ValueReader` for a type, from a cache if possible."""
-    try:
-        return _reader(kind)
-    except TypeError:  # the metadata of an `Annotated` has no hash, so the type cannot be cached
-        return ValueReader(kind)
+    """Return the `ValueReader` for a type."""
+    return ValueReader(kind)
 
 
 class ValueReader:
@@ -156,16 +150,18 @@ class ValueReader:
         The declared classes and their subclasses are searched before a module is imported, since sender and receiver
         may import one file under different names.
         """
-        named = [
-            each for each in self.declared if each.__qualname__ == name and _may_be_same_file(each.__module__, module)
-        ]
+
+        def is_meant(kind: type) -> bool:
+            return kind.__qualname__ == name and _may_be_same_file(kind.__module__, module)
+
+        named = list(filter(is_meant, self.declared))
         if not named and "<locals>" not in name:
             with without_imports():
                 known = class_named(module, name)
             if known is not None and not self.declared.keys().isdisjoint(known.__mro__):
                 return known
             below = (each for own in self.declared for each in reversed(with_subclasses(own)))
-            named = [each for each in below if each.__qualname__ == name and _may_be_same_file(each.__module__, module)]
+            named = list(filter(is_meant, below))
         if not named:
             return class_named(module, name)
         return min(named, key=lambda each: each.__module__ != module)  # the exact module first
@@ -268,12 +264,7 @@ class ValueReader:
         if tag and config.tag_field in parts and msgspec.msgpack.decode(parts[config.tag_field]) != config.tag:
             raise problem
         fields = {name: self.part(types[name], parts[key]) for name, key in keys.items() if key in parts}
-        if not dataclasses.is_dataclass(own):
-            return own(**fields)
-        value = classes.made(own, fields)
-        if hasattr(value, "__post_init__"):  # as the decoder in C does
-            value.__post_init__()
-        return value
+        return classes.made_as_by_msgspec(own, fields) if dataclasses.is_dataclass(own) else own(**fields)
 
 
 def _converted(value: Any, annotation: Any) -> Any:

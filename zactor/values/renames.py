@@ -1,8 +1,15 @@
 """`field(was=...)` declares the former name of a field in a message, a struct, a dataclass or a pydantic model.
 
-Each library takes its own class of field objects, and `field` is called before the class exists. So `field` returns
-msgspec's field object, and leaves a `_PendingFields` in the class body. When Python makes the class, that object notes
-the former names, and swaps the field objects unless the class is a struct.
+Each library takes its own class of field objects, and `field` is called before the class exists. So `field` cannot know
+which object to return. It goes by the place of the call:
+
+| place | `field` returns | who notes the former name |
+| --- | --- | --- |
+| the body of a class | msgspec's field, since a struct takes no other | `_PendingFields`, when Python makes the class |
+| a parameter of a method in that body | the same | `method_messages.py`, by `renamed_parameters_of` |
+| elsewhere, as for `make_dataclass` | a `Renamed` | the `Renamed` itself, or the metaclass of messages |
+
+All readers of stored and sent values get the result from `former_names_of`.
 """
 
 from __future__ import annotations
@@ -15,8 +22,10 @@ from typing import Any
 
 import msgspec
 
-_FORMER = "__former_names__"
-_PARAMETERS = "__renamed_parameters__"
+# The attributes that this module sets on a user's class. Each describes that class alone, without its bases.
+_FORMER = "__former_names__"  # the former name of each field, by its present name
+_PARAMETERS = "__renamed_parameters__"  # see `renamed_parameters_of`
+_PENDING = "__renamed_fields__"  # the `_PendingFields`, until the class is made
 
 
 def field(*, was: str, default: Any = msgspec.NODEFAULT, default_factory: Any = msgspec.NODEFAULT) -> Any:
@@ -28,10 +37,12 @@ def field(*, was: str, default: Any = msgspec.NODEFAULT, default_factory: Any = 
     """
     renamed = Renamed(was, default, default_factory)
     body = sys._getframe(1).f_locals
-    if "__qualname__" not in body or "__module__" not in body:
+    is_class_body = "__qualname__" in body and "__module__" in body  # Python begins each class with these two
+    if not is_class_body:
         return renamed
-    # A struct takes only msgspec's own field, and nothing says yet whether this class body is that of a struct.
-    body.setdefault("__renamed_fields__", _PendingFields(body)).fields.append(renamed)
+    if _PENDING not in body:
+        body[_PENDING] = _PendingFields(body)
+    body[_PENDING].fields.append(renamed)
     return renamed.of_struct
 
 
@@ -39,8 +50,9 @@ class Renamed(dataclasses.Field[Any]):
     """A field with a former name, in the form that dataclasses and pydantic take. `of_struct` is msgspec's form."""
 
     def __init__(self, was: str, default: Any, default_factory: Any) -> None:
-        given: Any = {"default": default, "default_factory": default_factory}
-        given = {name: value for name, value in given.items() if value is not msgspec.NODEFAULT}
+        options = {"default": default, "default_factory": default_factory}
+        given: Any = {name: value for name, value in options.items() if value is not msgspec.NODEFAULT}
+        # The parameters of `Field.__init__` differ between versions of Python. So copy a field that Python has made.
         usual = dataclasses.field(**given)
         for name in usual.__slots__:
             setattr(self, name, getattr(usual, name))
@@ -48,25 +60,28 @@ class Renamed(dataclasses.Field[Any]):
         self.of_struct = msgspec.field(**given)
 
     def __set_name__(self, owner: type, name: str) -> None:
-        setattr(owner, _FORMER, {**vars(owner).get(_FORMER, {}), name: self.was})
+        """Note the former name. Python calls this for each attribute of a new class."""
+        former_names = vars(owner).get(_FORMER, {})
+        setattr(owner, _FORMER, former_names | {name: self.was})
 
 
 class _PendingFields:
-    """The renamed fields in the body of a class. When the class is made, each field gets the form that it needs."""
+    """Stands in the body of a class, so that Python calls `__set_name__` when it is known what sort the class is."""
 
     def __init__(self, body: Mapping[str, Any]) -> None:
-        self._body = body
+        self._body = body  # the class itself will not do: msgspec has taken the fields out of a struct by then
         self.fields: list[Renamed] = []
 
     def __set_name__(self, owner: type, own_name: str) -> None:
-        names = {id(value): name for name, value in self._body.items()}
+        names_by_id = {id(value): name for name, value in self._body.items()}
         for renamed in self.fields:
-            if (name := names.get(id(renamed.of_struct))) is not None:
-                renamed.__set_name__(owner, name)
-                if not issubclass(owner, msgspec.Struct):
-                    setattr(owner, name, renamed)
-            else:  # it is the default of a method's parameter
+            name = names_by_id.get(id(renamed.of_struct))
+            if name is None:  # no attribute has the result of `field`, so it is the default of a method's parameter
                 setattr(owner, _PARAMETERS, renamed_parameters_of(owner) | {id(renamed.of_struct): renamed})
+                continue
+            renamed.__set_name__(owner, name)
+            if not issubclass(owner, msgspec.Struct):
+                setattr(owner, name, renamed)  # in time: `@dataclass` and pydantic read their fields later
         delattr(owner, own_name)
 
 
@@ -79,10 +94,11 @@ def renamed_parameters_of(owner: type) -> dict[int, Renamed]:
 def former_names_of(kind: type) -> dict[str, str]:
     """Return the former name of each field that a class or its bases declare with `field(was=...)`."""
     found: dict[str, str] = {}
-    for base in reversed(kind.__mro__):
-        for names in map(vars(base).get, ("former_names", _FORMER)):
-            if isinstance(names, dict):
-                found |= names
+    for base in reversed(kind.__mro__):  # the bases first, so that a subclass wins
+        of_message = vars(base).get("former_names")
+        if isinstance(of_message, dict):  # in another class, this may be a field of the user
+            found |= of_message
+        found |= vars(base).get(_FORMER, {})
     return found
 
 
@@ -90,7 +106,9 @@ def former_names_of(kind: type) -> dict[str, str]:
 def aliases_of(kind: type) -> tuple[str, ...]:
     """Return the other names that a class has in the imported modules, such as `Order` after `Order = Purchase`."""
     found: set[str] = set()
-    for module_name, module in list(sys.modules.items()):
-        if module_name.partition(".")[0] not in sys.stdlib_module_names:
-            found.update(name for name, value in list(getattr(module, "__dict__", {}).items()) if value is kind)
+    for module_name, module in list(sys.modules.items()):  # copies, since another thread may import meanwhile
+        package, _, _ = module_name.partition(".")
+        if package not in sys.stdlib_module_names:
+            attributes = list(getattr(module, "__dict__", {}).items())
+            found.update(name for name, value in attributes if value is kind)
     return tuple(sorted(found - {kind.__name__}))

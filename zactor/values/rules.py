@@ -13,7 +13,7 @@ import typing
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from zactor.values.shapes import bare, class_of, is_model, resolved, types_of
+from zactor.values.shapes import bare, cached_by_type, class_of, is_model, resolved, types_of
 
 _LIBRARIES = ("pydantic", "annotated_types")
 
@@ -58,20 +58,13 @@ def is_checked_dataclass(annotation: Any) -> bool:
     return isinstance(own, type) and not is_model(own) and hasattr(own, "__pydantic_validator__")
 
 
+@cached_by_type
 def adapter_for(annotation: Any) -> tuple[Any, bool]:
     """Return pydantic's `TypeAdapter` for a type, and whether the adapter can read plain values.
 
     The adapter cannot if the type contains a class that pydantic does not know, such as a struct. Such an adapter only
     checks a value that zactor has converted.
     """
-    try:
-        return _adapter(annotation)
-    except TypeError:  # the metadata has no hash, so the type cannot be cached
-        return _adapter.__wrapped__(annotation)
-
-
-@functools.lru_cache(maxsize=4096)
-def _adapter(annotation: Any) -> tuple[Any, bool]:
     import pydantic
 
     try:

@@ -13,7 +13,7 @@ import functools
 import sys
 import types
 import typing
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, ClassVar, Generic, TypeVar
 
 import msgspec
@@ -23,6 +23,7 @@ from zactor.values.hints import type_hints, written_annotations
 from zactor.values.renames import former_names_of
 
 M_contra = TypeVar("M_contra", contravariant=True)
+R = TypeVar("R")
 
 
 class Ref(Generic[M_contra]):
@@ -61,6 +62,20 @@ copy the bytes. The `Bulk` fields and arrays of a message may have 1 GiB togethe
 """
 
 
+def cached_by_type(function: Callable[[Any], R]) -> Callable[[Any], R]:
+    """Cache a function of a type. The metadata of an `Annotated` may have no hash: such a type is not cached."""
+    cached = functools.lru_cache(maxsize=4096)(function)
+
+    @functools.wraps(function)
+    def call(annotation: Any) -> R:
+        try:
+            return cached(annotation)
+        except TypeError:
+            return function(annotation)
+
+    return call
+
+
 def bare(annotation: Any) -> Any:
     """Return a type without its `Annotated` metadata."""
     while typing.get_origin(annotation) is typing.Annotated:
@@ -83,7 +98,7 @@ def resolved(annotation: Any, kept: tuple[Any, ...] = ()) -> Any:
             annotation = annotation.__bound__ or Any
         elif type(alias := origin or annotation).__name__ == "TypeAliasType":
             arguments = dict(zip(alias.__type_params__, typing.get_args(annotation), strict=False))
-            annotation = _filled(alias.__value__, arguments)
+            annotation = filled_type(alias.__value__, arguments)
         elif origin is not None and is_array_type(origin):  # the arguments of an array are no types of its parts
             annotation = origin
         elif annotation is None:
@@ -102,12 +117,12 @@ def is_read_only(origin: Any) -> bool:
     return getattr(origin, "_name", None) == "ReadOnly"
 
 
-def _filled(annotation: Any, arguments: dict[Any, Any]) -> Any:
+def filled_type(annotation: Any, arguments: dict[Any, Any]) -> Any:
     """Return a type with each type variable replaced by its entry in `arguments`."""
     if isinstance(annotation, TypeVar):
         return arguments.get(annotation, annotation)
     variables = () if isinstance(annotation, type) else getattr(annotation, "__parameters__", ())
-    if not (variables and arguments):
+    if arguments.keys().isdisjoint(variables):
         return annotation
     return annotation[tuple(arguments.get(each, each) for each in variables)]
 
@@ -205,7 +220,7 @@ def types_of(kind: Any) -> dict[str, Any]:
     found = {name: hints.get(name, Any) for name in names}
     for base, arguments in _arguments(kind, {}):
         for name in found.keys() & (written_annotations(base) or hints).keys():
-            found[name] = _filled(hints[name], arguments)
+            found[name] = filled_type(hints[name], arguments)
     return found
 
 
@@ -213,7 +228,7 @@ def _arguments(kind: Any, outer: dict[Any, Any]) -> Iterator[tuple[type, dict[An
     """Yield a generic class and its generic bases, the bases first, each with the values of its type variables."""
     own = class_of(kind)
     given = zip(getattr(own, "__parameters__", ()), typing.get_args(kind), strict=False)
-    arguments = {variable: _filled(each, outer) for variable, each in given}
+    arguments = {variable: filled_type(each, outer) for variable, each in given}
     for base in getattr(own, "__dict__", {}).get("__orig_bases__", getattr(own, "__bases__", ())):
         yield from _arguments(base, arguments)
     if arguments:

@@ -494,8 +494,9 @@ def _unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObj
         dump = _unpacked(first, other, make)
         return dump if make is None else FieldDump(dump)
     if name in ("class", "object"):
-        more = _unpacked(rest[2], other, make) if name == "object" else None
-        stored = StoredObject(module=first, name=rest[0], fields=_unpacked(rest[1], other, make), more=more)
+        class_name, fields, *optional = rest
+        more = _unpacked(optional[0], other, make) if name == "object" else None
+        stored = StoredObject(module=first, name=class_name, fields=_unpacked(fields, other, make), more=more)
         return fields_for_people(stored) if make is None else make(stored)
     items = [_unpacked(each, other, make) for each in first]
     if name in _SEQUENCES or name == "deque":
@@ -591,9 +592,9 @@ def _type_of(plain: Any, find: Find) -> Any:
         if "." in name and name.rpartition(".")[2].islower():
             hint = f'give the renamed method `wire="{name}"`; if it has a `wire` already, {hint}'
         raise LookupError(f"there is no class {name} in {module} any more: {hint}")
-    return (
-        _with_arguments(kind, _types_of(arguments, find)) if arguments and hasattr(kind, "__class_getitem__") else kind
-    )
+    if arguments and hasattr(kind, "__class_getitem__"):
+        return _with_arguments(kind, _types_of(arguments, find))
+    return kind
 
 
 def _with_arguments(kind: Any, arguments: tuple[Any, ...]) -> Any:

@@ -14,6 +14,7 @@ from decimal import Decimal
 from pathlib import Path
 
 from zactor.errors import UserError
+from zactor.values.phrases import cut_after
 
 
 def readable(text: str) -> str:
@@ -106,7 +107,7 @@ def word(value: object) -> str:
     if isinstance(value, dict):
         return "a mapping"
     text = str(value) if isinstance(value, Decimal) else repr(value)
-    return text if len(text) <= WORD_LENGTH_MAX else f"{text[:WORD_LENGTH_MAX]}..."
+    return cut_after(text, WORD_LENGTH_MAX)
 
 
 def join(path: str, *steps: str | int) -> str:
@@ -115,6 +116,6 @@ def join(path: str, *steps: str | int) -> str:
         if isinstance(step, int):
             path = f"{path}[{step}]"
             continue
-        shown = step if len(step) <= WORD_LENGTH_MAX else f"{step[:WORD_LENGTH_MAX]}..."
+        shown = cut_after(step, WORD_LENGTH_MAX)
         path = f"{path}.{shown}" if path else shown
     return path

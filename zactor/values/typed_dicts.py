@@ -101,7 +101,8 @@ class _KeyCheck:
         kind = resolved(annotation)
         own = class_of(kind)
         if len(arms := arms_of(kind)) > 1:
-            suitable = [arm for arm in arms if may_fit(arm, value)] or [arm for arm in arms if keys_in(arm)]
+            fitting = [arm for arm in arms if may_fit(arm, value)]
+            suitable = fitting or [arm for arm in arms if keys_in(arm)]
             found = [self.misfit(arm, value) for arm in suitable]
             return found[0] if found and all(found) else ""
         if is_typed_dict(own):
@@ -123,7 +124,8 @@ class _KeyCheck:
     def _of_dict(self, kind: Any, value: dict[Any, Any]) -> str:
         types = known_types_of(kind)
         old = self._old.get(type_text(kind))
-        lost = [name for name in value if name not in types and (old is None or name in old)]
+        undeclared = [name for name in value if name not in types]
+        lost = [name for name in undeclared if old is None or name in old]  # any other was undeclared before, too
         for name, (text, is_required) in _own_keys(kind).items():
             old_text, was_required = (old or {}).get(name, ("", False))
             if name in value:

@@ -22,7 +22,7 @@ from zactor.actor import DURABLE_CLASSES, SYNC, WITH_ENVELOPE, Actor, Handler, d
 from zactor.classes.callables import place_of, place_of_class
 from zactor.classes.methods import mark_own_module
 from zactor.declarations import read_description
-from zactor.introspection.attribute_uses import uses_of
+from zactor.introspection.bytecode import uses_of
 from zactor.introspection.members import function_in
 from zactor.kernel.cell import Cell
 from zactor.kernel.runtime import DurableRuntime, runtime_of

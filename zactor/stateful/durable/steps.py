@@ -22,7 +22,7 @@ from zactor.actor import Actor, Handler
 from zactor.backoff import Backoff
 from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Failure, Forbidden, Refused
-from zactor.introspection.mentions import code_names
+from zactor.introspection.bytecode import code_names
 from zactor.kernel.cell import Cell, sender_name
 from zactor.message import BUILT_IN, Message
 from zactor.moved import main_names
@@ -262,7 +262,7 @@ def check_steps(actor: Any) -> None:
 
 def may_have_steps(kind: type) -> bool:
     """Return whether a class is a workflow, or the code of the class or of its module has the name `step`."""
-    return hasattr(kind, "_declare_handlers") or code_names(kind, frozenset(("step",)))
+    return hasattr(kind, "_declare_handlers") or code_names(kind, "step")
 
 
 def _handler_of(cell: Cell, row: StepRow) -> Handler | None:

@@ -14,19 +14,19 @@ import functools
 import inspect
 import itertools
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from types import CodeType, FunctionType
 
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.introspection.attribute_uses import closures_over, loads
+from zactor.introspection.bytecode import closures_over, loads, names_in, start_of
 from zactor.introspection.members import function_in
-from zactor.introspection.mentions import names_in
 from zactor.kernel.runtime import class_of
 from zactor.stateful.sql.scans.messages import ClassOutline
 from zactor.table import Table
 from zactor.values.comparing import same
+from zactor.values.shapes import cached_by_type
 from zactor.values.stored import Unkeepable, dumps
 
 _JUMPS = frozenset((*dis.hasjrel, *dis.hasjabs))
@@ -94,21 +94,21 @@ def _settings_after_start(kind: type[Actor], given: Mapping[str, object]) -> tup
         may_change_in_place = name in start.read and name in class_of(kind).changeable
         is_known = not may_change_in_place and all(value is not _COMPUTED for value in values)
         are_equal = [is_known and (value == setting) is True for value in values]  # an array compares by item
+        surely_differs = name not in given or (is_known and not any(are_equal))
         if all(are_equal):
             kept.append(name)
-        elif name in start.certain and (name not in given or (is_known and not any(are_equal))):
+        elif name in start.certain and surely_differs:
             replaced.append(name)
     return replaced, kept
 
 
-def _uses_in_start(kind: type[Actor]) -> _Uses:
+@cached_by_type
+def _start_of(kind: type[Actor]) -> _Uses:
     return _uses_in(("__init__", "on_start"), _methods_of(kind), set())
 
 
-_start_of: Callable[..., _Uses] = functools.lru_cache(maxsize=256)(_uses_in_start)
-
-
-def _outline_of(kind: type[Actor]) -> ClassOutline:
+@cached_by_type
+def outline_of(kind: type[Actor]) -> ClassOutline:
     """Return the outline of a durable class that is no workflow, without values."""
     about = class_of(kind)
     settings = describe(kind).settings
@@ -138,10 +138,8 @@ def _outline_of(kind: type[Actor]) -> ClassOutline:
     )
 
 
-outline_of: Callable[..., ClassOutline] = functools.lru_cache(maxsize=256)(_outline_of)
-
-
-def _used_attributes(kind: type[Actor]) -> set[str] | None:
+@cached_by_type
+def used_attributes(kind: type[Actor]) -> set[str] | None:
     """Return the attributes that any method of a class reads, assigns or deletes. None: the class may use any."""
     used: set[str] = set()
     for function in _functions_of(kind):
@@ -155,9 +153,6 @@ def _used_attributes(kind: type[Actor]) -> set[str] | None:
                 return None
             used.update(_attributes_of(code, code.co_varnames[0]))
     return used
-
-
-used_attributes: Callable[..., set[str] | None] = functools.lru_cache(maxsize=256)(_used_attributes)
 
 
 def _functions_of(kind: type[Actor]) -> Iterator[FunctionType]:
@@ -204,7 +199,9 @@ def _methods_of(kind: type[Actor]) -> dict[str, list[CodeType]]:
     """Return the code of the user's methods by name. A method comes with those that it reaches by `super`."""
     methods: dict[str, list[CodeType]] = {}
     for base in reversed(kind.__mro__):
-        for name, member in () if base in Actor.__mro__ else vars(base).items():
+        if base in Actor.__mro__:
+            continue
+        for name, member in vars(base).items():
             function = member.fset if isinstance(member, property) else function_in(member)
             if not inspect.isfunction(function) or function.__module__.startswith("zactor."):
                 continue
@@ -229,14 +226,15 @@ def _uses_in(names: Iterable[str], methods: Mapping[str, list[CodeType]], seen: 
 
 
 def _uses_in_code(code: CodeType, methods: Mapping[str, list[CodeType]], seen: set[str]) -> _Uses:
+    """Return the uses in one method. An attribute is `certain` if each way from the top to a `return` assigns it."""
     uses = _Uses()
-    paths: list[set[str]] = [set()]  # the assigned names on the ways to this instruction
-    jumps: dict[int, list[set[str]]] = {}
+    paths: list[set[str]] = [set()]  # the assigned names on each way to this instruction; none: it cannot be reached
+    jumps: dict[int, list[set[str]]] = {}  # the same for the ways that arrive by a jump, by its target
     returns: list[set[str]] = []
-    updated: set[str] = set()
+    updated: set[str] = set()  # the attributes in statements like `self.count += 1`
     instructions = list(dis.get_instructions(code))
-    before = instructions[0]
-    table_place = None  # the place in the source of the last name `Table`
+    before = instructions[0]  # the instruction that has loaded the operand
+    table_start = None  # the place in the source of the last name `Table`
     for previous, instruction in itertools.pairwise(instructions):
         if previous.opname not in ("EXTENDED_ARG", "COPY"):
             before = previous
@@ -245,11 +243,13 @@ def _uses_in_code(code: CodeType, methods: Mapping[str, list[CodeType]], seen: s
         name = instruction.argval
         operation = instruction.opname
         is_of_self = loads(before, code.co_varnames[0])
-        if operation == "STORE_ATTR" and (is_of_self or (before.opname == "SWAP" and name in updated)):
+        ends_update = before.opname == "SWAP" and operation == "STORE_ATTR" and name in updated
+        if ends_update or (is_of_self and operation == "STORE_ATTR"):
+            value = instructions[instructions.index(before) - 1]  # Python computes the value, and then loads `self`
             uses.assigned.append(name)
-            uses.values.append((name, _value_before(before, instructions) if is_of_self else _COMPUTED))
+            uses.values.append((name, _assigned_value(value, before) if is_of_self else _COMPUTED))
             certain.add(name)
-            if table_place is not None and _is_call_of(table_place, instructions, before):
+            if value.opname.startswith("CALL") and start_of(value) == table_start:
                 uses.tables.add(name)
         elif is_of_self and operation == "DELETE_ATTR":
             uses.deleted.add(name)
@@ -258,15 +258,17 @@ def _uses_in_code(code: CodeType, methods: Mapping[str, list[CodeType]], seen: s
             called = _uses_in((name,), methods, seen)
             uses.add(called)
             certain |= called.certain
-            if previous.opname == "COPY":  # as in `self.count += 1`
+            if previous.opname == "COPY":
                 updated.add(name)
         elif name == "Table" and operation != "LOAD_CONST":
-            table_place = instruction.positions
-        if paths and instruction.opcode in _JUMPS:
+            table_start = start_of(instruction)
+        if not paths:
+            continue
+        if instruction.opcode in _JUMPS:
             jumps.setdefault(instruction.argval, []).append(certain)
-        if paths and operation.startswith("RETURN_"):
+        if operation.startswith("RETURN_"):
             returns.append(certain)
-        paths = [certain] if paths and not operation.startswith(_ENDS_OF_A_PATH) else []
+        paths = [] if operation.startswith(_ENDS_OF_A_PATH) else [certain]
     uses.certain = set.intersection(*returns) if returns else set()
     uses.has_hidden |= _gives_away(code, code.co_varnames[0])
     return uses
@@ -290,20 +292,11 @@ def _pairs_in(code: CodeType) -> Iterator[tuple[dis.Instruction, dis.Instruction
     return itertools.pairwise(instructions)
 
 
-def _value_before(load: dis.Instruction, instructions: list[dis.Instruction]) -> object:
-    """Return the constant or the empty container before the `load` of `self`, or `_COMPUTED`."""
-    if load.is_jump_target or not isinstance(load.argval, str):  # as in `self.vat = 7 if reduced else 19`
+def _assigned_value(value: dis.Instruction, load_of_self: dis.Instruction) -> object:
+    """Return the constant or the empty container that the instruction `value` makes, or `_COMPUTED`."""
+    if load_of_self.is_jump_target or not isinstance(load_of_self.argval, str):  # as in `self.vat = 7 if low else 19`
         return _COMPUTED
-    value = instructions[instructions.index(load) - 1]
     if value.opname in ("LOAD_CONST", "LOAD_SMALL_INT"):
         return value.argval
     empty: dict[str, object] = {"BUILD_LIST": [], "BUILD_MAP": {}}
     return empty.get(value.opname, _COMPUTED) if value.arg == 0 else _COMPUTED
-
-
-def _is_call_of(name: dis.Positions, instructions: list[dis.Instruction], load: dis.Instruction) -> bool:
-    """Return whether the value before the `load` of `self` is a call that begins with the name at this place."""
-    value = instructions[instructions.index(load) - 1]
-    if not value.opname.startswith("CALL") or value.positions is None:
-        return False
-    return (value.positions.lineno, value.positions.col_offset) == (name.lineno, name.col_offset)

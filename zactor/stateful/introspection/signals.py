@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from types import CodeType, ModuleType
 from typing import Any
 
-from zactor.introspection.members import function_in
+from zactor.introspection.bytecode import start_of
+from zactor.introspection.members import closure_of, function_in
 from zactor.message import Message
 from zactor.values.lazy_imports import imported
 
@@ -53,10 +54,10 @@ def _code_of(value: object) -> Iterator[tuple[CodeType, dict[str, object]]]:
                 yield from _code_of(member.__func__ if isinstance(member, staticmethod | classmethod) else member)
     value = function_in(value)
     while inspect.isfunction(value):
-        if value.__globals__.get("__name__", "").partition(".")[0] not in _LIBRARIES and _may_wait(value.__code__):
-            cells = dict(zip(value.__code__.co_freevars, value.__closure__ or (), strict=True))
-            filled = {name: cell.cell_contents for name, cell in cells.items() if "empty" not in repr(cell)}
-            yield value.__code__, value.__globals__ | filled if filled else value.__globals__
+        package, _, _ = value.__globals__.get("__name__", "").partition(".")
+        if package not in _LIBRARIES and _may_wait(value.__code__):
+            closure = closure_of(value)
+            yield value.__code__, (value.__globals__ | closure) if closure else value.__globals__
         value = getattr(value, "__wrapped__", None)
 
 
@@ -87,7 +88,7 @@ def _later_code(names: dict[str, object]) -> Iterator[CodeType]:
 
 def _received(code: CodeType, names: dict[str, object]) -> Iterator[object]:
     """Yield the objects that the first argument of each `receive` names."""
-    values: list[Any] | None = None
+    values: list[Any] | None = None  # the parts of the argument so far, as in `Paid | shop.Lost`; None outside of one
     for each in dis.get_instructions(code):
         is_attribute = each.opname in ("LOAD_ATTR", "LOAD_METHOD")
         if is_attribute and each.argval == "receive":
@@ -95,14 +96,19 @@ def _received(code: CodeType, names: dict[str, object]) -> Iterator[object]:
         elif values is None or each.opname in ("BINARY_OP", "PUSH_NULL", "EXTENDED_ARG"):
             continue
         elif each.opname in ("LOAD_GLOBAL", "LOAD_DEREF"):
-            if not values and each.argval not in names and any(c.co_name == each.argval for c in _later_code(names)):
-                where = f"{code.co_filename}:{each.positions and each.positions.lineno}"
-                raise NameError(
-                    f"{where}: the signal {each.argval} comes later in the file: define it before this class"
-                )
+            if not values and each.argval not in names:
+                _check_is_not_later(each, code, names)
             values.append(imported(names.get(each.argval)))
         elif is_attribute and values:
             values[-1] = getattr(values[-1], each.argval, None)
         else:
             yield from message_classes(tuple(values))
             values = None
+
+
+def _check_is_not_later(load: dis.Instruction, code: CodeType, names: dict[str, object]) -> None:
+    """Raise NameError if an instruction loads a class that its module defines only further down."""
+    if any(each.co_name == load.argval for each in _later_code(names)):
+        line, _ = start_of(load)
+        fix = "define it before this class"
+        raise NameError(f"{code.co_filename}:{line}: the signal {load.argval} comes later in the file: {fix}")

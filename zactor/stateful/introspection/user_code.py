@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dis
 import functools
 import inspect
@@ -14,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType, ModuleType
 from typing import Any
 
-from zactor.introspection.members import function_in
+from zactor.introspection.members import closure_of, function_in
 from zactor.stateful.introspection.step_functions import WRAPPERS_MAX
 from zactor.values.lazy_imports import imported
 
@@ -144,14 +143,8 @@ def names_used_by(function: object, kind: type) -> frozenset[str]:
             waiting += [each.func, *filter(callable, each.args)]
         elif isinstance(code := getattr(each, "__code__", None), CodeType) and code not in codes:
             codes.append(code)
-            waiting += filter(callable, _closure_of(each))
+            waiting += filter(callable, closure_of(each).values())
     return _names_in(tuple(codes), kind)
-
-
-def _closure_of(function: Any) -> Iterator[Any]:
-    for cell in function.__closure__ or ():
-        with contextlib.suppress(ValueError):  # the variable has no value yet
-            yield cell.cell_contents
 
 
 @functools.lru_cache(maxsize=1024)
