@@ -13,5 +13,5 @@ INVARIANTS = {
     "entities.fails_over": "nodes.entities.invariants:SleepersNoticeLosses",
     "entities.at_rest": "nodes.entities.invariants:CopiesAreAtRest",
     "entities.are_erased": "nodes.entities.invariants:EntitiesAreErased",
-    "entities.leave_no_bytes": "nodes.entities.erased_bytes:ErasedBytesAreGone",
+    "entities.leave_no_bytes": "nodes.entities.invariants:ErasedBytesAreGone",
 }

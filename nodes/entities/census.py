@@ -134,8 +134,9 @@ class Census:
     @property
     def going(self) -> set[int]:
         """The processes that are being emptied, for `up` or for `state drain`."""
-        drained = {number for report in self.present.values() for number in report.drained if number in self.names}
-        return self.leaving | drained | {number for number, report in self.reports.items() if report.is_leaving}
+        drained = {number for report in self.present.values() for number in report.drained}
+        said_to_leave = {number for number, report in self.reports.items() if report.is_leaving}
+        return self.leaving | said_to_leave | (drained & self.names.keys())
 
     def next_repair_ns(self, now_ns: int) -> int | None:
         """Return when the next silent process is given up."""
@@ -174,7 +175,8 @@ class Census:
             return
         zones = tuple([self.zones.get(number, "") for number in range(count)])
         rows = without(layout(zones, self.shards, self.copies), zones, gone)
-        rows = tuple([tuple([each for each in row if each in self.names and each not in going]) for row in rows])
+        staying = self.names.keys() - going  # `without` leaves a copy in place if no process is free for it
+        rows = tuple([tuple(filter(staying.__contains__, row)) for row in rows])
         able = frozenset(number for number, report in self.present.items() if not report.is_aside) - going
         self.wanted = led_by(rows, able) if all(rows) else None
 
@@ -212,7 +214,8 @@ class Census:
         """Return the voters of a shard, as the most advanced copy has last reported."""
         if (found := self.leader_of(shard)) is not None:
             return found.copy.voters
-        known = [copy for number in self.reports if (copy := self.copy_in(number, shard)) and copy.voters]
+        reported = [self.copy_in(number, shard) for number in self.reports]
+        known = [copy for copy in reported if copy is not None and copy.voters]
         best = max(known, key=lambda copy: (copy.lineage, copy.progress), default=None)
         return best.voters if best else ()
 

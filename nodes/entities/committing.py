@@ -68,11 +68,9 @@ class RecordCommitter:
         copy = self._copy
         raft = copy.core
         save = ready.save
-        if (
-            save is None
-            or save.first_index <= copy.actions.saved_index
-            or not copy.storage.save_now(raft.hard_state, save)
-        ):
+        if save is None or save.first_index <= copy.actions.saved_index:
+            return False
+        if not copy.storage.save_now(raft.hard_state, save):
             return False
         copy.actions.saved_index = save.first_index + len(save.entries) - 1
         raft.persisted(save.number)

@@ -5,15 +5,16 @@ its group by itself. A copy must not: an empty folder could then found a second 
 placement creates and removes copies.
 
 The actor has only handlers and hooks. The work is done by the parts that `on_start` and `open_files` create. A copy
-shares `RaftActions` with a `raft.peer`, but not the handlers for clients and operators.
+shares `RaftActions` with a `raft.peer`, but not the handlers for clients and operators. Read `ShardCopy` first.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import ClassVar, Protocol, cast
+from typing import Any, ClassVar, Protocol, cast
 
+import msgspec
 from msgspec.structs import replace
 
 from nodes.raft.actions import RaftActions, become_only_voter, best_voter
@@ -36,36 +37,39 @@ from nodes.raft.status import status_line, status_of, with_lost_entries
 from nodes.raft.storage import RaftDiskState
 from zactor.actor import on
 from zactor.errors import Corrupt, DiskFull, Refused
-from zactor.message import Envelope, Message
+from zactor.message import Envelope, Message, Ref
+from zactor.replication.coretimer import CoreTimer, Tick
+from zactor.replication.diskpace import STALLED_NS
 from zactor.replication.identity import finish_setting_aside
 from zactor.replication.lineage import Lineage
 from zactor.replication.logfiles import UnusableLog
 from zactor.replication.member_parts import MemberParts
+from zactor.replication.protocols import Core
+from zactor.replication.roster import M, Roster
 from zactor.replication.routine_log import RoutineLog
 from zactor.replication.service import Service
 from zactor.stateful.entities.store import ELECTION_TIMEOUT_NS, HEARTBEAT_NS, ShardRuntime
 from zactor.supervision import Supervision
 from zactor.units import ByteSize, Duration
 
-from .addresses import CopyRoster
 from .candidacy import Candidacy, Stand
+from .census import number_in
 from .committing import RecordCommitter
 from .condition import CopyCondition
 from .copyfolder import CopyFolder, CopyMemory, InvitedJoining
-from .damage import BlockDamage
 from .delays import LeaderDelays
 from .fetching import BlockFetcher, FetchBlocks
 from .interfaces import CopyHost, PlacementHost
 from .merging import ShardCutting, ShardSnapshots
 from .pilot import GroupPilot
 from .records import RecordService
-from .repair import BlockRepair, FetchRows, RepairBlocks, RowSlice
+from .repair import BlockDamage, BlockRepair, FetchRows, RepairBlocks, RowSlice
 from .replica import ShardReplica
+from .reports import identity_of, number_of, token_of
 from .scrubbing import Scrub, Scrubber
 from .sleeping import GroupSleep
 from .storage import READS, ShardStorage, machine_name
 from .table import RowTable
-from .ticking import CopyTimer
 
 KEEP_BYTES_MAX = 1 << 20
 """Bytes of merged entries that stay in memory for a copy that lags a little."""
@@ -80,6 +84,9 @@ TURN_POLL_S = 0.02
 
 UNFIT_NS = 10 * 10**9
 """The time for which a copy avoids leading after its shard could not run in this process."""
+
+ANY_COPY = 0
+"""Stands for the receiver's token in a request for whichever copy a process has."""
 
 
 class CreateCopy(Message[None]):
@@ -118,6 +125,152 @@ class _Enrolling(Protocol):
     """The placement, which steers a copy once that copy has read its folder."""
 
     def enrol(self, copy: ShardCopy) -> None: ...
+
+
+class CopyRoute(msgspec.Struct, frozen=True):
+    """The way to another copy: the number of its process, its actor, and the stamp of messages to it."""
+
+    number: int
+    ref: Ref[Any]
+    stamp: Lineage
+
+
+class CopyRoster(Roster):
+    """The other copies of one shard. They come from the members of the group, and not from links.
+
+    A copy that is replaced keeps the name of its actor, but has forgotten its votes and entries. If the new copy
+    answered a message for the old one, the leader would count a member that no longer exists. So each copy has a random
+    token, and the field `lineage` of each message holds a *stamp*: the sender's token, the receiver's token, and then
+    the lineage.
+    """
+
+    _member: ShardCopy
+
+    def __init__(self, copy: ShardCopy) -> None:
+        super().__init__(copy)
+        self.routes: dict[str, CopyRoute] = {}  # by identity
+        self._sources: dict[Lineage, str] = {}  # the identity for each stamp that was checked
+
+    def follow_members(self) -> None:
+        """Take the present members of the group as the peers."""
+        refs = map(self._actor_of, self._member.core.members.all)
+        self.refs = {ref.name: ref for ref in refs if ref.name != self._member.own_name}
+
+    def _actor_of(self, identity: str) -> Ref[Any]:
+        return self._member.placement.copy_ref(number_of(identity), self._member.shard)
+
+    def node_of(self, identity: str) -> str:
+        """Return the name of a member's actor."""
+        return self._actor_of(identity).name if identity else ""
+
+    def ref_of(self, node: str) -> Ref[Any]:
+        """Return the ref of a member's actor."""
+        return self.refs.get(node) or Ref(node)
+
+    def stamped(self, message: M) -> M:
+        """Return a request for whichever copy a process has."""
+        return replace(message, lineage=self._stamp_for(ANY_COPY))  # type: ignore[type-var]
+
+    def add_route(self, identity: str) -> CopyRoute:
+        """Return the way to a member, and keep it in `routes`."""
+        route = CopyRoute(number_of(identity), self._actor_of(identity), self._stamp_for(token_of(identity)))
+        self.routes[identity] = route
+        return route
+
+    def _stamp_for(self, token: int) -> Lineage:
+        return token_of(self._member.core.me), token, *self._member.lineage
+
+    def source_of(self, stamp: Lineage, sender: Ref[Any] | None) -> str:
+        """Return the identity of the member that has sent a message; "" if the message is not for this copy."""
+        if self._member.candidacy.is_superseded:
+            return ""
+        return self._sources.get(stamp) or self._check_stamp(stamp, sender)
+
+    def _check_stamp(self, stamp: Lineage, sender: Ref[Any] | None) -> str:
+        copy = self._member
+        if not copy.has_group or sender is None or len(stamp) < 2:
+            return ""
+        sender_token, receiver_token, *lineage = stamp
+        if tuple(lineage) != copy.lineage or receiver_token not in (ANY_COPY, token_of(copy.core.me)):
+            return ""
+        process, *_ = sender.name.rsplit("/", 2)  # a copy is a grandchild of its process's cell
+        self._sources[stamp] = identity_of(number_in(process), sender_token)
+        return self._sources[stamp]
+
+
+class CopyTimer(CoreTimer):
+    """The timer of a copy's Raft core.
+
+    A process has a copy of each of many shards. With a timer of its own for each, an idle process would wake hundreds
+    of times a second. So all leaders of a process tick on one grid, and their heartbeats share frames. A group of one
+    has nobody to send heartbeats to, and ticks only to notice a disk that stalls. A copy that sleeps has no timer.
+    """
+
+    _member: ShardCopy
+
+    def __init__(self, copy: ShardCopy) -> None:
+        super().__init__(copy)
+        self._may_rest = False  # a copy has no leases or watches, and `arm` has its own rule for a group of one
+        self._watches_disk = False  # the timer that is set is that of a group of one
+
+    def arm(self, core: Raft) -> None:  # type: ignore[override]
+        """Set the timer at the end of a turn, as the copy's role demands."""
+        copy = self._member
+        group_sleep = copy.group_sleep
+        if group_sleep.is_asleep:
+            group_sleep.check(core)
+            if group_sleep.is_asleep:
+                return
+        if core.leadership is None:
+            if not copy.candidacy.is_superseded:
+                super().arm(core)
+        elif not core.leadership.progress:
+            self._arm_for_disk()
+        elif not self._timer or self._due_ns > core.now_ns + copy.heartbeat:
+            self._arm_on_grid()
+
+    def on_tick(self, core: Core | None) -> None:
+        """Tell the core the time, unless the copy has fallen asleep since the timer was set."""
+        copy = self._member
+        if copy.group_sleep.is_asleep:
+            self._timer = 0
+            self._is_late = False
+            self._is_patient = False
+            copy.placement.troubles.note_delay(copy.shard, "")
+            return
+        super().on_tick(core)
+        if (raft := copy.raft) is not None and raft.leadership is not None:
+            copy.group_sleep.look(raft, copy.now_ns())
+
+    def _arm_for_disk(self) -> None:
+        copy = self._member
+        if self._timer and not self._watches_disk:
+            copy.cancel(self._timer)
+            self._timer = 0
+        if not self._timer and (copy.saving.is_writing or copy.condition.disk_trouble):
+            self._watches_disk = True
+            self._due_ns = copy.now_ns() + STALLED_NS
+            self._timer = copy.after(STALLED_NS / 1e9, Tick())
+
+    def _arm_on_grid(self) -> None:
+        copy = self._member
+        now_ns = copy.now_ns()
+        if self._timer:
+            copy.cancel(self._timer)
+        self._due_ns = now_ns - now_ns % copy.heartbeat + copy.heartbeat
+        self._timer = copy.after((self._due_ns - now_ns) / 1e9, Tick())
+
+    def _may_tick(self, core: Core) -> bool:
+        return core.leadership is not None or (not self._is_patient and self._member.may_stand)
+
+    def _delays_election(self, now_ns: int, *, was_late: bool) -> bool:
+        """Wait for a leader whose process is busy, as well as for a slow disk."""
+        self._watches_disk = False
+        is_busy = self._member.delays.allow_for(now_ns, was_late=was_late)
+        return is_busy or super()._delays_election(now_ns, was_late=was_late)
+
+    def _leave_to_faster_disks(self, because: str) -> None:
+        self._member.wants_other_leader(because)
 
 
 class CopyParts(MemberParts):
@@ -194,7 +347,7 @@ class ShardCopy(CopyHost):
         self.machine = machine_name(self.shard, sharding.shards, is_keyed=_is_below_keyed_actor(self))
         self.committer: RecordCommitter = RecordCommitter(self)
         self.fetcher: BlockFetcher = BlockFetcher(self)
-        self.block_damage: BlockDamage = BlockDamage(self)
+        self.block_damage: BlockDamage = BlockDamage(self, self.repair, self.candidacy)
         self.storage: ShardStorage = ShardStorage(
             self.disk, self.machine, self.snapshot_bytes, self._cell.kernel.world, self.block_damage.on_found_by_merge
         )
@@ -306,8 +459,10 @@ class ShardCopy(CopyHost):
             self._done()
             return
         memory = self._folder.memory or self._folder.fresh(())
-        log = self.log.warning if message.keeps_files else self.log.info
-        log("copy_given_up" if message.keeps_files else "copy_removed", shard=self.shard, member=self._folder.identity)
+        if message.keeps_files:
+            self.log.warning("copy_given_up", shard=self.shard, member=self._folder.identity)
+        else:
+            self.log.info("copy_removed", shard=self.shard, member=self._folder.identity)
         memory = replace(memory, state="given up" if message.keeps_files else "removed")
         await self._restart_as(replace(memory, is_replaced=message.is_replaced))
 
@@ -367,10 +522,10 @@ class ShardCopy(CopyHost):
         # A leader falls asleep just after its last heartbeat, whose replies are no news.
         if self.group_sleep.is_asleep and not isinstance(message, HeartbeatReply):
             self.group_sleep.end()
-        if isinstance(message, TimeoutNow | RequestVote) and (
-            self.saving.is_full or not self.candidacy.may_heed(message)
-        ):
-            return
+        if isinstance(message, TimeoutNow | RequestVote):
+            may_take_part = not self.saving.is_full and self.candidacy.may_heed(message)
+            if not may_take_part:
+                return
         if isinstance(message, RequestVote) and self.delays.shields_leader(source, message):
             return
         self.core.receive(source, message, self.now_ns())
@@ -384,7 +539,7 @@ class ShardCopy(CopyHost):
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
         """Store a part of the leader's snapshot, when no other shard receives one. Raises `Refused`, `DiskFull`."""
         until_ns = self.now_ns() + int(TURN_S * 1e9)
-        while not self.placement.intake.may_receive(self.shard, self.now_ns()):
+        while not self.placement.intake.take_turn(self.shard, self.now_ns()):
             if self.now_ns() > until_ns:
                 raise Refused("this process receives the snapshot of another shard")
             await self.sleep(TURN_POLL_S)
@@ -399,7 +554,7 @@ class ShardCopy(CopyHost):
             self.after(0.0, DropReplaced())
             raise
         finally:
-            self.placement.intake.has_received(self.shard, len(message.data), is_done=wanted == message.size)
+            self.placement.intake.note_chunk(self.shard, len(message.data), is_done=wanted == message.size)
         return wanted
 
     # --- the files
@@ -534,9 +689,8 @@ class ShardCopy(CopyHost):
     @property
     def may_stand(self) -> bool:
         """Whether this copy may run for leader now."""
-        return (
-            not (self.saving.is_full or self.parts.snapshotter.is_installing or self.is_busy) and self.candidacy.is_free
-        )
+        is_occupied = self.saving.is_full or self.parts.snapshotter.is_installing or self.is_busy
+        return not is_occupied and self.candidacy.is_free
 
 
 def _is_below_keyed_actor(copy: ShardCopy) -> bool:

@@ -18,15 +18,15 @@ class SnapshotIntake:
         self._shard: int | None = None
         self._until_ns = 0
 
-    def may_receive(self, shard: int, now_ns: int) -> bool:
-        """Return whether a shard may store a chunk now."""
+    def take_turn(self, shard: int, now_ns: int) -> bool:
+        """Give a shard the turn to store chunks, and return True. Return False while another shard has the turn."""
         if self._shard not in (None, shard) and now_ns < self._until_ns:
             return False
         self._shard = shard
         self._until_ns = now_ns + CHUNK_NS
         return True
 
-    def has_received(self, shard: int, size: int, *, is_done: bool) -> None:
+    def note_chunk(self, shard: int, size: int, *, is_done: bool) -> None:
         """Note that a chunk was stored or refused. The last chunk ends the shard's turn."""
         self.received_size += size
         if is_done and self._shard == shard:

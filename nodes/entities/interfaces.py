@@ -1,9 +1,8 @@
 """The interfaces by which the parts of a copy, and those of a placement, reach their actor and each other.
 
-An actor creates its parts, so it imports them. The parts call each other in both directions, and are replaced when a
-copy opens its files again, so they find each other through the actor. They know that actor only as `CopyHost` or
-`PlacementHost`, and a neighbour only by the few calls that are listed here. So no two files import each other, and a
-part can be read without the others.
+An actor creates its parts, so it imports them. Parts that call each other in both directions find each other through
+the actor. They know that actor only as `CopyHost` or `PlacementHost`, and a neighbour only by the few calls that are
+listed here. So no two files import each other, and a part can be read without the others.
 
 The members of the two classes are declared for type checkers only: at run time, an annotation would declare a setting.
 """
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from .reports import CopyReport, Flaw, LeaderReport, ProcessReport
     from .storage import ShardStorage
     from .table import RowTable
+    from .verdicts import ShardTroubles
 
 M = TypeVar("M", bound="Message[Any]")
 Done = Callable[[], None]
@@ -49,7 +49,7 @@ class PlacementHost(Actor):
         memory: PlacementMemory
         setback: Setback | None
         intake: SnapshotIntake
-        troubles: TroubleCalls
+        troubles: ShardTroubles
         heartbeats: HeartbeatCalls
 
         @property
@@ -76,15 +76,12 @@ class CopyHost(Member[Raft]):
 
         parts: MemberCalls
         block_damage: DamageCalls
-        candidacy: CandidacyCalls
         committer: CommitterCalls
         condition: ConditionCalls
-        delays: DelayCalls
         fetcher: FetcherCalls
         group_sleep: SleepCalls
         pilot: PilotCalls | None
         records: RecordCalls
-        repair: RepairCalls
         replica: ReplicaCalls
 
         @property
@@ -120,7 +117,7 @@ class MemberCalls(Protocol):
 
 
 class RosterCalls(Protocol):
-    """The addresses of the other copies: see `addresses.py`."""
+    """The addresses of the other copies: see `copy.py`."""
 
     def node_of(self, identity: str) -> str: ...
     def ref_of(self, node: str) -> Ref[Any]: ...
@@ -133,15 +130,6 @@ class MergeCalls(Protocol):
     is_installing: bool
 
     def rewrite(self) -> None: ...
-
-
-class CandidacyCalls(Protocol):
-    """The rules for standing in an election: see `candidacy.py`."""
-
-    is_wary: bool
-    is_superseded: bool
-
-    def hold_back(self) -> None: ...
 
 
 class CommitterCalls(Protocol):
@@ -159,26 +147,16 @@ class ConditionCalls(Protocol):
     flaw: Flaw
     disk_trouble: DiskTrouble
 
-    @property
-    def damage(self) -> str: ...
-    @property
-    def oversize(self) -> str: ...
     def summary(self) -> CopyReport | None: ...
 
 
 class DamageCalls(Protocol):
-    """The damaged blocks of a copy: see `damage.py`."""
+    """The damaged blocks of a copy: see `repair.py`."""
 
     @property
     def warning(self) -> str: ...
     def on_found(self, block: RowBlock) -> bool: ...
     def on_changed(self) -> None: ...
-
-
-class DelayCalls(Protocol):
-    """The patience with a busy leader: see `delays.py`."""
-
-    def allow_for(self, now_ns: int, *, was_late: bool) -> bool: ...
 
 
 class FetcherCalls(Protocol):
@@ -193,9 +171,7 @@ class SleepCalls(Protocol):
     is_asleep: bool
     was_read: bool
 
-    def look(self, raft: Raft, now_ns: int) -> None: ...
     def follow(self, term: int, leader: str) -> bool: ...
-    def check(self, raft: Raft) -> None: ...
     def interrupt(self, *, has_lost_leader: bool = False) -> None: ...
     def wake_for_read(self, done: Done) -> Done: ...
 
@@ -254,20 +230,8 @@ class JoinerCalls(Protocol):
     first_index: int
 
 
-class RepairCalls(Protocol):
-    """The repair of damaged blocks from other copies: see `repair.py`."""
-
-    def begin(self) -> bool: ...
-
-
 class ReplicaCalls(Protocol):
     """The shard that runs at the leader: see `replica.py`."""
 
     @property
     def store(self) -> TermStore | None: ...
-
-
-class TroubleCalls(Protocol):
-    """The texts for callers of shards that do not answer: see `troubles.py`."""
-
-    def note_delay(self, shard: int, because: str) -> None: ...

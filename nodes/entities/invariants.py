@@ -7,6 +7,7 @@ rows are computed here from the committed log, without the code that merges.
 from __future__ import annotations
 
 import contextlib
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
@@ -21,6 +22,7 @@ from zactor.stateful.entities import rows
 from zactor.values.codec import decode_any
 
 from .copy import ShardCopy
+from .copyfolder import GIVEN_UP
 from .heartbeats import BEAT_NS
 from .records import PartJoiner
 from .reports import number_of
@@ -34,6 +36,12 @@ of their own."""
 
 SLEEP_ALONE_NS_MAX = 2_200_000_000
 """An election timeout, and time for a heartbeat that is still on its way and for a process that is late."""
+
+_ROW_START = re.compile(rb"\xc4(?P<size>.)(?=[es])", re.DOTALL)
+"""The header of a row key in msgpack, as journals and sorted files have it."""
+
+_NAMES_AN_ENTITY = re.compile(rb"e[^\0-\x1f]+\0\0[ -~]*|si\d\d\S* [0-9a-f]{32} .+")
+"""A row of an entity, or the entry of an idempotency key whose name was not hashed: see `entities.rows`."""
 
 
 class _ReadsRows:
@@ -191,7 +199,7 @@ class CopiesAreAtRest(_ReadsRows):
             for other in others:
                 if problem := _difference(other, first, "another copy"):
                     return f"a copy of {name} {problem}"
-            if count := sum(row[:1] == rows.OUTBOX for row in first):
+            if count := sum(1 for row in first if row.startswith(rows.OUTBOX)):
                 return f"{name} has {count} messages in its outboxes"
         return None
 
@@ -205,6 +213,37 @@ class EntitiesAreErased(_ReadsRows):
             if copies[0].runtime.is_keyed and (problem := _leftover(next(self.readable_rows(copies), {}))):
                 return f"{name} {problem}"
         return None
+
+
+class ErasedBytesAreGone:
+    """No file of a keyed node has a row of an erased entity, or an answer that was kept for its idempotency keys.
+
+    It holds when all keys were erased, and `erase_within` has passed. The folders that `state recover` has put aside
+    belong to the operator, and do not count. This searches the bytes of all files, whatever their format.
+    """
+
+    def see_folders(self, read: Callable[[Actor], dict[str, bytes]]) -> None:
+        """Take the function that returns the files of an actor."""
+        self._read = read
+
+    def __call__(self, actors: Mapping[str, Actor]) -> str | None:
+        """Describe the first bytes that are left."""
+        for name, copy in actors.items():
+            if isinstance(copy, ShardCopy) and copy.runtime.is_keyed:
+                for file, content in self._read(copy).items():
+                    if not file.startswith(GIVEN_UP) and (row := _row_of_an_entity(content)):
+                        return f"{name} still has {row!r} in its file {file}"
+        return None
+
+
+def _row_of_an_entity(content: bytes) -> bytes:
+    """Return the first row key in some bytes that names an entity, or b""."""
+    for start in _ROW_START.finditer(content):
+        size = ord(start["size"])
+        row = content[start.end() : start.end() + size]
+        if _NAMES_AN_ENTITY.fullmatch(row):
+            return row
+    return b""
 
 
 def _shards(actors: Actors) -> Iterator[tuple[str, list[ShardCopy]]]:
@@ -239,7 +278,8 @@ def _misplacement(copies: list[ShardCopy]) -> str:
 def _leftover(found: Rows) -> str:
     """Describe the rows that a shard without entities should not have, or return ""."""
     for row, value in found.items():
-        if row[:1] != rows.OWN or (row[1:2] == rows.STORED.encode() and decode_any(value)):
+        counts_entities = row.startswith(rows.OWN + rows.STORED.encode()) and decode_any(value)
+        if counts_entities or not row.startswith(rows.OWN):
             return f"still has the row {row!r}"
     sorts = (chr(row[len(rows.OWN)]) for row in found)
     letters = Counter(letter for letter in sorts if letter not in IDEMPOTENT + PARKED)

@@ -71,17 +71,20 @@ def _take_copies(rows: list[list[int]], zones: Sequence[str], new: int) -> None:
             gain = 0 if zones[old] == zones[new] else row_zones.count(zones[old]) - 1 - row_zones.count(zones[new])
             offers.setdefault((gain, old), []).append((shard, place))
     while True:
+        # A gain is how many fewer copies of the shard would share a zone. Without one, a move must even out the load.
         good = [(gain, old) for gain, old in offers if gain > 0 or (gain == 0 and load[old] > load[new] + 1)]
         if not good:
             return
         best = max([(gain, load[old]) for gain, old in good])
-        ranked = [
-            ((place == 0) == (leads[old] > leads[new] + 1), shard, place)
-            for gain, old in good
-            if (gain, load[old]) == best
-            for shard, place in offers[gain, old]
-            if new not in rows[shard]
-        ]
+        ranked = []
+        for gain, old in good:
+            if (gain, load[old]) != best:
+                continue
+            should_give_lead = leads[old] > leads[new] + 1
+            for shard, place in offers[gain, old]:
+                suits_leads = (place == 0) == should_give_lead  # the first place of a row leads
+                if new not in rows[shard]:
+                    ranked.append((suits_leads, shard, place))
         if not ranked:  # the new process has all those shards by now
             offers = {(gain, old): each for (gain, old), each in offers.items() if (gain, load[old]) != best}
             continue
@@ -100,8 +103,11 @@ def _spread_leaders(rows: list[list[int]], able: Collection[int]) -> None:
         for row in rows:
             led.get(row[0], []).append(row)
         fewest = min(map(len, led.values()), default=0)
-        busy = sorted((number for number in led if len(led[number]) > fewest + 1), key=lambda each: -len(led[each]))
-        if not any(_pass_on(led, number) for number in busy):
+        busy = [number for number in led if len(led[number]) > fewest + 1]
+        for number in sorted(busy, key=lambda each: -len(led[each])):
+            if _pass_on(led, number):
+                break  # `led` is outdated now
+        else:
             return
 
 

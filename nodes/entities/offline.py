@@ -69,35 +69,30 @@ def read_rows(
     With `own_first`, the rows of each shard itself come before its others, and the shards follow on each other. With
     a list `damage`, the entities that no copy has whole are left out, and their blocks are named there.
     """
-    machines = [machine_name(shard, shards, is_keyed=is_keyed) for shard in range(shards)]
-    shard_rows = [
-        _rows_of([_folder_of(each, shard) for each in folders], shard, name, own_first=own_first, damage=damage)
-        for shard, name in enumerate(machines)
-    ]
+    stored = _stored_shards(folders, shards, is_keyed=is_keyed)
+    shard_rows = [_rows_of(shard, own_first=own_first, damage=damage) for shard in stored]
     return itertools.chain(*shard_rows) if own_first else heapq.merge(*shard_rows)
 
 
 def read_own_rows(folders: Sequence[Path], shards: int, *, is_keyed: bool, sort: bytes = OWN) -> Iterator[Row]:
     """Yield only the rows of each shard itself, or of another `sort`, but no entities. Raises `Corrupt`."""
-    for shard in range(shards):
-        machine = machine_name(shard, shards, is_keyed=is_keyed)
-        yield from _rows_of([_folder_of(each, shard) for each in folders], shard, machine, only=sort)
+    for shard in _stored_shards(folders, shards, is_keyed=is_keyed):
+        yield from _rows_of(shard, only=sort)
 
 
 def damage_in(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[str]:
     """Yield what is wrong with each shard of which all copies in the folders of a node's processes are damaged."""
-    for shard in range(shards):
+    for shard in _stored_shards(folders, shards, is_keyed=is_keyed):
         found = ""
-        machine = machine_name(shard, shards, is_keyed=is_keyed)
-        for folder in (_folder_of(each, shard) for each in folders):
+        for folder in shard.folders:
             try:
-                if copy := _run(_open(folder, machine)):
+                if copy := _run(_open(folder, shard.machine)):
                     deque(_rows_in(folder, copy.table), 0)
                     found = ""
                     break
             except Corrupt as error:
-                found = f"shard {shard}: {finding_of(error).removeprefix(f'{folder}/')}"
-        if found and not _is_whole_together([_folder_of(each, shard) for each in folders], shard, machine):
+                found = f"shard {shard.number}: {finding_of(error).removeprefix(f'{folder}/')}"
+        if found and not _is_whole_together(shard):
             yield found
 
 
@@ -109,6 +104,20 @@ class _OfflineFiles:
 
 
 FILES = SHARD_FILES.provider(_OfflineFiles())
+
+
+class _StoredShard(NamedTuple):
+    """The folders of a shard in all processes. `machine` is the name that its journals must have."""
+
+    number: int
+    machine: str
+    folders: list[Path]
+
+
+def _stored_shards(processes: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[_StoredShard]:
+    for number in range(shards):
+        machine = machine_name(number, shards, is_keyed=is_keyed)
+        yield _StoredShard(number, machine, [_folder_of(each, number) for each in processes])
 
 
 def _is_own(row: Row) -> bool:
@@ -124,10 +133,10 @@ def _owner_of(row: Row) -> bytes:
     return owner
 
 
-def _is_whole_together(folders: list[Path], shard: int, machine: str) -> bool:
+def _is_whole_together(shard: _StoredShard) -> bool:
     """Return whether each row of a shard is whole in one of its copies."""
     try:
-        deque(_rows_of(folders, shard, machine), 0)
+        deque(_rows_of(shard), 0)
     except Corrupt:
         return False
     return True
@@ -182,13 +191,7 @@ class _StoredCopy(NamedTuple):
 
 
 def _rows_of(
-    folders: list[Path],
-    shard: int,
-    machine: str,
-    *,
-    own_first: bool = False,
-    damage: list[str] | None = None,
-    only: bytes = b"",
+    shard: _StoredShard, *, own_first: bool = False, damage: list[str] | None = None, only: bytes = b""
 ) -> Iterator[Row]:
     """Yield the rows of the copy with the most up-to-date log (Raft 5.4.1), with all of that log.
 
@@ -196,24 +199,27 @@ def _rows_of(
     """
     copies: list[_StoredCopy] = []
     unreadable = []
-    for folder in folders:
+    for folder in shard.folders:
         try:
-            copies += filter(None, [_run(_open(folder, machine))])
+            if copy := _run(_open(folder, shard.machine)):
+                copies.append(copy)
         except Corrupt as error:
             unreadable.append(f"{folder}: {finding_of(error)}")
     if not copies and not unreadable:
-        for folder in (each for each in folders if (each / FIRST_ROWS).exists()):  # the node was not founded yet
-            storage = ShardStorage(_ReadOnlyDisk(folder), machine)
-            _run(storage.use_first_rows())
-            return _rows_in(folder, storage.table, own_first=own_first, only=only)
-    best = max(copies, key=lambda copy: copy.progress, default=None)
-    voters = () if best is None else best.log.members.voters
-    if best is None or 2 * sum(copy.lineage == best.lineage for copy in copies) <= len(voters):
-        lack = "no copy" if best is None else f"no majority of its {len(voters)} copies"
-        raise Corrupt("; ".join([f"shard {shard} has {lack}", *unreadable]))
-    _apply(best, best.log.last_index)
+        for folder in shard.folders:
+            if (folder / FIRST_ROWS).exists():  # the node was not founded yet
+                storage = ShardStorage(_ReadOnlyDisk(folder), shard.machine)
+                _run(storage.use_first_rows())
+                return _rows_in(folder, storage.table, own_first=own_first, only=only)
+    if not copies:
+        raise Corrupt("; ".join([f"shard {shard.number} has no copy", *unreadable]))
+    best = max(copies, key=lambda copy: copy.progress)
     others = [copy for copy in copies if copy is not best and copy.lineage == best.lineage]
-    helpers = cache(lambda: [copy for copy in others if _catch_up(copy, best)])
+    voters = best.log.members.voters
+    if 2 * (1 + len(others)) <= len(voters):
+        raise Corrupt("; ".join([f"shard {shard.number} has no majority of its {len(voters)} copies", *unreadable]))
+    _apply(best, best.log.last_index)
+    helpers = cache(partial(_caught_up, others, best))  # only a damaged block needs them
     return _rows_in(best.folder, best.table, own_first=own_first, helpers=helpers, damage=damage, only=only)
 
 
@@ -224,14 +230,17 @@ def _apply(copy: _StoredCopy, last_index: int) -> None:
             copy.table.apply(changes)
 
 
-def _catch_up(copy: _StoredCopy, best: _StoredCopy) -> bool:
-    """Apply the entries that a copy shares with the best one. Return whether its rows fit that one's (`patches.py`)."""
-    least = max(copy.log.first_index, best.log.first_index) - 1
-    for index in range(min(copy.log.last_index, best.log.last_index), least - 1, -1):
-        if copy.log.term(index) == best.log.term(index):
-            _apply(copy, index)
-            return True
-    return False
+def _caught_up(others: list[_StoredCopy], best: _StoredCopy) -> list[_StoredCopy]:
+    """Apply the entries that each copy shares with the best one. Return those whose rows fit now (`patches.py`)."""
+    fitting = []
+    for copy in others:
+        least = max(copy.log.first_index, best.log.first_index) - 1
+        for index in range(min(copy.log.last_index, best.log.last_index), least - 1, -1):
+            if copy.log.term(index) == best.log.term(index):
+                _apply(copy, index)
+                fitting.append(copy)
+                break
+    return fitting
 
 
 def _read_block(path: Path, block: RowBlock) -> bytes:
@@ -298,9 +307,10 @@ def _rows_in(
                 begun = itertools.dropwhile(lambda row: row[0] < only, rows(only))
                 yield from itertools.takewhile(lambda row: row[0].startswith(only), begun)
                 return
+            rest = rows()
             if own_first:
-                yield from (row for row in rows(OWN) if _is_own(row))
-            rest = (row for row in rows() if not _is_own(row)) if own_first else rows()
+                yield from filter(_is_own, rows(OWN))
+                rest = itertools.filterfalse(_is_own, rest)
             yield from rest if damage is None else _whole_entities(rest, gaps)
         except Corrupt as error:
             raise Corrupt(f"{folder}/{error}") from None

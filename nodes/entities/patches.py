@@ -35,9 +35,11 @@ class BlockPatch(msgspec.Struct, frozen=True):
 
     def filled(self, rows: Mapping[bytes, bytes], gaps: Iterable[RowSpan]) -> BlockPatch:
         """Return the patch with the rows of another copy, which has `gaps` of its own."""
-        taken = {row: value for row, value in rows.items() if any(first <= row <= last for first, last in self.gaps)}
-        left = [span for theirs in gaps for ours in self.gaps if (span := overlap(ours, theirs))]
-        return msgspec.structs.replace(self, rows=self.rows | taken, gaps=sorted(left))
+        known = dict(self.rows)
+        for first, last in self.gaps:
+            known |= {row: value for row, value in rows.items() if first <= row <= last}
+        in_both = [overlap(ours, theirs) for theirs in gaps for ours in self.gaps]
+        return msgspec.structs.replace(self, rows=known, gaps=sorted(filter(None, in_both)))
 
 
 def overlap(one: RowSpan, other: RowSpan) -> RowSpan | None:
@@ -53,6 +55,9 @@ def without_entities(gaps: Iterable[RowSpan], heads: Iterable[bytes]) -> list[Ro
     """
     left = list(gaps)
     for head in heads:
-        parts = [(RowSpan(first, min(last, head[:-1])), RowSpan(max(first, head + END), last)) for first, last in left]
-        left = [span for both in parts for span in both if span.first <= span.last]
+        parts = []
+        for first, last in left:
+            parts.append(RowSpan(first, min(last, head[:-1])))
+            parts.append(RowSpan(max(first, head + END), last))
+        left = [span for span in parts if span.first <= span.last]
     return left

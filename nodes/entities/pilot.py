@@ -56,10 +56,8 @@ class GroupPilot:
         if not said.members or raft.leadership is not self.leadership:
             return None
         members = tuple(sorted({*raft.members.all, *raft.log.members_at(raft.commit_index).all}))
-        known = self.leadership.progress.items()
-        lags = {
-            name: raft.commit_index - each.match_index for name, each in known if each.match_index < raft.commit_index
-        }
+        behind_by = {name: raft.commit_index - each.match_index for name, each in self.leadership.progress.items()}
+        lags = {name: lag for name, lag in behind_by.items() if lag > 0}
         committed = raft.term, raft.commit_index
         return LeaderReport(raft.term, committed, members, said.wanted, said.behind, said.is_settled, lags)
 
@@ -161,16 +159,17 @@ class GroupPilot:
         unable = set(members.voters).difference(self._able())
         slow = {number for number, each in census.copies_of(shard).items() if each.disk and number != census.me}
         order = tuple(sorted(wanted, key=slow.__contains__)) if census.wanted else (census.me,)
+        lagging = [name for name in members.all if name not in current]
         return GroupView(
-            raft.me,
-            members.voters,
-            members.learners,
-            wanted,
-            rank_leaders(self._versions(), order, unable),
-            current,
-            frozenset([name for name in members.all if name not in current and self._is_void(name, now_ns)]),
-            frozenset([each.identity for each in copies if each.flaw and each.takes_part]),
-            tuple([each.identity for each in sound if each.identity not in members.all]),
+            me=raft.me,
+            voters=members.voters,
+            learners=members.learners,
+            wanted=wanted,
+            leaders=rank_leaders(self._versions(), order, unable),
+            current=current,
+            void=frozenset([name for name in lagging if self._is_void(name, now_ns)]),
+            damaged=frozenset([each.identity for each in copies if each.flaw and each.takes_part]),
+            offered=tuple([each.identity for each in sound if each.identity not in members.all]),
             is_new=not (memory.is_open or memory.has_rows),
         )
 
@@ -184,16 +183,14 @@ class GroupPilot:
             self._newer_mark = _CommitMark(now_ns, raft.commit_index)
         marked_ns, marked = self._older_mark
         # Under load, the way to a member takes many entries. Thesis 4.2.1: it has caught up if a round was short.
-        least = min(raft.commit_index - BEHIND_MAX, marked if now_ns - marked_ns < 3 * ROUND_NS else raft.commit_index)
-        found = [
-            name
-            for name, each in self.leadership.progress.items()
-            if each.state is ProgressState.REPLICATE
-            and each.heard_ns > since_ns
-            and each.match_index >= least
-            and each.match_index
-            and not census.state_of(self._copy.shard, name)
-        ]
+        was_short = now_ns - marked_ns < 3 * ROUND_NS
+        least = min(raft.commit_index - BEHIND_MAX, marked if was_short else raft.commit_index)
+        found = []
+        for name, each in self.leadership.progress.items():
+            answers = each.state is ProgressState.REPLICATE and each.heard_ns > since_ns
+            has_caught_up = each.match_index > 0 and each.match_index >= least
+            if answers and has_caught_up and not census.state_of(self._copy.shard, name):
+                found.append(name)
         return frozenset([*found, raft.me])
 
     def _is_void(self, name: str, now_ns: int) -> bool:
@@ -215,13 +212,14 @@ class GroupPilot:
         """Return the voters that can run the shard."""
         copy = self._copy
         census = self._census
-        copies = census.copies_of(copy.shard)
         full = copy.parts.disk_space.full_nodes
-        return [
-            each.identity
-            for number, each in copies.items()
-            if each.identity in self._raft.members.voters
-            and not (each.flaw or each.is_unfit or copy.parts.roster.node_of(each.identity) in full)
-            and not (number == census.me and self._has_given_up)
-            and (may_be_aside or not census.reports[number].is_aside)
-        ]
+        able = []
+        for number, each in census.copies_of(copy.shard).items():
+            if each.identity not in self._raft.members.voters or each.flaw or each.is_unfit:
+                continue
+            has_full_disk = copy.parts.roster.node_of(each.identity) in full
+            has_given_up = number == census.me and self._has_given_up
+            is_aside = census.reports[number].is_aside and not may_be_aside
+            if not (has_full_disk or has_given_up or is_aside):
+                able.append(each.identity)
+        return able

@@ -44,13 +44,11 @@ from .founding import (
 from .heartbeats import SendHeartbeats, SharedHeartbeat, SharedHeartbeats, StayAwake
 from .intake import SnapshotIntake
 from .interfaces import PlacementHost
-from .patience import RefusalPatience
 from .purges import CatchUpOnPurge, ProcessPurges
 from .reclaiming import Reclaimer, ResizeReserve
-from .recovery import plan_recovery
 from .replica import AppliedRows
 from .reports import ExchangeReports, ForgetLoss, GoOnAlone, ProcessReport
-from .troubles import ShardTroubles
+from .verdicts import RefusalPatience, ShardTroubles, plan_recovery
 
 MEMORY = "placement"
 
@@ -459,9 +457,10 @@ class ShardPlacement(PlacementHost):
             else:
                 self._due_ns.pop("failed", None)
             wanted = action or memory
-            is_lost = wanted.is_lost and not (wanted.is_open and census.wanted and not verdicts.awaited_here(census))
-            wanted = replace(wanted, is_lost=is_lost, zones=dict(census.zones) if wanted.genesis else wanted.zones)
-            wanted = replace(wanted, drained=tuple(sorted(self._drained)))
+            if wanted.is_lost and wanted.is_open and census.wanted and not verdicts.awaited_here(census):
+                wanted = replace(wanted, is_lost=False)  # all copies of this process are back
+            zones = dict(census.zones) if wanted.genesis else wanted.zones
+            wanted = replace(wanted, zones=zones, drained=tuple(sorted(self._drained)))
             if wanted != memory:
                 self._remember(wanted)
 
@@ -522,12 +521,21 @@ class ShardPlacement(PlacementHost):
         """Show the number of copies here, and a line for each shard led here that lags or moves."""
         if not self._is_running:
             return "reads its copies"
-        leaders = {shard: each.leader for shard, copy in self._living().items() if (each := copy.condition.summary())}
-        return verdicts.status_of(self.census, {shard: each.lags for shard, each in leaders.items() if each})
+        lags = {}
+        for shard, copy in self._living().items():
+            report = copy.condition.summary()
+            if report is not None and report.leader is not None:
+                lags[shard] = report.leader.lags
+        return verdicts.status_of(self.census, lags)
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
         """Name the shards that are stopped, that one more loss would stop, that move, or that are damaged here."""
-        found = self.troubles.warnings(self._living())
+        found = self.troubles.warnings(self._wary)
+        for shard, copy in self._living().items():
+            if copy.condition.damage:
+                found.setdefault("state_damaged", f"shard {shard}: {copy.condition.damage}")
+            if copy.has_group and copy.condition.oversize:
+                found.setdefault("shard_too_large", copy.condition.oversize)
         if "starting" in self._due_ns and "state_outdated" in found:
             found["starting"] = found.pop("state_outdated")
         return found
@@ -553,8 +561,10 @@ class ShardPlacement(PlacementHost):
     def may_go(self, message: MayGo, envelope: Envelope) -> ResizeVerdict:
         """Say whether processes can be emptied."""
         going = self.census.numbers_of(message.going)
-        if not going or not self._is_running:
-            return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
+        if not going:
+            return ResizeVerdict("yes")
+        if not self._is_running:
+            return ResizeVerdict("pass", "it starts")
         coming = self.census.numbers_of(message.coming)
         verdict = verdicts.may_go(self.census, going, coming)
         if verdict.word == "no":
@@ -565,8 +575,10 @@ class ShardPlacement(PlacementHost):
     async def let_go(self, message: LetGo) -> ResizeVerdict:
         """Move all copies away from these processes."""
         going = self.census.numbers_of(message.going) & self.census.names.keys()
-        if not going or not self._is_running:
-            return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
+        if not going:
+            return ResizeVerdict("yes")
+        if not self._is_running:
+            return ResizeVerdict("pass", "it starts")
         self._due_ns["leaving"] = self.now_ns() + PATIENCE_NS["leaving"]
         if going - self.census.leaving:
             self.census.leaving |= going
@@ -592,8 +604,10 @@ class ShardPlacement(PlacementHost):
     async def welcome(self, message: Welcome) -> ResizeVerdict:
         """Give these processes their share of the copies."""
         coming = self.census.numbers_of(message.coming)
-        if not coming or not self._is_running:
-            return ResizeVerdict("pass", "it starts") if coming else ResizeVerdict("yes")
+        if not coming:
+            return ResizeVerdict("yes")
+        if not self._is_running:
+            return ResizeVerdict("pass", "it starts")
         was_aside = self._due_ns.pop("aside", 0) if self.census.me in coming else 0
         if was_aside or coming & (self.census.leaving | self._drained):
             self.census.leaving -= coming
@@ -606,12 +620,13 @@ class ShardPlacement(PlacementHost):
     ) -> ResizeVerdict:
         """Return a verdict. One process describes the progress, with fresh numbers."""
         verdict = judge(self.census, numbers)
-        if verdict.word == "wait" and self.census.me != min(self.census.present.keys() - self.census.going, default=0):
+        if verdict.word != "wait":
+            return verdict
+        describer = min(self.census.present.keys() - self.census.going, default=0)
+        if self.census.me != describer:
             return ResizeVerdict("wait")
-        if verdict.word == "wait":
-            await self._refresh()
-            verdict = judge(self.census, numbers)
-        return verdict
+        await self._refresh()
+        return judge(self.census, numbers)
 
     @on(interleave=True)
     async def step_aside(self, message: StepAside, envelope: Envelope) -> ResizeVerdict:
@@ -628,7 +643,8 @@ class ShardPlacement(PlacementHost):
             self._due_ns["aside"] = self.now_ns() + PATIENCE_NS["aside"]
         self._review()
         # A leader that does not know of it yet could still hand a shard over to this process.
-        return verdict if verdict.word != "yes" or (was_aside and self._exchange.is_known) else ResizeVerdict("wait")
+        is_known = was_aside and self._exchange.is_known
+        return ResizeVerdict("wait") if verdict.word == "yes" and not is_known else verdict
 
     # --- erased entities
     @on(interleave=True)

@@ -1,9 +1,9 @@
 """The repair of damaged blocks: a copy asks the others for the missing rows, and the next merge writes those rows.
 
-Replacing a damaged copy as a whole is simpler, but fails when each copy has a bad block somewhere: no copy is a whole
-source, although every row exists. So the copy stays a member, and a leader goes on leading. Scans of a damaged block
-wait for the first answers. No merge ends while a copy that may have a missing row has not answered. `patches.py` says
-why the rows of another copy fit.
+Replacing a damaged copy as a whole is simpler, but turns two flipped bits, in two copies, into a lost majority. And it
+fails when each copy has a bad block somewhere: no copy is a whole source, although every row exists. So the copy stays
+a member, and a leader goes on leading. Scans of a damaged block wait for the first answers. No merge ends while a copy
+that may have a missing row has not answered. `patches.py` says why the rows of another copy fit.
 """
 
 from __future__ import annotations
@@ -13,14 +13,15 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from zactor.errors import Failure, Refused
+from zactor.errors import Corrupt, Failure, Refused
 from zactor.message import Message
 from zactor.replication.lineage import Lineage
 
 from .blocks import RowBlock, describe_damage
+from .candidacy import Candidacy
 from .census import Census
 from .interfaces import CopyHost
-from .patches import RowSpan
+from .patches import BlockPatch, RowSpan
 from .reports import number_of
 
 SLICE_SIZE = 1 << 20
@@ -85,6 +86,74 @@ class _EncodedRows(NamedTuple):
 
 
 _decode_rows = msgspec.msgpack.Decoder(SpanRows).decode
+
+
+class BlockDamage:
+    """Decides what becomes of the damaged blocks of one copy. It takes the mildest remedy that works:
+
+    1. The other copies give the rows of the block.
+    2. If they cannot be asked, the copy stops leading and is replaced.
+    3. If there is no other copy, only the keys of the block fail. The shard stops only for a *vital* block, without
+       which it cannot be loaded.
+    """
+
+    def __init__(self, copy: CopyHost, repair: BlockRepair, candidacy: Candidacy) -> None:
+        self._copy = copy
+        self._repair = repair
+        self._candidacy = candidacy
+
+    @property
+    def can_rejoin(self) -> bool:
+        """Whether the group has another voter, which may have the rows."""
+        raft = self._copy.raft
+        return raft is not None and any(name != raft.me for name in raft.members.voters)
+
+    def on_found(self, block: RowBlock) -> bool:
+        """Handle a damaged block that has no whole twin. Return whether other copies may have its rows."""
+        copy = self._copy
+        can_rejoin = self.can_rejoin
+        because = describe_damage(copy.table.file, block)
+        is_repaired = can_rejoin and self._repair.begin()
+        if block not in copy.table.patches:
+            copy.table.set_patch(block, BlockPatch({}, [block.span], is_awaited=is_repaired))
+            if can_rejoin:
+                rule = "other copies give its rows" if is_repaired else "it rejoins"
+            else:
+                rule = "the shard stops" if block.is_vital else "its keys fail, and no others"
+            copy.log.error("block_damaged", shard=copy.shard, because=because, rule=rule)
+        if not is_repaired:
+            if can_rejoin or block.is_vital:
+                copy.step_down(because)  # in its next term the shard cannot be loaded, and says why
+            if can_rejoin:
+                copy.condition.flaw = "damaged"
+                self._candidacy.hold_back()
+            copy.placement.note_change()
+        return can_rejoin
+
+    def on_found_by_merge(self, block: RowBlock) -> None:
+        """Stop a merge with `Corrupt` while the rows may still come: the new file would lack them for good."""
+        if self.on_found(block):
+            raise Corrupt(describe_damage(self._copy.table.file, block))
+
+    def on_changed(self) -> None:
+        """After a repair or a merge: let other copies lead while a vital block is missing here."""
+        copy = self._copy
+        if not copy.table.vital_loss:
+            return
+        if self.can_rejoin:
+            self._candidacy.hold_back()
+        copy.step_down(copy.table.vital_loss)
+
+    @property
+    def warning(self) -> str:
+        """The reason why some rows cannot be read, and what brings them back; or ""."""
+        table = self._copy.table
+        if not table.first_gap:
+            return ""
+        is_final = all(patch.is_final or block.is_lost for block, patch in table.patches.items())
+        may_come = self.can_rejoin and not is_final
+        remedy = "another copy gives them" if may_come else "they are erased, or a save is restored"
+        return f"{table.first_gap}; its keys fail until {remedy}"
 
 
 class BlockRepair:
@@ -161,9 +230,8 @@ class BlockRepair:
                 is_final = False
         table.set_patch(block, replace(patch, is_awaited=False, is_final=is_final or not patch.gaps))
         if not patch.gaps:
-            copy.log.info(
-                "block_repaired", shard=copy.shard, because=describe_damage(file, block), rows=len(patch.rows)
-            )
+            because = describe_damage(file, block)
+            copy.log.info("block_repaired", shard=copy.shard, because=because, rows=len(patch.rows))
 
     def _needs_this_file(self, name: str) -> bool:
         now_ns = self._copy.now_ns()
@@ -177,17 +245,15 @@ class BlockRepair:
         report = census.copies_of(copy.shard).get(number_of(name))
         if state or report is None or not report.gives_rows:
             return None
-        asked = copy.parts.roster.stamped(
-            FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index)
-        )
+        asked = FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index)
         try:
-            index, content = await self._slices(name, asked)
+            index, content = await self._slices(name, copy.parts.roster.stamped(asked))
         except Failure as error:
             if isinstance(error, Refused) and str(error).endswith(BEHIND):
                 self._behind_ns.setdefault(name, copy.now_ns())
             return None
         self._behind_ns.pop(name, None)
-        return _decode_rows(content) if await self._has_applied(index) else None
+        return _decode_rows(content) if await self._await_applied(index) else None
 
     async def _slices(self, name: str, asked: FetchRows) -> tuple[int, bytes]:
         copy = self._copy
@@ -201,7 +267,8 @@ class BlockRepair:
             content += (await copy.ask(target, more, timeout_s=ANSWER_S)).content
         return first.index, bytes(content)
 
-    async def _has_applied(self, index: int) -> bool:
+    async def _await_applied(self, index: int) -> bool:
+        """Wait a while for this copy to apply an entry, and return whether it has."""
         copy = self._copy
         until_ns = copy.now_ns() + CATCH_UP_NS
         while copy.records.whole_index < index and copy.now_ns() < until_ns:
@@ -226,7 +293,7 @@ class BlockRepair:
     async def _read(self, span: RowSpan, least_index: int) -> _EncodedRows:
         copy = self._copy
         table = self._copy.table
-        if not await self._has_applied(least_index):
+        if not await self._await_applied(least_index):
             raise Refused(f"{copy.ref.name} {BEHIND}")
         file = table.file
         reader = copy.storage.reader(table.file)

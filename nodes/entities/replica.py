@@ -92,9 +92,9 @@ class LeaderStore:
         """Return whether it is this shard's turn to commit. If not, queue for a turn, and call `on_turn` then."""
         if self._is_queued:
             return False
-        if (
-            self._has_turn or not self.is_open or not self._copy.records.is_idle
-        ):  # a further record joins the next batch
+        if self._has_turn or not self.is_open:
+            return True
+        if not self._copy.records.is_idle:  # a further record joins the next batch, and needs no turn
             return True
         self._is_queued = not self._pacer.ask(self._copy._cell.kernel, partial(self._on_turn, on_turn))
         return not self._is_queued

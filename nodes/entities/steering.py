@@ -112,8 +112,5 @@ def rank_leaders(versions: Mapping[str, int], wanted: tuple[int, ...], unable: C
     agreed = agreed_version(versions.values())
     places = Counter({number: len(wanted) - place for place, number in enumerate(wanted)})
     able = [name for name in versions if name not in unable]
-    return tuple(
-        sorted(
-            able, key=lambda name: (versions[name] > agreed, versions[name] < agreed, -places[number_of(name)], name)
-        )
-    )
+    able.sort(key=lambda name: (versions[name] > agreed, versions[name] < agreed, -places[number_of(name)], name))
+    return tuple(able)

@@ -123,10 +123,10 @@ class RowTable:
             self.vital_loss = self._find_vital_loss()
 
     def _find_vital_loss(self) -> str:
-        lost = (
-            block for block, patch in self.patches.items() if block.is_vital and patch.gaps and not patch.is_awaited
-        )
-        return next((describe_damage(self.file, block) for block in lost), "")
+        for block, patch in self.patches.items():
+            if block.is_vital and patch.gaps and not patch.is_awaited:
+                return describe_damage(self.file, block)
+        return ""
 
     def _gaps_of(self, block: RowBlock) -> list[RowSpan]:
         return without_entities(self.patches[block].gaps, cleared_in(block, self.cleared))
@@ -151,11 +151,10 @@ class RowTable:
             both.update(rows)
             gaps += filter(None, [overlap(gap, span) for gap in more])
         both.update({row: self.changes[row] for row in self._in_order().irange(span.first, span.last)})
-        return {
-            row: value
-            for row, value in both.items()
-            if value is not None and span.first <= row <= span.last and not any(a <= row <= z for a, z in gaps)
-        }, gaps
+        present = {row: value for row, value in both.items() if value is not None and span.first <= row <= span.last}
+        for first, last in gaps:
+            present = {row: value for row, value in present.items() if not first <= row <= last}
+        return present, gaps
 
     # --- changes
     def apply(self, changes: RowChanges) -> None:
@@ -282,7 +281,9 @@ class RowTable:
             number += 1
 
     def _check_gaps(self, block: RowBlock, start: bytes, end: bytes) -> None:
-        for gap in () if self.patches[block].is_awaited else self._gaps_of(block):
+        if self.patches[block].is_awaited:
+            return
+        for gap in self._gaps_of(block):
             if gap.first < end and start <= gap.last:
                 raise DamagedRows(describe_damage(self.file, block, gap), gap.first, gap.last)
 
@@ -315,9 +316,9 @@ class RowTable:
         while number < len(self.blocks) and self.blocks[number].first < end and count > 0 and size < FETCH_SIZE_MAX:
             block = self.blocks[number]
             yield block
-            number = number + 1
-            count = count - block.count
-            size = size + block.size
+            number += 1
+            count -= block.count
+            size += block.size
 
     def rows(
         self,

@@ -1,22 +1,28 @@
-"""Verdicts, warnings and status lines about a node, for `up`, operators and callers. Pure: from the census."""
+"""What a process says about its node, to callers, `ps`, `up` and `state recover`. Pure: all follows from the census."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping
+from typing import NamedTuple
 
+from zactor.errors import Refused
+from zactor.replication.lineage import next_lineage
 from zactor.replication.resizing import ResizeVerdict
 from zactor.stateful.entities.copies import CopyStatus, ShardStatus
+from zactor.values.phrases import plural
 
 from .census import Census
 from .founding import is_all_lost, obstacle
-from .reports import number_of
+from .reports import GoOnAlone, number_of
+
+REFUSAL_NS = 5 * 10**9
+"""The time that an election or a start gets before a command is refused."""
 
 
 def shards_text(shards: Iterable[int]) -> str:
     """Return `shard 3` or `shards 3, 7`."""
     numbers = [str(shard) for shard in sorted(shards)]
-    noun = "shards" if len(numbers) > 1 else "shard"
-    return f"{noun} {', '.join(numbers)}"
+    return f"{plural(len(numbers), 'shard')} {', '.join(numbers)}"
 
 
 def why_closed(census: Census) -> str:
@@ -36,15 +42,13 @@ def trouble_of(census: Census, shard: int) -> str:
     if census.has_majority(shard):
         electing = disk_trouble(census, shard) or f"shard {shard} of {census.node} elects a leader"
         return "" if census.leader_of(shard) else electing
-    states = {number_of(name): census.state_of(shard, name) for name in census.voters_of(shard)}
-    states = states or dict.fromkeys(census.silent_ns, "down")
-    states |= {number: each.flaw for number, each in census.copies_of(shard).items() if not each.takes_part}
-    states |= {number: f"damaged ({each.loss})" for number, each in census.copies_of(shard).items() if each.loss}
-    facts = [
-        f"{census.name(number)} is missing" if state == "down" else f"the copy of {census.name(number)} is {state}"
-        for number, state in sorted(states.items())
-        if state
-    ]
+    states = _states_of_copies(census, shard)
+    facts = []
+    for number, state in sorted(states.items()):
+        if state == "down":
+            facts.append(f"{census.name(number)} is missing")
+        elif state:
+            facts.append(f"the copy of {census.name(number)} is {state}")
     lack = "has no majority of its copies" if len(states) > 1 and census.copies > 1 else "has no copy that can serve"
     recover = f"zactor state recover {census.node}"
     if "down" in states.values():
@@ -54,6 +58,18 @@ def trouble_of(census: Census, shard: int) -> str:
     else:
         fix = f"put the folder back, restore a save, or begin it empty: {recover} --empty"
     return f"shard {shard} of {census.node} {lack}: {', '.join(facts) or 'its folder was lost'}; {fix}"
+
+
+def _states_of_copies(census: Census, shard: int) -> dict[int, str]:
+    """Return why each voter of a shard cannot take part, or "", by process. If no voter is known, the silent count."""
+    states = {number_of(name): census.state_of(shard, name) for name in census.voters_of(shard)}
+    states = states or dict.fromkeys(census.silent_ns, "down")
+    for number, copy in census.copies_of(shard).items():
+        if copy.loss:
+            states[number] = f"damaged ({copy.loss})"
+        elif not copy.takes_part:
+            states[number] = copy.flaw
+    return states
 
 
 def disk_trouble(census: Census, shard: int) -> str:
@@ -110,7 +126,8 @@ def warnings_of(census: Census, wary: Collection[int]) -> dict[str, str]:
     at_risk = [shard for shard in weak if _is_at_risk(census, shard, weak[shard])]
     if at_risk:
         away = census.listing(number for shard in at_risk for number in weak[shard])
-        found["quorum_at_risk"] = f"{f'without {away}, ' if away else ''}one more loss stops {shards_text(at_risk)}"
+        without = f"without {away}, " if away else ""
+        found["quorum_at_risk"] = f"{without}one more loss stops {shards_text(at_risk)}"
     late = sorted({*awaited_here(census), *wary})
     if late:
         is_lost = me.is_lost or any(shard in stopped and not census.silent_ns for shard in late)
@@ -132,7 +149,48 @@ def warnings_of(census: Census, wary: Collection[int]) -> dict[str, str]:
 def _is_at_risk(census: Census, shard: int, weak: set[int]) -> bool:
     """Return whether one more loss would stop a shard that is meant to survive a loss."""
     voters = len(census.voters_of(shard))
-    return 2 * (voters - len(weak) - 1) <= voters and (census.copies > 2 or (census.copies > 1 and bool(weak)))
+    would_stop = 2 * (voters - len(weak) - 1) <= voters
+    # Two copies never survive a loss. So they get the warning only when one is weak already.
+    return would_stop and (census.copies > 2 or (census.copies == 2 and bool(weak)))
+
+
+class ShardTroubles:
+    """The troubles that one process knows of. `for_callers` gets a text for each shard that does not answer.
+
+    Callers ask for these reasons often, and `ps` each second. So the texts are made when the census changes, and kept.
+    """
+
+    def __init__(self, census: Census, for_callers: dict[int, str]) -> None:
+        self._census = census
+        self._for_callers = for_callers
+        self._delays: dict[int, str] = {}  # by shard: the work that keeps the leader busy
+        self._warnings: dict[str, str] | None = {"state_outdated": "it reads its copies"}
+
+    def note_delay(self, shard: int, because: str) -> None:
+        """Note the work that keeps the leader of a shard busy; "" when the work is over."""
+        if self._delays.get(shard, "") != because:
+            self._delays[shard] = because
+            self.renew()
+
+    def renew(self) -> None:
+        """Make the texts again, after a change of the census."""
+        census = self._census
+        self._for_callers.clear()
+        closed = "" if census.reports[census.me].is_open else why_closed(census)
+        for shard in range(census.shards):
+            # The only process of a node is ready when each shard serves, or has a trouble that lasts.
+            is_told = len(census.names) > 1 or is_stopped(census, shard)
+            lack = (closed or trouble_of(census, shard)) if is_told else ""
+            text = self._delays.get(shard) or lack or disk_trouble(census, shard)
+            if text:
+                self._for_callers[shard] = text
+        self._warnings = None
+
+    def warnings(self, wary: Collection[int]) -> dict[str, str]:
+        """Return the early warnings that follow from the census. See `warnings_of`."""
+        if self._warnings is None:
+            self._warnings = warnings_of(self._census, wary)
+        return dict(self._warnings)
 
 
 # --- for `ps`
@@ -188,9 +246,8 @@ def _progress(census: Census, shards: Collection[int]) -> str:
     first = describe(census, min(shards))
     received = sum(report.received for report in census.present.values())
     lag = max([copy.lag for copy in first.copies], default=0)
-    detail = first.trouble or " ".join(
-        filter(None, [f"shard {first.shard}", first.move, f"lacks {lag} entries" if lag else ""])
-    )
+    facts = [f"shard {first.shard}", first.move, f"lacks {lag} entries" if lag else ""]
+    detail = first.trouble or " ".join(filter(None, facts))
     sent = f", {received >> 20} MiB received" if received >> 20 else ""
     return f"{len(shards)} of {census.shards} shards are not done ({detail}{sent})"
 
@@ -266,3 +323,68 @@ def step_aside(census: Census) -> ResizeVerdict:
         elif found is None or (number_of(found.copy.identity) == me and voters - weak - {me}):
             waits.append(shard)
     return ResizeVerdict("wait", _progress(census, waits)) if waits else ResizeVerdict("yes")
+
+
+class _Waiting(NamedTuple):
+    since_ns: int
+    last_asked_ns: int
+
+
+class RefusalPatience:
+    """Refuses `up` or `restart` only for an obstacle that lasts.
+
+    During an election or a start, a shard looks as if it had no majority. A refusal at once would make commands fail by
+    chance. Waiting for ever would hide a process that is really gone. So the answer is `wait` for a while, and then
+    `no`. A new command is a new asker, and gets the whole time again.
+    """
+
+    def __init__(self) -> None:
+        self._askers: dict[Hashable, _Waiting] = {}
+
+    def answer(self, verdict: ResizeVerdict, obstacle: str, asker: Hashable, now_ns: int) -> ResizeVerdict:
+        """Return the answer for an asker. A verdict with the word `obstacle` becomes `wait` first, and `no` later."""
+        self._askers = {name: each for name, each in self._askers.items() if now_ns - each.last_asked_ns < REFUSAL_NS}
+        since_ns = self._askers.pop(asker, _Waiting(now_ns, now_ns)).since_ns
+        if verdict.word != obstacle:
+            return verdict
+        if now_ns - since_ns >= REFUSAL_NS:
+            return ResizeVerdict("no", verdict.text)
+        self._askers[asker] = _Waiting(since_ns, now_ns)
+        return ResizeVerdict("wait", verdict.text)
+
+
+# --- for `zactor state recover`
+class ShardRecovery(NamedTuple):
+    """The order for the process from whose copy a shard goes on, and a line for the operator."""
+
+    process: int
+    order: GoOnAlone
+    line: str
+
+
+def plan_recovery(census: Census, wall_ns: int, *, may_be_empty: bool) -> list[ShardRecovery]:
+    """Choose the most advanced copy of each shard without a majority. Raises `Refused`."""
+    plan = []
+    empty = []
+    for shard in range(census.shards):
+        if census.has_majority(shard):
+            continue
+        copies = census.copies_of(shard)
+        lineage = next_lineage(max([copy.lineage for copy in copies.values()], default=()), wall_ns)
+        known = [(copy.lineage, copy.progress, number) for number, copy in copies.items() if copy.progress > (0, 0)]
+        if known:
+            _, (_, index), number = max(known)
+            line = f"goes on from the copy of {census.name(number)}, at entry {index}; what only others had is lost"
+        else:
+            empty.append(shard)
+            wanted = census.wanted[shard] if census.wanted else ()
+            number = next((each for each in wanted if each in census.present), census.me)
+            line = f"begins empty in {census.name(number)}"
+        plan.append(ShardRecovery(number, GoOnAlone(shard=shard, lineage=lineage), f"shard {shard} {line}"))
+    if empty and not may_be_empty:
+        start = f"start {census.listing(census.silent_ns)}, " if census.silent_ns else ""
+        raise Refused(
+            f"nothing was changed: no process that answers has a copy of {shards_text(empty)} of {census.node}; "
+            f"{start}restore a save, or give up those entities with: zactor state recover {census.node} --empty"
+        )
+    return plan

@@ -218,9 +218,8 @@ class StepLimiter(Actor, durable=True):
         paused = "; paused" if ledger.pauses.is_paused(None) else ""
         lines = [f"{ledger.permit_count:,}{most} permits, {ledger.waiting_count:,} waiting{rate}{paused}"]
         for name, holder in sorted(ledger.holders.items()):
-            lines.append(
-                f"{name}: {len(holder.permits):,} permits, {len(holder.waiters) + holder.row.waiting:,} waiting"
-            )
+            waiting_count = len(holder.waiters) + holder.row.waiting
+            lines.append(f"{name}: {len(holder.permits):,} permits, {waiting_count:,} waiting")
         return "\n".join(lines)
 
     def limit_counts(self) -> dict[str, int]:
@@ -232,14 +231,15 @@ class StepLimiter(Actor, durable=True):
         """Return the pauses and some holds for `ps`. A hold has `until_ns`, by the wall clock."""
         ledger = self._ledger()
         rows = sorted(ledger.pauses.rows.values(), key=lambda row: row.name)
-        shown = [row for row in rows if row.is_paused] + [row for row in rows if not row.is_paused][:HOLDS_SHOWN]
+        pauses = [row for row in rows if row.is_paused]
+        holds = [row for row in rows if not row.is_paused]
         return [
             {
                 "key": row.key,
                 "waiting": ledger.waiting_count_of(row.key),
                 "until_ns": None if row.is_paused else self.changed_wall_ns + row.held_until_ns - self.changed_ns,
             }
-            for row in shown
+            for row in pauses + holds[:HOLDS_SHOWN]
         ]
 
     def _drop_dead_holders(self, ledger: PermitLedger, process: LimitProcess, but: str = "") -> None:

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, is_frame_whole, read_index
-from nodes.entities.damage import BlockDamage
 from nodes.entities.fetching import BlockFetcher
 from nodes.entities.patches import BlockPatch
+from nodes.entities.repair import BlockDamage
 from nodes.entities.storage import READS, BlockReader, ShardStorage
 from nodes.entities.table import RowTable
 from tests.nodes.entities.test_table import MACHINE, Copy
@@ -105,7 +105,7 @@ class Host:
         self.placement = SimpleNamespace(note_change=list)
         self.storage = SimpleNamespace(reader=lambda _file, size: BlockReader(self._read, size))
         self.store = SimpleNamespace(is_open=True)
-        self.block_damage = BlockDamage(self)
+        self.block_damage = BlockDamage(self, self.repair, self.candidacy)
 
     async def _read(self, offset: int, size: int) -> bytes:
         self.meanwhile()

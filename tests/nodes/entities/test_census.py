@@ -9,8 +9,8 @@ import pytest
 from nodes.entities import verdicts
 from nodes.entities.census import EMPTYING_NS, Census
 from nodes.entities.intake import CHUNK_NS, SnapshotIntake
-from nodes.entities.patience import REFUSAL_NS, RefusalPatience
 from nodes.entities.reports import number_of
+from nodes.entities.verdicts import REFUSAL_NS, RefusalPatience
 from tests.nodes.entities.censuses import REPAIR_NS, VOTERS, A, B, C, D, census_with, copy, leading, led, report
 from zactor.replication.resizing import ResizeVerdict
 
@@ -232,15 +232,15 @@ def test_a_command_is_refused_only_for_an_obstacle_that_it_has_met_all_the_time(
 
 def test_a_shard_receives_its_snapshot_alone_until_the_end_or_a_silence() -> None:
     intake = SnapshotIntake()
-    assert intake.may_receive(0, 0)
-    assert intake.may_receive(0, 5)
+    assert intake.take_turn(0, 0)
+    assert intake.take_turn(0, 5)
 
-    intake.has_received(0, 1, is_done=False)
-    intake.has_received(1, 1, is_done=True)
-    assert not intake.may_receive(1, CHUNK_NS + 4)
-    assert intake.may_receive(1, CHUNK_NS + 5)
-    intake.has_received(1, 1, is_done=True)
-    assert intake.may_receive(0, CHUNK_NS + 5)
+    intake.note_chunk(0, 1, is_done=False)
+    intake.note_chunk(1, 1, is_done=True)
+    assert not intake.take_turn(1, CHUNK_NS + 4)
+    assert intake.take_turn(1, CHUNK_NS + 5)
+    intake.note_chunk(1, 1, is_done=True)
+    assert intake.take_turn(0, CHUNK_NS + 5)
 
 
 def test_a_layout_waits_for_the_zone_of_each_process_that_is_not_given_up() -> None:

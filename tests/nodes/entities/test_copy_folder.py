@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from nodes.entities.addresses import ANY_COPY, CopyRoster
+from nodes.entities.copy import ANY_COPY, CopyRoster
 from nodes.entities.copyfolder import COPY, CopyFolder, CopyMemory, write_note
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from zactor.message import Ref

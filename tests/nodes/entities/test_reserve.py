@@ -6,8 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from nodes.entities.reclaiming import PAGE_SIZE, Reclaimer
-from nodes.entities.reserve import MARGIN_MIN, PORTIONS
+from nodes.entities.reclaiming import MARGIN_MIN, PAGE_SIZE, PORTIONS, Reclaimer
 from nodes.entities.table import RowTable
 from tests.nodes.raft.disks import run
 from zactor.errors import DiskFull
