@@ -88,7 +88,7 @@ class LeaderStore:
         if self._table.fetched and self.is_open:
             self._table.fetched.clear()
 
-    def may_keep(self, on_turn: Callable[[], None]) -> bool:
+    def ask_to_keep(self, on_turn: Callable[[], None]) -> bool:
         """Return whether it is this shard's turn to commit. If not, queue for a turn, and call `on_turn` then."""
         if self._is_queued:
             return False

@@ -72,7 +72,7 @@ def test_a_shard_queues_once_keeps_its_turn_for_one_record_and_needs_none_behind
         turns, verdicts = [], []
 
         def ask(*stores):
-            verdicts.append([store.may_keep(partial(turns.append, store.shard)) for store in stores])
+            verdicts.append([store.ask_to_keep(partial(turns.append, store.shard)) for store in stores])
 
         def commit():
             ask(first, second, second)

@@ -32,7 +32,7 @@ class MemoryStore:
     def release(self):
         self._fetched.clear()
 
-    def may_keep(self, on_turn):
+    def ask_to_keep(self, on_turn):
         if self._rng.random() < 0.3:
             wake(self._actor, on_turn)
             return False

@@ -606,7 +606,7 @@ def test_a_shard_that_waits_for_its_turn_answers_nothing_and_then_commits_all_in
     virtual.run(5)
     store, turns = world.store("ada"), []
     store.is_held = True
-    store.may_keep = turns.append
+    store.ask_to_keep = turns.append
     answers = []
     for message in (Add(item="milk"), Items(), Add(item="rum")):
         answers.append(virtual.start_ask("carts:ada", message))
@@ -615,7 +615,7 @@ def test_a_shard_that_waits_for_its_turn_answers_nothing_and_then_commits_all_in
     assert virtual._leader("carts:ada").durable.shards[store.shard].is_syncing
 
     if ending == "its turn":
-        store.may_keep = lambda _on_turn: True
+        store.ask_to_keep = lambda _on_turn: True
         turns[-1]()
     else:
         virtual.tell("carts:ada", Fill(rows=RECORD_SIZE // 50_000 + 1, size=50_000))

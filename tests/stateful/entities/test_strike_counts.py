@@ -93,7 +93,7 @@ def test_a_message_that_has_killed_two_processes_does_not_reach_the_third(number
         victim.start()
 
     assert not last.strikes.may_try("client", number)
-    assert not last.strikes.is_in_doubt("client", number)
+    assert not last.strikes.hold_if_in_doubt("client", number)
     assert last.strikes.may_try("client", 8)
     assert last.strikes.may_try("another", number)
 
@@ -115,10 +115,10 @@ def test_after_one_strike_a_leader_waits_a_while_for_the_process_that_is_away(re
     first.die_in(7)
     first.start()
     second.die_in(7)
-    assert not leader.strikes.is_in_doubt("client", 8)
-    assert leader.strikes.is_in_doubt("client", 7)
+    assert not leader.strikes.hold_if_in_doubt("client", 8)
+    assert leader.strikes.hold_if_in_doubt("client", 7)
     leader.deliver()
-    assert leader.strikes.is_in_doubt("client", 7)
+    assert leader.strikes.hold_if_in_doubt("client", 7)
     wakes = leader.wakes
 
     if returns:
@@ -127,7 +127,7 @@ def test_after_one_strike_a_leader_waits_a_while_for_the_process_that_is_away(re
         leader.now_ns += DOUBT_NS
     leader.deliver()
 
-    assert (leader.strikes.is_in_doubt("client", 7), leader.wakes) == (False, wakes + 1)
+    assert (leader.strikes.hold_if_in_doubt("client", 7), leader.wakes) == (False, wakes + 1)
     assert leader.strikes.may_try("client", 7) is not returns
 
 
@@ -153,7 +153,7 @@ def test_blocking_is_a_strike_only_if_it_can_depose_a_leader(way, copies, span_n
     for session, each_ns in (("earlier", 0), ("client", span_ns)):
         assert getattr(leader.strikes, way)(session, 7)
         leader.now_ns += each_ns
-        leader.strikes.has_ended()
+        leader.strikes.note_end()
 
     for process in group:
         assert process.strikes.mark_unless_suspect("earlier", 7)

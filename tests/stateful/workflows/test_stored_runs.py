@@ -79,10 +79,11 @@ def test_a_full_run_leaves_out_only_new_results_and_answers(monkeypatch: pytest.
 
 def test_a_cancellation_overtakes_all_arrivals_once_and_leaves_their_order() -> None:
     backlog = Backlog(Arrived(NOW_NS, each) for each in (result("a"), result("b")))
-    assert not backlog.advance_cancellation()
+    assert not backlog.has_cancellation
     backlog.extend([Arrived(NOW_NS, CancelArrival())] * 2)
 
-    assert backlog.advance_cancellation()
+    assert backlog.has_cancellation
+    backlog.advance_cancellation()
 
     assert [each.arrival for each in backlog] == [CancelArrival(), result("a"), result("b")]
 

@@ -9,23 +9,26 @@ the asker still waits.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from zactor.kernel.addresses import NotYet
-
-if TYPE_CHECKING:
-    from zactor.stateful.durable.state_store import DurableRequest
-    from zactor.stateful.entities.shard import Shard
+from zactor.stateful.durable.shell import DurableShell
+from zactor.stateful.durable.state_store import DurableRequest
+from zactor.stateful.entities.store import CallLater
 
 HOLD_NS = 3_600_000_000_000
 """The longest time for which an ask is held."""
 
 
 class WaitingAskers:
-    """The waiting asks of one shard, by the key of the asked entity."""
+    """The waiting asks of one shard, by the key of the asked entity. `take_again` has asks handled again."""
 
-    def __init__(self, shard: Shard) -> None:
-        self._shard = shard
+    def __init__(
+        self, shell: DurableShell, later: CallLater, take_again: Callable[[list[DurableRequest]], None]
+    ) -> None:
+        self._shell = shell
+        self._later = later
+        self._take_again = take_again
         self._requests: dict[str, list[DurableRequest]] = {}
         self._has_alarm = False
 
@@ -33,17 +36,17 @@ class WaitingAskers:
         """Hold an ask."""
         waiting = self._requests.setdefault(request.key, [])
         waiting.append(request)
-        if not len(waiting) & (len(waiting) - 1):  # whenever their number has doubled: callers that poll leave many
-            now_ns = self._shard.cell.kernel.now_ns
+        if len(waiting).bit_count() == 1:  # whenever their number has doubled: callers that poll leave many
+            now_ns = self._shell.cell.kernel.now_ns
             waiting[:] = [each for each in waiting if each.mail.ask is not None and each.mail.ask.deadline_ns > now_ns]
         if not self._has_alarm:
             self._has_alarm = True
-            self._shard.later(HOLD_NS, self._give_back)
+            self._later(HOLD_NS, self._give_back)
 
     def wake(self, key: str) -> None:
         """Have the asks for an entity handled again."""
         if key in self._requests:
-            self._shard.take_again(self._requests.pop(key))
+            self._take_again(self._requests.pop(key))
 
     def take_all(self) -> list[DurableRequest]:
         """Remove and return all asks."""
@@ -54,4 +57,4 @@ class WaitingAskers:
     def _give_back(self) -> None:
         self._has_alarm = False
         for request in self.take_all():
-            self._shard.shell.answer(request.mail.ask, None, NotYet("ask again"))
+            self._shell.answer(request.mail.ask, None, NotYet("ask again"))

@@ -12,12 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.cli.common import (
-    FAILED,
-    OK,
-    say,
-    to_json,
-)
+from zactor.cli.common import FAILED, OK, say, to_json
 from zactor.cli.replaying import (
     ENTITY_REPLAYS,
     ReplayRequest,
@@ -93,7 +88,8 @@ def _stays(where: Path, address: str) -> tuple[list[EntityStay], int]:
     stays: list[EntityStay] = []
     for recording in recordings_with(where, node, is_group=True):
         stays += stays_of(recording, address)
-        code = FAILED if recording.damage else code
+        if recording.damage:
+            code = FAILED
         for text in damage_lines(recording):
             say(text)
     if not stays:
@@ -114,7 +110,9 @@ def _not_in(stays: list[EntityStay], address: str, message: str) -> UserError:
 
 def _state_of_run(entity: Entity) -> str:
     """Return a run as `state get` shows it, or "" for another entity."""
-    run = run_of(entity.key, entity.entries) if isinstance(entity.actor, Workflow) and entity.is_stored else None
+    if not isinstance(entity.actor, Workflow) or not entity.is_stored:
+        return ""
+    run = run_of(entity.key, entity.entries)
     return "" if run is None else msgspec.json.format(to_json(plain(described(run))))
 
 

@@ -448,7 +448,10 @@ class Entity(DurableContext):
             if self.timers.changes:
                 size += sum(map(_size_of, self.timers.changes.values()))
             size_max = runtime.entity_size_max or ENTITY_SIZE_MAX
-            if size > size_max and size > self.size and (size := size - feed_size(entries)) > size_max:
+            may_be_too_large = size > size_max and size > self.size  # an entity above the limit may shrink
+            if may_be_too_large:
+                size -= feed_size(entries)  # only now, since this reads all entries
+            if may_be_too_large and size > size_max:
                 entries.timer_classes.clear()
                 self._is_erasing = True  # `_undo` then drops the object, which the entries have followed already
                 most = f"an entity may have {size_max >> 20} MiB"

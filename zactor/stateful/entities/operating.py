@@ -192,7 +192,7 @@ class ShardOperating:
         slots = slots_of(shard.store.shard, shards)
         unsent = sum(map(len, shard.shell.delivery.outboxes.values()))
         numbers = shard.active, shard.stored.total, len(shard.shell.parked.numbers), unsent
-        has_runs = hasattr(shard.cell.kind, "_declare_handlers")
+        has_runs = self._runtime.has_runs
         return ShardCounts(shard.store.shard, shards, (slots.start, slots.stop), self._runtime.name, *numbers, has_runs)
 
 

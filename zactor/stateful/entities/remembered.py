@@ -113,7 +113,8 @@ class RememberedMessages:
             first, last = spans[each.publisher]
             number = each.mail.id
             is_usual = each.previous and first <= number and number >> SEQUENCE_BITS == last >> SEQUENCE_BITS
-            if number > last if is_usual else progress.is_open(each.publisher, each.mail, each.previous):
+            is_open = number > last if is_usual else progress.is_open(each.publisher, each.mail, each.previous)
+            if is_open:
                 messages.append(each)
             else:
                 self.last_gone[each.publisher] = number

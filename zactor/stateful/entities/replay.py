@@ -267,7 +267,8 @@ class EntityReplay(EntityTap):
 
     def _look_at(self, message: Message[object], each: EntityInput) -> None:
         """Stop at the wanted message. The user may name the id of the call, or of the router's attempt."""
-        is_wanted = self._stop_at in (each.id, each.ask and each.cause) if self._stop_at else self._debugger is not None
+        ids = (each.id, each.cause) if each.ask else (each.id,)
+        is_wanted = self._stop_at in ids if self._stop_at else self._debugger is not None
         if is_wanted and not self.has_stopped:
             self.has_stopped = True
             if self._debugger is None:
@@ -338,8 +339,8 @@ class EntityReplay(EntityTap):
 
     input = output
 
-    def was_full(self, target: str, count: int) -> bool:
-        """Return whether, in the recording, an outbox refused this message of the running handler."""
+    def repeat_refusal(self, target: str, count: int) -> bool:
+        """If an outbox refused this message of the running handler in the recording, add that deed and return True."""
         is_full = ("full", target, "", count) in (self._input.deeds or ())
         if is_full:
             self.add("full", target, "", count)
@@ -392,8 +393,12 @@ class EntityReplay(EntityTap):
         if body.__class__ is bytes:
             content = text_of(_opaque(deed), self._type_of(deed))
         else:
-            content = deed.wire + ("" if body is None else f"{kind and ', '}digest {body:08x}")
-        return content if what == "answer" else " ".join(filter(None, (what, "" if what == "step" else to, content)))
+            digest = "" if body is None else f"digest {body:08x}"
+            content = f"{deed.wire}, {digest}" if kind and digest else deed.wire + digest
+        if what == "answer":
+            return content
+        receiver = "" if what == "step" else to  # a step has its idempotency key there
+        return " ".join(filter(None, (what, receiver, content)))
 
     def _difference(self, problem: Differs) -> Difference:
         mail = self._mail
@@ -410,7 +415,9 @@ class EntityReplay(EntityTap):
         actor = self._entity.actor
         if text := self.state_of(self._entity):
             return text
-        fields = {} if actor is None else {name: value for name, value in vars(actor).items() if name != "_cell"}
+        if actor is None:
+            return ""
+        fields = {name: value for name, value in vars(actor).items() if name != "_cell"}
         return "\n".join(f"{name} = {text_of(_rows(value))}" for name, value in fields.items())
 
 
@@ -422,7 +429,7 @@ class _ReplayOutboxes:
         self.receivers = KnownReceivers()
 
     def is_full(self, target: str, count: int, size: int) -> bool:
-        return self._replay.was_full(target, count) or is_too_much(count, size)
+        return self._replay.repeat_refusal(target, count) or is_too_much(count, size)
 
     def add(self, *_values: object) -> None:
         pass

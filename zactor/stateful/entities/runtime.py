@@ -211,8 +211,8 @@ class EntityRuntime:
         finally:
             cell.recorded = was_recorded
         until_ns = kernel.now_ns + READY_NS
-        while self._instances == [self.name] and kernel.now_ns < until_ns and not (self.troubles or self.refusals):
-            if len(self.shards) == self.sharding.shards:
+        while self._instances == [self.name] and kernel.now_ns < until_ns:
+            if len(self.shards) == self.sharding.shards or self.troubles or self.refusals:
                 break
             await kernel.waits.sleep(cell, LOOK_NS)
         self._is_woken = False
@@ -340,20 +340,17 @@ class EntityRuntime:
         shard.take(request)
 
     def _without_key(self) -> str:
-        return (
-            f"{self.node} is keyed: write {self.node}:KEY"
-            if self.is_keyed
-            else f"{self.name} is a copy: write {self.node}"
-        )
+        if self.is_keyed:
+            return f"{self.node} is keyed: write {self.node}:KEY"
+        return f"{self.name} is a copy: write {self.node}"
 
     def is_current(self, shared: str, entries: Entries) -> bool:
         """Return whether the entities with these shared entries have the class, version and shapes of the code."""
         if shared not in self._is_current:
             shapes = entries.shapes()
             is_own = tuple(entries.values[CLASS]) == (self.cell.kind.__name__, self.version)
-            self._is_current[shared] = (
-                is_own and shapes is not None and are_current(shapes) and has_current_items(entries)
-            )
+            has_current_shapes = is_own and shapes is not None and are_current(shapes)
+            self._is_current[shared] = has_current_shapes and has_current_items(entries)
         return self._is_current[shared]
 
     def shard_of(self, key: str) -> int:
@@ -448,7 +445,9 @@ class EntityRuntime:
         if self.interruption:
             self._kernel.life.end(self.cell, f"a handler of {self.name} raised {self.interruption}")
         active = self.active
-        for _ in range(len(active) if self.size > ACTIVE_SIZE_MAX else len(active) - self.sharding.active):
+        # Each entity is looked at only once: one with an uncommitted change stays, and goes to the back.
+        looks = len(active) if self.size > ACTIVE_SIZE_MAX else len(active) - self.sharding.active
+        for _ in range(looks):
             if len(active) <= self.sharding.active and self.size <= ACTIVE_SIZE_MAX:
                 break
             entity = next(iter(active.values()))
@@ -505,7 +504,7 @@ class EntityRuntime:
             found["shard_refused"] = f"shard {number} cannot run here: {because}"
         for shard in self._loaded():
             found |= shard.shell.continuity.warnings()
-            if shard.start.has_failed:
+            if shard.start.has_failed and self.entity("") is None:
                 found["cannot_start"] = self.cell.last_error or ""
         return found | limit_warnings(self.cell) | hold_warnings(self.cell)
 

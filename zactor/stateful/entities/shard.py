@@ -108,7 +108,7 @@ class Shard:
         self.erased_steps: ErasedSteps = ErasedSteps(self)
         self.erasures: ShardErasures = ShardErasures(self)
         self.purged_runs: PurgedRuns = PurgedRuns(self)
-        self.askers: WaitingAskers = WaitingAskers(self)
+        self.askers: WaitingAskers = WaitingAskers(self.shell, self.later, self.take_again)
         self.serve: Callable[[DurableRequest], Any] = ShardOperating(self).serve
         self.page = ShardScans(self).pieces
         self.feeds: ShardFeeds = ShardFeeds(self)
@@ -121,7 +121,7 @@ class Shard:
         self.stored: SlotCounter = SlotCounter(self.entries, rows.STORED)  # of entities
         self.waiting: SlotCounter = SlotCounter(self.entries, rows.WAITING)  # of runs that have not ended
         self.shared: SharedEntries = SharedEntries(self.entries, is_keyed=runtime.is_keyed)
-        self.start: KeylessStart = KeylessStart(self)
+        self.start: KeylessStart = KeylessStart(self.later, self.take_first, is_keyed=runtime.is_keyed)
         self.schedules: Any = None  # the `ShardSchedules` of a workflow, whose package is above this one
         self._changes: RowChanges = {}
         self._size = 0  # the bytes of the changes
@@ -251,7 +251,7 @@ class Shard:
         """Handle a message. Return False, with nothing changed, if the message has to wait."""
         mail = request.mail
         numbering = request.numbering
-        if numbering is not None and self.runtime.strikes.is_in_doubt(numbering.source, numbering.number):
+        if numbering is not None and self.runtime.strikes.hold_if_in_doubt(numbering.source, numbering.number):
             return False
         try:
             if numbering is None:
@@ -279,7 +279,7 @@ class Shard:
         if request.__class__ is BatchRequest:
             self.feeds.store(request)
             return
-        if self.shell.steps is not None and self.shell.steps.void_ends and self.feeds.is_void(request):
+        if self.shell.steps is not None and self.shell.steps.void_ends and self.feeds.drop_if_void(request):
             return
         try:
             entity = self.entity(request.key)
@@ -353,7 +353,7 @@ class Shard:
         entity = runtime.current
         runtime.current = None
         if entity is not None:
-            runtime.strikes.has_ended()
+            runtime.strikes.note_end()
             if entity.record <= self.commits.committed and not entity.is_stored:
                 runtime.passivate(entity)
 
@@ -491,7 +491,9 @@ class Shard:
         if self._size >= RECORD_SIZE:
             shell.must_write = True
         # One record for several turns costs less than a record for each, and would be committed no sooner.
-        self._is_collecting = shell.must_write and self._size < RECORD_SIZE and not self.store.may_keep(self.wake)
+        self._is_collecting = False
+        if shell.must_write and self._size < RECORD_SIZE:
+            self._is_collecting = not self.store.ask_to_keep(self.wake)
         if self._is_collecting:
             if shell.readers is not None and shell.readers.due:
                 shell.readers.answer_due()
@@ -571,7 +573,8 @@ class Shard:
             shell.delivery.flush()
         # The released effects may have made new changes, and a busy shard now has room for messages and timers.
         # Both need another turn. While blocks are being read, `_on_fetched` wakes the shard for the messages.
-        if shell.must_write or self.commits.held or ((self._waiting or self.timers.is_due) and not self._fetches):
+        has_work = self._waiting or self.timers.is_due
+        if shell.must_write or self.commits.held or (has_work and not self._fetches):
             self.wake()
 
 

@@ -43,6 +43,9 @@ Such a change has no value, and is applied before the other changes of the recor
 RowChanges: TypeAlias = dict[bytes, bytes | None]
 """New values by row key. None removes a row, which need not exist."""
 
+CallLater: TypeAlias = Callable[[int, Callable[[], None]], None]
+"""`Shard.later`: calls a function after so many nanoseconds, if the term lasts."""
+
 
 class Residue(IntEnum):
     """Says whether the files of a copy have bytes of erased entities, and how soon a merge has to come."""
@@ -102,8 +105,8 @@ class ShardStore(Protocol):
     def release(self) -> None:
         """Free the blocks that were fetched."""
 
-    def may_keep(self, on_turn: Callable[[], None]) -> bool:
-        """Return False while a record would wait for other shards. `on_turn` is then called once, when it would not."""
+    def ask_to_keep(self, on_turn: Callable[[], None]) -> bool:
+        """Return whether a record need not wait for other shards. If it must, call `on_turn` once, when it need not."""
 
     def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
         """Commit a record of any size, wholly or not at all. Call `done` when `scan` shows the changes.

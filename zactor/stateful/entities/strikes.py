@@ -74,7 +74,12 @@ class Strikes:
             self._add()
             self._kernel.log("warning", cell, "died_in_handler", {"actor": self._runtime.node})
         self._learn(self._runtime.name, self._own())
-        for name, asked in [(name, self._ask(name, TELL_NS)) for name in self._others() if has_died]:
+        if not has_died:
+            return
+        asks = {}
+        for name in self._others():  # all at once, so that the start waits for `TELL_NS` only once
+            asks[name] = self._ask(name, TELL_NS)
+        for name, asked in asks.items():
             try:
                 self._learn(name, await asked)
             except Failure:
@@ -92,7 +97,9 @@ class Strikes:
 
     def _others(self) -> list[str]:
         runtime = self._runtime
-        return [name for name in runtime.instances() if name != runtime.name] if runtime.sharding.copies > 1 else []
+        if runtime.sharding.copies < 2:
+            return []
+        return [name for name in runtime.instances() if name != runtime.name]
 
     def _ask(self, name: str, timeout_ns: int) -> Wait:
         return self._kernel.ask(self._runtime.cell, Ref(name), ShareStrikes(strikes=self._own()), timeout_ns)
@@ -107,8 +114,8 @@ class Strikes:
         return self._own()
 
     # --- around a handler
-    def is_in_doubt(self, source: str, number: int) -> bool:
-        """Return whether a message has to wait for the strikes of other processes. Shards get a turn after that."""
+    def hold_if_in_doubt(self, source: str, number: int) -> bool:
+        """Ask the others about a message with a strike. Return whether it has to wait; shards get a turn after that."""
         if not self._counter.counts:
             return False
         suspect = suspect_of(source, number)
@@ -154,7 +161,7 @@ class Strikes:
             self._began_ns = self._kernel.world.now_ns()
         return True
 
-    def has_ended(self) -> None:
+    def note_end(self) -> None:
         """Note the end of a handler. Blocking for longer than an election timeout counts as a strike."""
         began_ns = self._began_ns
         self._began_ns = 0

@@ -134,17 +134,21 @@ class ShardTimers:
                 if not self._next and self._cursor != _LAST:
                     found, self._cursor = self._shard.scan(self._cursor, _LAST, PAGE)
                     self._next.update(found)
-                elif not self._next or not self._fire(*self._next.peekitem(0)):
+                    continue
+                if not self._next:
+                    return
+                earliest_row, value = self._next.peekitem(0)
+                if not self._fire(earliest_row, value):
                     return
         except NotCached as miss:
             self._is_reading = True
-            self._shard.fetch(miss, self._has_read)
+            self._shard.fetch(miss, self._on_read)
             self._shard.prefetch(key for due_ns, key, _ in map(rows.parse_due, self._next) if due_ns <= self._now_ns)
             return
         self.is_due = True
         self._shard.wake()
 
-    def _has_read(self) -> None:
+    def _on_read(self) -> None:
         self._is_reading = False
         self.is_due = True
 
@@ -155,7 +159,7 @@ class ShardTimers:
         if due_ns > self._now_ns:
             self._set_alarm(due_ns)
             return False
-        if shard.runtime.strikes.is_in_doubt(f"{key} {number}", due_ns):
+        if shard.runtime.strikes.hold_if_in_doubt(f"{key} {number}", due_ns):
             self.is_due = True  # the shard gets a turn when that has ended
             return False
         try:

@@ -131,8 +131,10 @@ class EntityWhatIf(EntityReplay):
             super().done(entity)
             return
         deeds = [Deed(*fields) for fields in self.take_deeds()]
+        if self._is_opening:
+            return
         left = [each for each in self._input.deeds or () if _is_listed(each)]
-        for new in () if self._is_opening else filter(_is_listed, deeds):
+        for new in filter(_is_listed, deeds):
             same = next((old for old in left if self._is_same(old, new)), None)
             old = same or next((old for old in left if _is_alike(old, new)), None)
             if old is not None:
@@ -143,7 +145,7 @@ class EntityWhatIf(EntityReplay):
                 self._note(self._does(new), "other values; the entity gets the result for those, if there is one")
             else:
                 self._note(self._does(new), "nothing of the kind" if old is None else self._does(old))
-        for old in () if self._is_opening else left:
+        for old in left:
             self._note("leaves something out", self._does(old))
 
     def _does(self, deed: Deed) -> str:

@@ -214,11 +214,12 @@ class Feed:
         offset = self.head.offset_of(number)
         if 0 < number < self.head.forgotten_reset:  # any item of this reader may have been taken back
             return {self.head.forgotten_reset: _encode(Reset("", ((0, offset),), is_complete=False))}
-        return {
-            reset_number: body
-            for reset_number, body in self._old_resets.items()
-            if reset_number > number and any(first <= offset for first, _ in _read_reset(body).ranges)
-        }
+        needed = {}
+        for reset_number, body in self._old_resets.items():
+            is_unread = reset_number > number
+            if is_unread and any(first <= offset for first, _ in _read_reset(body).ranges):
+                needed[reset_number] = body  # it takes back an item that this reader has got
+        return needed
 
     def _missed_between(self, before: int, behind: int) -> list[FeedItem]:
         count = behind - before - 1

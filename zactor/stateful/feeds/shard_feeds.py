@@ -54,8 +54,8 @@ class ShardFeeds:
         else:
             take_batch(entity, request.job, request.bodies)
 
-    def is_void(self, request: DurableRequest) -> bool:
-        """Return whether a posted message is the end of a replaced attempt, whose result would lack items."""
+    def drop_if_void(self, request: DurableRequest) -> bool:
+        """Forget a posted message and return True, if it is the end of a replaced attempt: its result lacks items."""
         void_ends = self._shard.shell.step_runner().void_ends
         keys = [key for key, message in void_ends.items() if message is request.message]
         for key in keys:

@@ -30,6 +30,7 @@ from zactor.stateful.limits.messages import (
     PermitTicket,
 )
 from zactor.stateful.limits.threads import StepThreads, ThreadShare
+from zactor.values.phrases import counted
 
 TICKETS_MAX = 1_000
 """The most new tickets in one exchange. The limit needs about 20 ms for so many."""
@@ -137,7 +138,7 @@ class PermitHolder:
         count = len(self._lines.waiters)
         if not count or since_ns is None or self._world.now_ns() < since_ns + SILENT_NS:
             return ""
-        steps = "1 step waits" if count == 1 else f"{count:,} steps wait"
+        steps = counted(count, "step waits", "steps wait")
         return f"{steps} for the limit {self._limit.name}, which {self._trouble or 'does not answer'}"
 
     # --- permits

@@ -130,7 +130,8 @@ class WaiterOrder:
     def first(self, holders: Iterable[str]) -> NextWaiter | None:
         """Return the next waiter of these holders, among the keys that may start."""
         self._list_changed()
-        return min((listed[0] for holder in holders if (listed := self._next.get(holder))), default=None)
+        lines = filter(None, map(self._next.get, holders))
+        return min((line[0] for line in lines), default=None)
 
     def rest_end_ns(self) -> int | None:
         """Return the time at which the next resting key may start."""

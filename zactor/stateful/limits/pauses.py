@@ -60,12 +60,12 @@ class LimitPauses:
         """Return the time at which the next hold ends."""
         if not self._holds:
             return None
-        until_ns: int = self._holds[0][0]
-        return until_ns
+        until_ns, _ = self._holds[0]
+        return int(until_ns)
 
     def end_holds(self, now_ns: int) -> None:
         """End the holds whose time is over."""
-        while self._holds and self._holds[0][0] <= now_ns:
+        while (end_ns := self.hold_end_ns()) is not None and end_ns <= now_ns:
             _, key = self._holds[0]
             self._change(key, held_until_ns=0)
 

@@ -108,8 +108,9 @@ def limit_warnings(cell: Cell) -> dict[str, str]:
     if node is None:
         return {}
     found = {}
-    if texts := [text for holder in node.holders.values() if (text := holder.warning())]:
-        found["limit_unreachable"] = "; ".join(texts)
+    texts = [holder.warning() for holder in node.holders.values()]
+    if any(texts):
+        found["limit_unreachable"] = "; ".join(filter(None, texts))
     if node.left_calls:
         names = ", ".join(sorted(set(node.left_calls.values())))
         what = f"{names} still runs for {len(node.left_calls):,} ended attempts, and keeps their permits and threads"

@@ -23,6 +23,7 @@ from zactor.stateful.sql.statement import SqlStatement, quoted
 from zactor.stateful.sql.supervision import in_thread
 from zactor.storage.atomic import write_output
 from zactor.system.files import SQLITE_NEEDS_A_NAME
+from zactor.values.phrases import counted
 from zactor.values.text import harmless, one_line
 
 RESULT_SIZE_MAX = 16 << 30
@@ -100,7 +101,7 @@ class QueryCommand:
             except (OSError, sqlite3.Error) as problem:
                 raise UserError(f"{self._file}: cannot be written: {getattr(problem, 'strerror', problem)}") from None
         for name, count in counts.items():
-            print(f"{self._file}: the table {one_line(name)} has {count:,} {'row' if count == 1 else 'rows'}")
+            print(f"{self._file}: the table {one_line(name)} has {counted(count, 'row')}")
 
 
 def _own_output() -> contextlib.AbstractContextManager[TextIO]:

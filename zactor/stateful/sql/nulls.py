@@ -28,7 +28,8 @@ def null_warnings(statement: SqlStatement) -> Iterator[str]:
         subject = "NULL" if is_literal else "a parameter that is None"
         if before in ("is", "not", "from"):
             continue
-        if sign := next((each for each in (before, after) if each in _FIXES), ""):
+        sign = before if before in _FIXES else after
+        if sign in _FIXES:
             fix = _FIXES[sign].format(null="null" if is_literal else "?")
             yield f"{sign} with {subject} is never true; {fix}"
         elif is_literal and (before, after) == ("when", "then"):

@@ -34,11 +34,8 @@ class ValueOrigins:
     def __init__(self, tokens: Sequence[SqlToken], columns: Mapping[str, list[SqlColumn]], stand_ins: StandIns) -> None:
         self._stand_ins = stand_ins
         own = [column for token in tokens for column in columns.get(token.name or token.text, ())]
-        if any(
-            token.text == "*" and token_at(tokens, index + 1).keyword in ("", ",", "from")
-            for index, token in enumerate(tokens)
-        ):
-            own = own or [column for each in columns.values() for column in each]
+        if not own and _has_star(tokens):
+            own = [column for each in columns.values() for column in each]
         inner = [column.inner for column in own if column.inner is not None]
         self._columns = list(dict.fromkeys((*own, *inner)))
         self._places = max((column.places for column in self._columns), default=0)
@@ -85,6 +82,12 @@ class ValueOrigins:
         return EXACT.add(number, Decimal((0, (0,), -min(self._places, 100))))
 
 
+def _has_star(tokens: Sequence[SqlToken]) -> bool:
+    """Return whether an expression has a `*` that stands for all columns, and is no multiplication."""
+    stars = (index for index, token in enumerate(tokens) if token.text == "*")
+    return any(token_at(tokens, index + 1).keyword in ("", ",", "from") for index in stars)
+
+
 def _keeps_values(tokens: Sequence[SqlToken]) -> bool:
     """Return whether an expression only chooses among stored values."""
     for index, token in enumerate(tokens):
@@ -100,4 +103,6 @@ def _sorts_at(tokens: Sequence[SqlToken], inner: SqlColumn) -> set[ValueSort]:
     """Return the sorts of the values within JSON. The fields that the paths name tell floats from Decimals."""
     fields = [field for token in tokens if token.sort == "text" for field in re.findall(r"\w+", token.content)]
     named = {sort for field in fields for sort in inner.sorts_by_field.get(field, ())}
-    return (inner.sorts - {"float", "decimal"}) | named if named else inner.sorts
+    if not named:
+        return inner.sorts
+    return (inner.sorts - {"float", "decimal"}) | named

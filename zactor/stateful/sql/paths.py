@@ -81,9 +81,11 @@ class PathCheck:
 
     def warnings(self) -> Iterator[str]:
         """Yield a warning for each wrong path."""
+        if not self._columns:
+            return
         tokens = self._statement.tokens
         seen = set()
-        for index, token in enumerate(tokens) if self._columns else ():
+        for index, token in enumerate(tokens):
             if (token.name or token.text == "(") and token_at(tokens, index - 1).text != ".":
                 places, end = self._places_at(tokens, index, 0)
                 if any(each.steps for each in places) and (identity := tuple(places)) not in seen:
@@ -146,7 +148,8 @@ class PathCheck:
     # --- from places to values
     def _mistake_in(self, places: list[_Place]) -> str:
         first = ""
-        names = (step.value if isinstance(step, _Label) else step for place in places for step in place.steps)
+        all_steps = (step for place in places for step in place.steps)
+        names = (step.value if isinstance(step, _Label) else step for step in all_steps)
         has_former_name = not self._former.isdisjoint(names)  # then another class may still have that field
         is_right = False
         for table, column, steps in places:

@@ -29,7 +29,7 @@ from types import (
     MethodType,
     ModuleType,
 )
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeAlias
+from typing import Any, NamedTuple, NoReturn, TypeAlias
 
 from zactor.actor import Actor, describe
 from zactor.stateful.durable.step_jobs import StepOptions
@@ -42,9 +42,6 @@ from zactor.values.comparing import is_handle
 from zactor.values.copying import copied, copied_with
 from zactor.values.hints import copy_annotations, signature_of
 from zactor.values.lazy_imports import imported
-
-if TYPE_CHECKING:
-    from zactor.stateful.workflows.workflow import Workflow
 
 _OF_RESOURCES = frozenset(
     [
@@ -113,7 +110,7 @@ class StepCall:
     )
 
     def __init__(
-        self, workflow: Workflow, function: Any, values: tuple[Any, ...], named: dict[str, Any], options: StepOptions
+        self, workflow: Actor, function: Any, values: tuple[Any, ...], named: dict[str, Any], options: StepOptions
     ) -> None:
         self.options = options
         self.limit: StepLimit | None = None
@@ -143,7 +140,7 @@ class StepCall:
         self._cell_names = copier.copied_cells
         self.streams = copier.streams
 
-    def for_attempt(self, workflow: Workflow) -> _Call:
+    def for_attempt(self, workflow: Actor) -> _Call:
         """Return the function and the arguments for one attempt."""
         if self._is_fixed:
             return self._function, self._values, self._named

@@ -48,11 +48,8 @@ class Backlog(deque[Arrived]):
         size = sum(map(len, table.values())) if run_size > ARRIVALS_SIZE_MAX else 0
         for each in self:
             row = stored(each.arrival)
-            if (
-                size > ARRIVALS_SIZE_MAX
-                and not each.has_waited
-                and isinstance(each.arrival, StepArrival | AnswerArrival)
-            ):
+            is_new_result = not each.has_waited and isinstance(each.arrival, StepArrival | AnswerArrival)
+            if is_new_result and size > ARRIVALS_SIZE_MAX:
                 left_out.append(each.arrival)
                 continue
             key = each.at_ns + len(table)  # the lowest bits of a time are free
@@ -64,18 +61,19 @@ class Backlog(deque[Arrived]):
 
     def replace(self, change: Callable[[Any], RunArrival | None]) -> None:
         """Replace each arrival by the result of `change`. The result None removes the arrival."""
-        changed = [
-            Arrived(each.at_ns, arrival, each.has_waited)
-            for each in self
-            if (arrival := change(each.arrival)) is not None
-        ]
+        changed = []
+        for each in self:
+            if (arrival := change(each.arrival)) is not None:
+                changed.append(Arrived(each.at_ns, arrival, each.has_waited))
         self.clear()
         self.extend(changed)
 
-    def advance_cancellation(self) -> bool:
-        """Let a cancellation that waits go before all else. Return whether there is one."""
-        if not any(isinstance(each.arrival, CancelArrival) for each in self):
-            return False
+    @property
+    def has_cancellation(self) -> bool:
+        """Whether a cancellation waits."""
+        return any(isinstance(each.arrival, CancelArrival) for each in self)
+
+    def advance_cancellation(self) -> None:
+        """Let the cancellation that waits go before all else."""
         self.replace(lambda arrival: None if isinstance(arrival, CancelArrival) else arrival)
         self.appendleft(Arrived(0, CancelArrival()))
-        return True

@@ -26,6 +26,7 @@ from zactor.stateful.workflows.stored_runs import StoredRun
 from zactor.stateful.workflows.waiting_answers import stored_answer
 from zactor.values import dropped_fields
 from zactor.values.changes import are_current, decode_shapes
+from zactor.values.phrases import counted
 from zactor.values.stored import loads
 
 DIFFERENCES_MAX = 5
@@ -129,7 +130,7 @@ class RunCheck:
         """Return a warning about runs without shapes, which the check cannot judge, or ""."""
         if not self._unshaped:
             return ""
-        runs = "1 run" if self._unshaped == 1 else f"{self._unshaped:,} runs"
+        runs = counted(self._unshaped, "run")
         gets = "this code gives them the shapes of its classes, so a class that was changed already is not noticed"
         return f"an older zactor has stored {runs} of {self._node}: {gets}"
 
@@ -141,7 +142,7 @@ class RunCheck:
         for sort, count in named:
             address, differs = self._examples[sort]
             differences.append(differs)
-            runs = "1 run" if count == 1 else f"{count:,} runs"
+            runs = counted(count, "run")
             lines.append(f"{runs} of {self._node} {differs}; see `zactor state get {address}`")
         if others := self._counts.total() - sum(count for _, count in named):
             lines.append(f"{others:,} more differ in other ways")
@@ -161,7 +162,9 @@ class RunCheck:
 def _check_waiting_results(execution: Execution, tables: RunTables) -> None:
     """Raise `UnreadableRun` for a result that waits for a parked run, as its turn would."""
     changed = execution.calls.changed_results
-    for number, body in _waiting_results(execution, tables) if changed else ():
+    if not changed:
+        return
+    for number, body in _waiting_results(execution, tables):
         if number in changed:
             try:
                 execution.check_result(number, loads(body))

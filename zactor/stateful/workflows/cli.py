@@ -42,11 +42,12 @@ from zactor.stateful.entities.client import raise_for_damage
 from zactor.stateful.feeds.cli import follow
 from zactor.stateful.limits.cli import pause, resume
 from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, RunAction, has_kept_pause, too_old
-from zactor.stateful.workflows.cli_runs import counted_runs, say_no_match, show_run, statuses_of_runs
+from zactor.stateful.workflows.cli_runs import say_no_match, show_run, statuses_of_runs
 from zactor.stateful.workflows.history import PARKED, REFUSED
 from zactor.stateful.workflows.messages import GetResult, ResumeRun, RunStatus
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 from zactor.topology.instances import workflows_in
+from zactor.values.phrases import counted
 from zactor.values.text import did_you_mean, harmless, one_line
 
 app = Commands(no_args_is_help=True)
@@ -222,7 +223,7 @@ def list_runs(
             found += own
             total += count
         if wanted.is_given and total:
-            say(f"{counted_runs(total)} found")
+            say(f"{counted(total, 'run')} found")
         elif wanted.is_given:
             say_no_match(damage, wanted.statuses, wanted)
         await asyncio.to_thread(show, found)  # a full pipe must not stop the heartbeats of the client
@@ -427,7 +428,7 @@ def check(
         elif each.objection:
             typer.echo(harmless(each.objection))
         else:
-            count = "1 waiting run replays" if each.checked == 1 else f"{each.checked:,} waiting runs replay"
+            count = counted(each.checked, "waiting run replays", "waiting runs replay")
             typer.echo(f"{each.node}: ok, {count if each.checked else 'no run waits'}")
     if any(each.objection for each in verdicts):
         return DIFFERS

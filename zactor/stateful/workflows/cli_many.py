@@ -18,10 +18,11 @@ from zactor.cli.common import FAILED, OK, print_json, say
 from zactor.errors import ActorFailed, Failure, Refused, Unhandled
 from zactor.message import Message
 from zactor.stateful.entities.messages import NoSuchEntity
-from zactor.stateful.workflows.cli_runs import counted_runs, say_no_match, show_run
+from zactor.stateful.workflows.cli_runs import say_no_match, show_run
 from zactor.stateful.workflows.history import PARKED, RUNNING
 from zactor.stateful.workflows.messages import CancelFoundRun, RetryFoundRun, RetryRun, RunStatus
 from zactor.stateful.workflows.run_filter import FoundRun, RunSelection, find_runs
+from zactor.values.phrases import counted
 from zactor.values.text import one_line
 
 BATCH_RUNS = 32
@@ -123,7 +124,7 @@ class ManyRuns:
         if not found:
             say_no_match(nodes, statuses, searched)
             return OK
-        say(f"{counted_runs(len(found))} to {self._action.verb}{'; nothing was changed' if is_dry_run else ''}")
+        say(f"{counted(len(found), 'run')} to {self._action.verb}{'; nothing was changed' if is_dry_run else ''}")
         if is_dry_run:
             await asyncio.to_thread(self._name, found)
             return OK

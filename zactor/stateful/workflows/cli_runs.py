@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Collection
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import typer
@@ -31,6 +31,12 @@ SHOWN_LENGTH_MAX = 1000
 """The most characters of an error in the line of a run."""
 
 
+class _RunGroup(NamedTuple):
+    status: str
+    place: str
+    waits_for: str
+
+
 async def count_runs(
     client: TopologyClient, node: str, prefix: str, timeout_s: float, damage: list[str]
 ) -> list[dict[str, Any]]:
@@ -38,19 +44,21 @@ async def count_runs(
 
     Each group has the key of an example, and a parked group also has that example's `error`.
     """
-    counts: Counter[tuple[str, str, str]] = Counter()
-    examples: dict[tuple[str, str, str], dict[str, str]] = {}
+    counts: Counter[_RunGroup] = Counter()
+    examples: dict[_RunGroup, dict[str, str]] = {}
     async for runs in stored_runs(client, node, timeout_s, damage):
         for run in runs:
-            if run.key.startswith(prefix):
-                status = run.status()
-                group = status.status or "not started", status.place, status.waits_for
-                counts[group] += 1
-                if group not in examples or run.key < examples[group]["example"]:
-                    examples[group] = {"example": run.key} | ({"error": status.error} if group[0] == PARKED else {})
-    groups = sorted(counts, key=lambda group: (group[0] != PARKED, group[0] != RUNNING, -counts[group], group))
-    names = "status", "place", "waits_for"
-    return [{"runs": counts[each], **dict(zip(names, each, strict=True)), **examples[each]} for each in groups]
+            if not run.key.startswith(prefix):
+                continue
+            status = run.status()
+            group = _RunGroup(status.status or "not started", status.place, status.waits_for)
+            counts[group] += 1
+            if group not in examples or run.key < examples[group]["example"]:
+                examples[group] = {"example": run.key}
+                if group.status == PARKED:
+                    examples[group]["error"] = status.error
+    groups = sorted(counts, key=lambda group: (group.status != PARKED, group.status != RUNNING, -counts[group], group))
+    return [{"runs": counts[group], **group._asdict(), **examples[group]} for group in groups]
 
 
 def show_counts(counts: list[dict[str, Any]], *, as_json: bool) -> None:
@@ -59,7 +67,8 @@ def show_counts(counts: list[dict[str, Any]], *, as_json: bool) -> None:
         for each in counts:
             print_json(each)
     else:
-        lines = ([one_line(str(value)) or "-" for name, value in each.items() if name != "error"] for each in counts)
+        columns = "runs", "status", "place", "waits_for", "example"
+        lines = ([one_line(str(each[name])) or "-" for name in columns] for each in counts)
         print_table(("RUNS", "STATUS", "LINE", "WAITS FOR", "EXAMPLE"), lines)
         for each in counts:
             if "error" in each:
@@ -128,11 +137,6 @@ def _shortened(error: str) -> str:
     """Return both ends of a long error, since the cause often comes last. `--json` has the whole."""
     half = SHOWN_LENGTH_MAX // 2
     return error if len(error) <= SHOWN_LENGTH_MAX else f"{error[:half]} ... {error[-half:]}"
-
-
-def counted_runs(count: int) -> str:
-    """Return a number of runs in words."""
-    return "1 run" if count == 1 else f"{count:,} runs"
 
 
 def say_no_match(nodes: Collection[str], statuses: Collection[str], wanted: RunSelection) -> None:

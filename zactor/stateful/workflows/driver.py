@@ -15,8 +15,9 @@ Read `RunDriver.take`, `_advance`, then `_turn`.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
+from zactor.actor import Actor
 from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Cancelled, Forbidden, Overloaded, Refused
 from zactor.kernel.cell import sender_name
@@ -92,9 +93,6 @@ from zactor.stateful.workflows.run_traces import begin_trace, end_trace, export_
 from zactor.stateful.workflows.turns import answer_turn, cancelled_step_turn, outcome_of, row_of, step_turn, time_turn
 from zactor.storage.disk import Disk
 
-if TYPE_CHECKING:
-    from zactor.stateful.workflows.workflow import Workflow
-
 SIGNALS_MAX = 10_000
 """Signals that wait for a `receive`, as in a mailbox."""
 
@@ -126,7 +124,7 @@ class RunDriver:
 
     __slots__ = ("_arrivals", "_effects", "_goes_on", "_is_reloaded", "_is_retry", "_overdue", "run")
 
-    def __init__(self, entity: Workflow, context: Any = None) -> None:
+    def __init__(self, entity: Actor, context: Any = None) -> None:
         self.run = RunState(entity, context)
         self._effects = RunEffects(self.run)
         self._arrivals = Backlog()
@@ -526,7 +524,10 @@ class RunDriver:
             self._effects.repeat_lost(execution)
             if run.execution is None:
                 return
-        if execution.in_flight and self._effects.needs_watchdog(execution):
+        has_calls = bool(execution.in_flight)  # before the next line, which may park the run
+        if has_calls and self._effects.permitted is not None:
+            self._effects.attempt_permitted(execution)
+        if has_calls and self._effects.needs_watchdog(execution):
             span_ns = max(WATCHDOG_NS_MIN, min(run.now_ns - execution.now_ns, WATCHDOG_NS_MAX))
             watchdog_ns = min(run.header.alarm_ns or _NEVER, run.now_ns + span_ns)
             alarm_ns = min(alarm_ns or watchdog_ns, watchdog_ns)
@@ -587,13 +588,15 @@ class RunDriver:
         is_reopened = cause is not None and reopen(execution, cause, run.attributes[HISTORY], self._arrivals)
         is_full = isinstance(error, HistoryFull | TurnFull)
         may_cancel = is_full if self._has_rules_of_0_4() else run.header.is_cancelled
+        may_cancel_first = may_cancel and turn.event not in (STARTED, CANCELLED)
         if isinstance(error, HandlerFull):
             run.unload()
         elif turn.event == STARTED and run.header.is_cancelled and not self._has_rules_of_0_4():
             self._end_unstarted(turn)
-        elif (may_cancel and turn.event not in (STARTED, CANCELLED) and self._arrivals.advance_cancellation()) or (
-            is_reopened and (has_waited or self._is_retry)
-        ):
+        elif may_cancel_first and self._arrivals.has_cancellation:
+            self._arrivals.advance_cancellation()
+            self._reload()
+        elif is_reopened and (has_waited or self._is_retry):
             self._reload()
         elif self._is_retry and is_timeout(execution, error) and turn.number not in self._overdue:
             # The code cannot go on with this timeout, so a signal or an answer that came late may count.

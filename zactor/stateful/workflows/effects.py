@@ -129,11 +129,15 @@ class RunEffects(msgspec.Struct):
             if self.run.execution is None:  # that step has parked the run
                 return
 
-    def needs_watchdog(self, execution: Execution) -> bool:
-        """Give the runner the step that has a permit. Return whether anything is in flight and not queued."""
-        step = None if self.permitted is None else execution.keyed.get(self.permitted.key)
+    def attempt_permitted(self, execution: Execution) -> None:
+        """Give the runner the queued step that has got a permit, if it still waits for an attempt."""
+        assert self.permitted is not None, "a permit has caused this transaction"
+        step = execution.keyed.get(self.permitted.key)
         if step in execution.in_flight and step not in self.given:
             self.attempt_again(step)
+
+    def needs_watchdog(self, execution: Execution) -> bool:
+        """Return whether anything is in flight and not queued. A queued step has a timer of its own."""
         queued = self.run.attributes.get(QUEUED)
         return queued is None or any(each.key not in queued for each in execution.in_flight)
 

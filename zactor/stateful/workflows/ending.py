@@ -115,13 +115,13 @@ async def _finish_steps(execution: Execution, *, with_cancelled: bool) -> None:
     So the end does not depend on when a step fails. A run that has outlived a cancellation goes on with the steps
     that the cancellation has reached.
     """
-    steps = [
-        step
-        for step in (*execution.keyed.values(), *execution.unseen_errors)
-        if step.command.sort == STEP and not step.is_cancelled
-        if not step.is_abandoned or (with_cancelled and not step.was_awaited)
-    ]
-    if running := [step for step in steps if not step.is_done]:
+    steps = []
+    for step in (*execution.keyed.values(), *execution.unseen_errors):
+        is_wanted = not step.is_abandoned or (with_cancelled and not step.was_awaited)
+        if step.command.sort == STEP and is_wanted and not step.is_cancelled:
+            steps.append(step)
+    running = [step for step in steps if not step.is_done]
+    if running:
         await Join(execution, running, len(running), ends_at_error=False)
     for step in sorted(steps, key=lambda step: step.number):
         await step

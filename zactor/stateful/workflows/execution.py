@@ -368,7 +368,8 @@ class Execution:
         if error is not None and promise.key:
             self.failed[promise] = self.turns - 1
             is_seen = promise.waiters and not self.has_ended
-            (self.new_errors if is_seen else self.unseen_errors)[promise] = self.turns - 1
+            errors = self.new_errors if is_seen else self.unseen_errors
+            errors[promise] = self.turns - 1
         promise.settle(value, error)
 
     def check_result(self, number: int, value: object) -> None:
@@ -393,9 +394,10 @@ class Execution:
             return
         self.loop.is_cancelled = True
         self.is_cancelled = True
-        for step in (*self.keyed.values(), *self.unseen_errors) if all_steps else ():
-            if step.command.sort == STEP and not step.waiters:
-                self._abandon(step)
+        if all_steps:
+            for step in (*self.keyed.values(), *self.unseen_errors):
+                if step.command.sort == STEP and not step.waiters:
+                    self._abandon(step)
         self.main.task.cancel()
 
     def _entries_max(self) -> int:

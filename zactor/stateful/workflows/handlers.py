@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from zactor.actor import Actor
 from zactor.errors import Refused, Unhandled
 from zactor.kernel.addresses import WAITING
 from zactor.kernel.cell import chain_of
@@ -39,9 +40,6 @@ from zactor.stateful.workflows.rewriting import rewrite_run
 from zactor.stateful.workflows.run_events import note_ignored_start
 from zactor.stateful.workflows.run_state import RunState
 
-if TYPE_CHECKING:
-    from zactor.stateful.workflows.workflow import Workflow
-
 
 def take_message(entity: Any, message: Message[object]) -> Any:
     """Handle a first message or a signal."""
@@ -57,7 +55,7 @@ def take_message(entity: Any, message: Message[object]) -> Any:
     return result_of(driver.run, kind) if is_awaited else None
 
 
-def _start(entity: Workflow, message: StartRun | StartRunAgain) -> RunStatus:
+def _start(entity: Actor, message: StartRun | StartRunAgain) -> RunStatus:
     driver = RunDriver(entity)
     try:
         first = unwrapped(entity._cell, message.message)
@@ -69,7 +67,7 @@ def _start(entity: Workflow, message: StartRun | StartRunAgain) -> RunStatus:
     return dataclasses.replace(driver.run.status(), is_new=is_new)
 
 
-def _start_scheduled(entity: Workflow, message: StartScheduledRun) -> None:
+def _start_scheduled(entity: Any, message: StartScheduledRun) -> None:
     driver = RunDriver(entity)
     first = unwrapped(entity._cell, message.message)
     if type(first) not in entity._first:  # a refusal would only be logged, and a failure parks the start
@@ -78,30 +76,30 @@ def _start_scheduled(entity: Workflow, message: StartScheduledRun) -> None:
         note_ignored_start(driver.run, first)
 
 
-def _retry(entity: Workflow, _message: RetryRun | RetryFoundRun) -> RunStatus:
+def _retry(entity: Actor, _message: RetryRun | RetryFoundRun) -> RunStatus:
     driver = RunDriver(entity)
     driver.retry()
     return driver.run.status()
 
 
-def _cancel(entity: Workflow, _message: CancelRun | CancelFoundRun) -> RunStatus:
+def _cancel(entity: Actor, _message: CancelRun | CancelFoundRun) -> RunStatus:
     driver = RunDriver(entity)
     driver.cancel()
     return driver.run.status()
 
 
-def _for_found_run(entity: Workflow, message: CancelFoundRun | RetryFoundRun) -> RunStatus:
+def _for_found_run(entity: Actor, message: CancelFoundRun | RetryFoundRun) -> RunStatus:
     run = RunState(entity)
     if run.header.started_ns // 1000 != message.started_us:
         raise NoSuchEntity(f"the run {run.context.name} that was found has been erased or replaced")
     return _cancel(entity, message) if isinstance(message, CancelFoundRun) else _retry(entity, message)
 
 
-def _step_ended(entity: Workflow, message: StepEnded) -> None:
+def _step_ended(entity: Actor, message: StepEnded) -> None:
     RunDriver(entity, own_context(entity)).take_result(StepArrival(message), message.key, message.attempt)
 
 
-def _ask_answered(entity: Workflow, message: AskAnswered) -> None:
+def _ask_answered(entity: Actor, message: AskAnswered) -> None:
     RunDriver(entity).take_result(AnswerArrival(message), message.key, 1)
 
 

@@ -101,7 +101,8 @@ def _reordered(
     differing: dict[int, int | None], first: int, constants: dict[int, Any], values: list[Any], had: HadDigest
 ) -> list[int]:
     """Return the differing positions from `first` on, if they have the same values in another order."""
-    positions = [each for each in differing if each >= first and each not in constants and differing[each] is not None]
+    changed = [position for position, digest in differing.items() if digest is not None]
+    positions = [each for each in changed if each >= first and each not in constants]
     left = list(positions)
     for position in positions:
         found = next((each for each in left if had(values[each], position)), None)

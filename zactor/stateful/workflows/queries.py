@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from zactor.actor import Handler
+from zactor.actor import Actor, Handler
 from zactor.errors import Cancelled, Refused
 from zactor.kernel import events
 from zactor.stateful.durable.entries import RUN_SHAPES
@@ -45,7 +45,6 @@ from zactor.values.copying import copied
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity
-    from zactor.stateful.workflows.workflow import Workflow
 
 _ERRORS_OF_ENDS: dict[str, type] = {DONE: type(None), REFUSED: Refused, WITHDRAWN: Cancelled}
 
@@ -101,7 +100,7 @@ def _load(entity: Any, context: Any) -> Execution:
     return execution
 
 
-def _begin(entity: Workflow, context: Entity) -> RunHeader:
+def _begin(entity: Actor, context: Entity) -> RunHeader:
     """Return the header of a run that has a turn. Between two histories the next first turn is due, and is made now."""
     attributes = vars(entity)
     if HISTORY not in attributes:

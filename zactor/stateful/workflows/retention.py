@@ -10,6 +10,7 @@ from zactor.stateful.sql.scans.pages import split_attributes
 from zactor.stateful.workflows.history import ENDED, HEADER, HISTORY, SIGNALS, UNSTARTED, RunHeader, read_header
 from zactor.units import format_duration
 from zactor.values.codec import decode_any
+from zactor.values.phrases import counted
 
 RETAINED = (UNSTARTED, *ENDED)
 """The states in which only the `retention` keeps a run: it has ended, or has only signals."""
@@ -60,20 +61,17 @@ class RetentionLoss:
         """Return a sentence about the runs that are erased at once, or ""."""
         parts = []
         if self._ended_count:
-            parts.append(_runs(self._ended_count, "ended "))
+            parts.append(counted(self._ended_count, "ended run"))
         if self._unstarted_count:
-            parts.append(f"the signals for {_runs(self._unstarted_count, 'unstarted ')}")
+            parts.append(f"the signals for {counted(self._unstarted_count, 'unstarted run')}")
         if not parts:
             return ""
         return f"{self._subject()} erases {' and '.join(parts)} at once, and a repeated start then runs again"
 
     def warning(self) -> str:
         """Return a sentence about the runs that stay for now, and for less time than before; or ""."""
-        return f"{self._subject()} shortens the time of {_runs(self._later_count)}" if self._later_count else ""
+        runs = counted(self._later_count, "run")
+        return f"{self._subject()} shortens the time of {runs}" if self._later_count else ""
 
     def _subject(self) -> str:
         return f"the lower retention of {self._node}, {format_duration(self._retention_ns)},"
-
-
-def _runs(count: int, adjective: str = "") -> str:
-    return f"1 {adjective}run" if count == 1 else f"{count:,} {adjective}runs"

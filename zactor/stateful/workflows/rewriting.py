@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from zactor.actor import Actor
 from zactor.errors import Refused
 from zactor.kernel import events
 from zactor.stateful.workflows.execution import RunDiffers
@@ -11,9 +12,6 @@ from zactor.stateful.workflows.history import HEADER, HISTORY, PARKED, RUNNING, 
 from zactor.stateful.workflows.messages import RewriteRun
 from zactor.stateful.workflows.run_state import new_execution
 from zactor.stateful.workflows.run_values import RunValues
-
-if TYPE_CHECKING:
-    from zactor.stateful.workflows.workflow import Workflow
 
 
 def rewrite_run(entity: Any, message: RewriteRun) -> bool:
@@ -33,7 +31,7 @@ def rewrite_run(entity: Any, message: RewriteRun) -> bool:
         raise Refused(f"the run {context.name} {differs}") from None
 
 
-def _rewrite_commands(entity: Workflow, address: str, nonce: str) -> bool:
+def _rewrite_commands(entity: Actor, address: str, nonce: str) -> bool:
     history = vars(entity)[HISTORY]
     execution = new_execution(entity, address, nonce)
     execution.calls.purpose = "rewrite"

@@ -267,7 +267,7 @@ class RunLoop(DrivenLoop):
                 self.new_errors = []
             self.new_errors.append(future)
 
-    def is_reader(self, task: LoopTask, caller: FrameType, /) -> bool:
+    def note_reading(self, task: LoopTask, caller: FrameType, /) -> bool:
         """Return False where asyncio drops an error, or only decides by the error whether to wait on."""
         function = asyncio_function(caller).partition(".")[0]
         if function not in ("gather", "shield"):
@@ -287,7 +287,7 @@ class RunLoop(DrivenLoop):
         place = place_of(error, self.module) or getattr(future, "place", "")
         self.warn("task_failed", place=place, exc_info=error)
 
-    def is_cancellation(self, task: LoopTask, error: BaseException, /) -> bool:
+    def note_end_by(self, task: LoopTask, error: BaseException, /) -> bool:
         """Return whether a task counts as cancelled. `continue_as_new` goes on in `run`, past any `gather`."""
         main = self.execution.main
         if isinstance(error, ContinueAsNew) and task.on_end is None and not self.execution.has_returned:

@@ -10,7 +10,7 @@ import hashlib
 import traceback
 from typing import TYPE_CHECKING, Any
 
-from zactor.actor import describe
+from zactor.actor import Actor, describe
 from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel import events
 from zactor.kernel.actors.failure_watching import report_unasked_failure
@@ -54,7 +54,6 @@ from zactor.values.text import readable
 
 if TYPE_CHECKING:
     from zactor.kernel.events import Level
-    from zactor.stateful.workflows.workflow import Workflow
 
 DIFFERS = "the run "
 """The beginning of the error of a run that is parked for a difference between code and history."""
@@ -236,7 +235,7 @@ def _digest(text: str) -> str:
     return hashlib.blake2b(text.encode(), digest_size=10).hexdigest()
 
 
-def new_execution(entity: Workflow, address: str, nonce: str) -> Execution:
+def new_execution(entity: Actor, address: str, nonce: str) -> Execution:
     """Return an execution on a new object, with the settings and links of an entity and fresh containers."""
     kind: Any = type(entity)
     workflow = kind.__new__(kind)

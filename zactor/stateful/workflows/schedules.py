@@ -127,7 +127,11 @@ def _settings_with(kind: type, cron: Cron) -> list[str]:
     """Return the names of the settings whose default is this very object, also in a base class."""
     hints = {name: hint for base in reversed(kind.__mro__) for name, hint in written_annotations(base).items()}
     settings = (name for name, hint in hints.items() if "ClassVar" not in str(hint))
-    return [name for name in settings if any(vars(base).get(name) is cron for base in kind.__mro__)]
+    return [name for name in settings if _is_default(kind, name, cron)]
+
+
+def _is_default(kind: type, setting: str, cron: Cron) -> bool:
+    return any(vars(base).get(setting) is cron for base in kind.__mro__)
 
 
 def _misfit_of(schedule: Schedule) -> str:
@@ -234,7 +238,7 @@ class ShardSchedules:
 def _cron_of(schedule: Schedule, workflow: Any) -> Cron | None:
     """Return the times of a schedule: the value of the setting whose default the schedule has got, if there is one."""
     for name in describe(type(workflow)).settings:
-        if any(vars(base).get(name) is schedule.cron for base in type(workflow).__mro__):
+        if _is_default(type(workflow), name, schedule.cron):
             cron: Cron | None = getattr(workflow, name)
             return cron
     return schedule.cron

@@ -20,8 +20,8 @@ def crash_after_turns(sim: Simulation, launcher: SimLauncher, nodes: set[str], s
     """
 
     def world_of(node: str) -> ProcessWorld | None:
-        members = launcher.members.values()
-        return next(each.world for each in members if any(one.name == node for one in each.process.instances))
+        members = {instance.name: each for each in launcher.members.values() for instance in each.process.instances}
+        return members[node].world
 
     def crash(node: str, world: ProcessWorld) -> None:
         if world.up:

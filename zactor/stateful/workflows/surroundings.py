@@ -68,8 +68,9 @@ class RunSurroundings:
                 level["self"] = workflow
         for _ in range(PLACE_DEPTH_MAX):
             level = {place + suffix: part for place, holder in level.items() for suffix, part in _parts(holder, names)}
-            if places := sorted(place for place, part in level.items() if part is resource):
-                return tuple(places)
+            places = [place for place, part in level.items() if part is resource]
+            if places:
+                return tuple(sorted(places))
         return ()
 
 
@@ -88,8 +89,11 @@ def _parts(holder: object, names: Collection[str]) -> list[tuple[str, object]]:
 @functools.lru_cache(maxsize=1024)
 def _names_in(code: CodeType) -> tuple[str, ...]:
     """Return the globals and attributes that some code names, also in inner lambdas."""
-    inner = (name for each in code.co_consts if isinstance(each, CodeType) for name in _names_in(each))
-    return tuple(dict.fromkeys((*code.co_names, *inner)))
+    names = list(code.co_names)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            names += _names_in(constant)
+    return tuple(dict.fromkeys(names))
 
 
 @functools.lru_cache(maxsize=1024)

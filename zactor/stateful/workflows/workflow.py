@@ -483,6 +483,7 @@ def _name_of(method: str, target: object, message: object) -> str:
 
 
 def _check_members(kind: type, own: list[type]) -> None:
+    annotated = {name for base in own for name in written_annotations(base)}
     for base in own:
         for name in sorted(_OWN_NAMES & {*vars(base), *written_annotations(base)}):
             raise TypeError(
@@ -493,14 +494,14 @@ def _check_members(kind: type, own: list[type]) -> None:
             if name in _HOOKS and not is_generated and getattr(value, "__module__", "") != "zactor.durability.kinds":
                 where = f"{place_of(value) if inspect.isfunction(value) else place_of_class(base)}: {kind.__name__}"
                 raise TypeError(f"{where} has {name}, but a workflow does all its work in `run`; remove it")
-            if isinstance(value, property) and value.fset and any(name in written_annotations(b) for b in own):
+            if isinstance(value, property) and value.fset and name in annotated:
                 where = f"{place_of(value.fset)}: {kind.__name__}.{name}"
                 raise TypeError(f"{where} has a setter, but a run gets its settings without it; compute that in `run`")
         for name, field in own_fields(base).items():
             if field.factory is not None and (name[0] == "_" or not field.parameter):
                 where = f"{place_of_class(base)}: {kind.__name__}.{name}"
                 raise TypeError(f"{where} has a factory, but no `__init__` is called for a run; set it in `run`")
-    if set(slots_of(kind)) & {name for base in own for name in written_annotations(base) if name[0] != "_"}:
+    if any(name in annotated and name[0] != "_" for name in slots_of(kind)):
         fix = "remove them, or write slots=False at @dataclass or @define"
         raise TypeError(f"{place_of_class(kind)}: {kind.__name__} has settings in __slots__, which a run lacks; {fix}")
 

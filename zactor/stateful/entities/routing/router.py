@@ -162,7 +162,7 @@ class ShardRouter:
         waiting = [routed for node in self._nodes.values() for routed in node.messages()]
         for routed in waiting:
             routed.node.fail(routed, ActorStopped(because))
-        return sum(routed.wait is None for routed in waiting)
+        return sum(1 for routed in waiting if routed.wait is None)
 
     def end_topology_run(self, because: str) -> None:
         """Fail all messages that wait, since this client's topology run is over."""

@@ -159,7 +159,9 @@ def _present_classes(shapes: Shapes) -> dict[str, PresentClass]:
         if kind is None:
             continue
         present[name] = PresentClass(shape_of(kind))
-        for field, default in constant_defaults_of(kind).items() if shape_of(kind).fields else ():
+        if not shape_of(kind).fields:
+            continue
+        for field, default in constant_defaults_of(kind).items():
             with contextlib.suppress(Unkeepable):
                 present[name].defaults[field] = dumps(default)
     return present

@@ -62,11 +62,12 @@ def digests_of(call: PendingCall) -> dict[str, int]:
     validated = _validated(call, None)
     made = [*_unshown_paths(call, validated), *_factory_paths(validated)]
     again = _digests(_validated(call, None))
-    return {
-        _text_of(path): digest
-        for path, digest in _digests(validated).items()
-        if again.get(path) == digest and not any(path[: len(each)] == each for each in made)
-    }
+    digests = {}
+    for path, digest in _digests(validated).items():
+        is_within_made = any(path[: len(each)] == each for each in made)
+        if again.get(path) == digest and not is_within_made:
+            digests[_text_of(path)] = digest
+    return digests
 
 
 def approved_arguments(call: PendingCall, shown: JsonObject, digests: dict[str, int] | None) -> ApprovedArguments:

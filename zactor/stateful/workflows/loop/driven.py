@@ -235,12 +235,12 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
     def note_cancellation(self, thrown: CancelledError) -> None:
         """Hear of a cancellation that a task has got."""
 
-    def is_cancellation(self, _task: LoopTask, error: BaseException, /) -> bool:
-        """Return whether a task that ends by this error counts as cancelled."""
+    def note_end_by(self, _task: LoopTask, error: BaseException, /) -> bool:
+        """Hear that an error ends a task. Return whether the task counts as cancelled."""
         return isinstance(error, CancelledError)
 
-    def is_reader(self, _task: LoopTask, _caller: FrameType, /) -> bool:
-        """Return whether the caller of `task.exception()` takes care of the error."""
+    def note_reading(self, _task: LoopTask, _caller: FrameType, /) -> bool:
+        """Hear of a call of `task.exception()`. Return whether its caller takes care of the error."""
         return True
 
     def note_cancel(self, task: LoopTask, caller: FrameType, queued_before: int) -> None:

@@ -241,7 +241,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         self._must_cancel = False
         if error is None:
             Future.set_result(self, value)
-        elif loop.is_cancellation(self, error):
+        elif loop.note_end_by(self, error):  # it counts as cancelled
             Future.cancel(self, *error.args[:1])
         else:
             NumberedFuture.set_exception(self, error)
@@ -311,8 +311,10 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
     # --- the rest of `asyncio.Task`
     def exception(self) -> BaseException | None:
         """Return the task's error. An error that asyncio only inspects or drops does not count as read."""
-        if self._log_traceback and not self._loop.is_reader(self, sys._getframe(1)):
-            return self._exception
+        if self._log_traceback:
+            is_read = self._loop.note_reading(self, sys._getframe(1))
+            if not is_read:
+                return self._exception
         return Future.exception(self)
 
     def get_coro(self) -> Any:
