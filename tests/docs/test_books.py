@@ -22,6 +22,11 @@ SECOND_BOOK_WORDS = re.compile(
 )
 """A synced write may be called durable, a clock makes steps, and the file system has a setting `copies`."""
 
+EASIEST_USE = re.compile(
+    r"## Your own object on three peers\n.*?\n## |\[[^\]]*\]\([^)]*#your-own-object-on-three-peers\)", re.DOTALL
+)
+"""The one exception, and the links to it: a reader should learn of copies before they write a state machine."""
+
 PAGES_OF_0_3 = """
     actors agents api apps asks backup choosing clients commands contributing copies damage debugging deployment
     design durable entities erasing extending feeds gateways glossary guarantees handlers hosts http index
@@ -45,6 +50,7 @@ def test_the_first_book_has_no_word_of_the_second() -> None:
         text = page.read_text()
         if page == FIRST_BOOK / "index.md":  # its last line may lead to the second book
             text = text.rstrip().rpartition("\n")[0]
+        text = EASIEST_USE.sub("", text)
         found += [f"{page.parent.name}/{page.name}: {each[0]}" for each in SECOND_BOOK_WORDS.finditer(text)]
 
     assert found == [], "\n".join(found)

@@ -6,13 +6,13 @@ import shutil
 import subprocess
 import sys
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.cli.transcript import TIMEOUT_S, Place, forking, masked
-from tests.docs.pages import PAGES, ROOT, examples, page_of
+from tests.docs.pages import PAGES, ROOT, Example, examples, page_of
 from tests.docs.reader import edit
 
 pytestmark = pytest.mark.live
@@ -60,7 +60,21 @@ def checkout() -> Iterator[Place]:
     "page", [pytest.param(page, marks=[] if page == README else pytest.mark.extra, id=page.stem) for page in SESSIONS]
 )
 def test_every_file_and_command_of_a_page_does_what_it_says(page: Path, checkout: Place) -> None:
-    for example in examples(page):
+    follow(examples(page), checkout)
+
+
+@pytest.mark.extra
+def test_an_object_on_three_peers_works_as_the_readme_of_raft_says(checkout: Place) -> None:
+    blocks = examples(ROOT / "nodes/raft/README.md")
+    opening = [each for each in blocks if each.section == "your-own-object-on-three-peers"]
+
+    assert [each.language for each in opening] == ["python", "yaml", "console"]
+    follow(opening, checkout)
+
+
+def follow(blocks: Iterable[Example], checkout: Place) -> None:
+    """Write the files of these examples, and run their commands and cells."""
+    for example in blocks:
         if example.language == "console":
             for command, expected in steps(example.text):
                 if command == INSTALL:
