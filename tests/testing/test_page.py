@@ -14,7 +14,7 @@ pytestmark = pytest.mark.extra
 
 PAGE = page_of("testing")
 
-STORY_SHOWN = 12
+STORY_SHOWN = 6
 """Lines of the story on the page."""
 
 _PYTHON = re.compile(r"```(?:python|yaml)\n# (\S+)\n(.*?)```", re.DOTALL)
