@@ -44,7 +44,7 @@ from zactor.kernel.connections.rights import Right
 from zactor.kernel.formats.wire import Inspect, Layouts, Taken
 from zactor.live import tells
 from zactor.live.world import Book
-from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Sendable, Stream, name_of_ref, no_message
+from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Sendable, Stream, detached, name_of_ref, no_message
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.model import Instance
 from zactor.tracing.current import caller_trace
@@ -259,6 +259,8 @@ class AsyncClient(AsyncRunCalls):
                 self._platform("An idempotency key").check_plain_ask(target.name, message, idempotency_key)
             if retry:
                 check_repeatable(message)
+                if message._may_change:  # the program may change the message before the ask is repeated
+                    message = detached(message)
                 first = asyncio.ensure_future(self.ask(target, message, timeout_s))
                 task = RetriedAskTask(self._ask_again(first, target, message, self.now_ns() + to_ns(timeout_s)))
                 task.add_done_callback(lambda done: first.cancel() if done.cancelled() else done.exception())

@@ -51,6 +51,8 @@ class StatefulCalls:
         if session is None:
             session = NumberedAsks(node, connection.wall_ns(), connection.random_bits(64))
             self._sessions[node] = session
+        if message._may_change:  # the program may change the message before the ask is repeated
+            message = detached(message)
         future = SessionAskFuture(loop=client._loop)
         return future.ask(
             client._fresh_connection, session, message, connection.now_ns(), timeout_ns, client._unsettled
