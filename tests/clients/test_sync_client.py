@@ -71,6 +71,20 @@ client = Client("sync")
 print(client.ask("echo", echo.Say(text="and gone")))
 """
 
+SENT_AND_UNCLOSED = """\
+client = Client("sync")
+client.send("echo", echo.Say(text="sent"))
+print(client.ask("echo", echo.Say(text="behind it")))
+"""
+
+UNSENT = f"""\
+sys.path.append({str(Path(__file__).parents[2])!r})
+from tests.clients.test_endings import Note, OneBook
+
+client = Client(OneBook())
+client.send("cart", Note())
+"""
+
 
 @pytest.fixture(scope="module")
 def launched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Launched]:
@@ -230,6 +244,24 @@ def test_a_forked_child_connects_by_itself_and_cannot_use_the_watch_of_its_paren
 
 def test_a_program_that_does_not_close_its_client_ends_all_the_same(launched: Launched) -> None:
     assert outcome(program(UNCLOSED)) == (0, ["and gone"], "")
+
+
+def test_a_program_that_ends_before_its_message_has_left_is_warned() -> None:
+    code, _, complaint = outcome(program(UNSENT))
+
+    assert code == 0
+    assert "may be lost: write `with Client(...)`" in complaint
+
+
+def test_a_client_that_is_closed_at_the_exit_gets_no_warning_that_it_is_open() -> None:
+    code, _, complaint = outcome(program(UNSENT + "import atexit; atexit.register(client.close)"))
+
+    assert code == 0
+    assert "open Client" not in complaint
+
+
+def test_an_open_client_whose_messages_have_arrived_gets_no_warning(launched: Launched) -> None:
+    assert outcome(program(SENT_AND_UNCLOSED)) == (0, ["behind it"], "")
 
 
 # --- death and return

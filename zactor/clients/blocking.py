@@ -293,7 +293,10 @@ class Client(RunCalls):
         async def send() -> None:
             await self._client.send(node, message, timeout_s)
 
-        self._wait(send)
+        thread = self._connected()
+        if not thread.has_sent:
+            thread.note_first_send()
+        thread.wait(send)
 
     def run(self, work: Callable[[AsyncClient], Coroutine[Any, Any, A]]) -> A:
         """Run `work(async_client)` in the client's loop, and return the result. Use it for a service's async client."""

@@ -8,11 +8,14 @@ for that thread by a real lock, which would stop all greenlets: a caller waits i
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import importlib
+import logging
 import os
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
@@ -45,6 +48,7 @@ class ClientThread:
     def __init__(self, client: AsyncClient, *, may_block: bool) -> None:
         self.client = client
         self.is_connected = False
+        self.has_sent = False  # a message for whose arrival nobody waits
         self._may_block = may_block
         self._pid = os.getpid()
         self._is_closed = False
@@ -117,6 +121,24 @@ class ClientThread:
         if problem is not None:
             raise problem
 
+    def note_first_send(self) -> None:
+        """Have `warn_if_left_open` called when the program ends."""
+        self.has_sent = True
+        _SENDERS.add(self)
+
+    def warn_if_left_open(self) -> None:
+        """Warn if the end of the program may lose messages, which only `close` would wait for."""
+
+        async def count_on_the_way() -> int:
+            connection = self.client._joined
+            return 0 if connection is None else connection.count_on_the_way()
+
+        if self._pid == os.getpid() and not self._is_closed and self.wait(count_on_the_way):
+            logging.getLogger("zactor.client").warning(
+                "the program ends with an open Client, so the last messages of `send` may be lost: "
+                "write `with Client(...)`, or call `close`"
+            )
+
     def _soon(self, function: Callable[[], None]) -> None:
         if self._early is None:
             self.loop.call_soon_threadsafe(function)
@@ -149,6 +171,15 @@ class ClientThread:
         waiting = asyncio.all_tasks() - {asyncio.current_task()}
         if waiting:  # these tasks hear of the end in their next step
             await asyncio.wait(waiting, timeout=CLOSE_S)
+
+
+_SENDERS: weakref.WeakSet[ClientThread] = weakref.WeakSet()
+
+
+@atexit.register  # at the import, so that it runs after a program's own `atexit.register(client.close)`
+def _warn_of_open_senders() -> None:
+    for thread in list(_SENDERS):
+        thread.warn_if_left_open()
 
 
 class _Call(Generic[A]):

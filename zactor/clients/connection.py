@@ -269,6 +269,12 @@ class RunConnection:
         self.lost_tells = Counter()
         return lost
 
+    def count_on_the_way(self) -> int:
+        """Return how many messages of this client may not have reached their processes or shards yet."""
+        lanes = [lane for link in self.kernel.peers.links.values() for lane in link.counted_lanes()]
+        in_lanes = sum(lane.messages + lane.in_flight for lane in lanes)
+        return in_lanes + self.kernel.routing.tells().total()
+
     def _note_unsent(self, target: str, count: int) -> None:
         if not self._unsent_tells:
             self._world.loop.call_soon(self._report_losses)
