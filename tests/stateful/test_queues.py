@@ -86,7 +86,7 @@ def test_an_outbox_sends_committed_messages_in_order_until_they_are_acknowledged
                 outbox.synced = rng.randint(outbox.synced, log.last)
             case "send" | "all" as action:
                 outbox.load()
-                numbers = [each.number for each in outbox.due()]
+                numbers = [each.number for each in outbox.take_due()]
                 assert numbers == list(range(sent + 1, sent + 1 + len(numbers)))
                 sent += len(numbers)
                 assert sent <= outbox.synced

@@ -399,7 +399,7 @@ MOVED = {
     **_rows(
         "zactor.upgrades",
         "zactor.stateful.checks",
-        "entity_folders entity_shapes kept_messages orphaned_entities renamed_attributes rewriting run_files"
+        "entity_folders entity_shapes kept_messages run_files"
         " run_folders runs_verdict stored_entities stored_state trial unfinished_steps waiting_runs",
     ),
     **_rows("zactor.view", "zactor.stateful.workflows.viewer", "run_details run_list run_reader"),

@@ -100,7 +100,7 @@ def test_only_a_suspect_that_runs_alone_can_be_parked():
         return suspects.after_loss(key, HELD, quiet_ns, lambda: True)
 
     assert [admit("a", QUIET_NS - 1), admit("a"), admit("b")] == [HELD, ALONE, HELD]
-    suspects.has_ended("a")
+    suspects.note_end("a")
     assert [admit("b"), admit("c"), admit("d")] == [IN_COMPANY, IN_COMPANY, HELD]
 
 
@@ -128,9 +128,9 @@ def test_after_a_loss_in_company_suspects_run_alone_again():
         return suspects.after_loss(key, IN_COMPANY, QUIET_NS, lambda: key in running)
 
     assert admit("a") == ALONE
-    suspects.has_ended("innocent")
+    suspects.note_end("innocent")
     assert admit("b") == HELD
-    suspects.has_ended("a")
+    suspects.note_end("a")
     assert [admit("b"), admit("c")] == [IN_COMPANY, IN_COMPANY]
 
     running.remove("b")

@@ -49,12 +49,12 @@ def _try_instances(
     """Return the warnings, and for each instance an objection or ""."""
     kinds_in(topology.processes, [each.name for each in instances])
     notes: list[str] = []
-    objections = [
-        objection_to_copy(topology, each, copies[each.name], notes)
-        if each.name in copies
-        else objection_in_folders(home, topology, each, notes)
-        for each in instances
-    ]
+    objections = []
+    for each in instances:
+        if each.name in copies:
+            objections.append(objection_to_copy(topology, each, copies[each.name], notes))
+        else:
+            objections.append(objection_in_folders(home, topology, each, notes))
     return notes, objections
 
 
@@ -88,12 +88,10 @@ def objection_in_folders(home: Home, topology: Topology, instance: Instance, not
     from zactor.stateful.checks.stored_entities import objection_of_folders  # it brings the simulator along
 
     folders = folders_of(home, topology, instance.node)
+    if not folders:
+        return ""
     try:
         with within(environment_of(topology, instance)):
-            return (
-                objection_of_folders(instance, folders, notes, opens_keyless=dropped_fields.is_counting())
-                if folders
-                else ""
-            )
+            return objection_of_folders(instance, folders, notes, opens_keyless=dropped_fields.is_counting())
     except (Corrupt, OSError):  # the launcher checks the folders next, and names the choices
         return ""

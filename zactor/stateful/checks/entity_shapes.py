@@ -68,12 +68,18 @@ def _takes_all(name: str, old: Shape) -> bool:
         return False
     if any(new.keys.get(field) != keys for field, keys in old.keys.items()):
         return False
-    sources = {field: was if was and was in old.fields else field for field, (_, was) in new.fields.items()}
-    found = {source: new.fields[field][0] for field, source in sources.items() if source in old.fields}
-    added = {field for field, source in sources.items() if source not in old.fields}
-    if len(found) + len(added) != len(new.fields):  # two fields claim one value
-        return False
-    keeps_all = found == {field: annotation for field, (annotation, _) in old.fields.items()}
+    types = {}  # the new type of each old field, by its old name
+    added = set()
+    for field in new.fields:
+        was = new.former_name_of(field)
+        source = was if was and was in old.fields else field
+        if source in types:  # two fields claim one value
+            return False
+        if source in old.fields:
+            types[source] = new.type_of(field)
+        else:
+            added.add(field)
+    keeps_all = types == {field: old.type_of(field) for field in old.fields}
     return keeps_all and (not added or added <= defaults_of(kind).keys())
 
 

@@ -41,25 +41,28 @@ async def objection(ask: Callable[[str, Any], Awaitable[Any]], node: str, *, has
             continue
         marks = (*changed_marks(shapes), FAILURE)
         if not dropped_fields.is_counting():
-            async for values in _pages(ask, address, marks):
+            async for values in kept_pages(ask, address, marks):
                 check.add(values, shapes)
             continue
         # Under load, messages of the newer code are always on their way. Only those that stay hold up a return.
-        staying = [each async for values in _pages(ask, address, marks) for each in check.unreadable(values, shapes)]
+        staying = [
+            each async for values in kept_pages(ask, address, marks) for each in check.unreadable(values, shapes)
+        ]
         for _ in range(LOOKS_MAX if not check.objection() else 0):
             if not any(each.receiver for each in staying):
                 break
             await asyncio.sleep(LOOK_S)
-            again = {each async for values in _pages(ask, address, marks) for each in values}
+            again = {each async for values in kept_pages(ask, address, marks) for each in values}
             staying = [each for each in staying if each in again]
         check.add(staying, shapes)
     return check.objection()
 
 
-async def _pages(
+async def kept_pages(
     ask: Callable[[str, Any], Awaitable[Any]], address: str, marks: tuple[str, ...]
 ) -> AsyncIterator[list[KeptValue]]:
-    start: bytes | None = b""
+    """Yield the kept values of an actor or a shard that have one of `marks`, page by page."""
+    start: bytes | None = b"" if marks else None
     while start is not None:
         page = await ask(address, ReadKept(marks=marks, start=start))
         yield page.values

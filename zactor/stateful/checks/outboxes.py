@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -14,6 +15,7 @@ from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
 from zactor.home.folders import Home
 from zactor.kernel.formats.layouts import MARK
+from zactor.stateful.checks.kept_messages import kept_pages
 from zactor.stateful.durable.messages import ReadKept
 from zactor.stateful.entities.client import shard_addresses
 
@@ -33,9 +35,8 @@ def undelivered(home: Home, lost: Mapping[str, Collection[str]], timeout_s: floa
         async with TopologyClient(home) as client:
             book = client.book
             ask = partial(client.ask, timeout_s=ASK_S)
-            senders = {
-                name: name in book.sharded for name in (*book.sharded, *book.durable) if name not in book.stopped
-            }
+            running = (name for name in (*book.sharded, *book.durable) if name not in book.stopped)
+            senders = {name: name in book.sharded for name in running}
             return await wait_for(ask, senders, lost, timeout_s)
 
     return asyncio.run(work())
@@ -76,12 +77,10 @@ async def _receivers(
     """Return the receiver of each such message in the outboxes of an actor or a shard."""
     marks = tuple((await ask(address, ReadKept())).shapes)
     found = []
-    start: bytes | None = b"" if marks else None
-    while start is not None:
-        page = await ask(address, ReadKept(marks=marks, start=start))
-        for value in page.values:
-            receiver = value.receiver.partition("#")[0].partition(":")[0].partition("/")[0]
-            if value.kind.partition(MARK)[0] in lost.get(receiver, ()):
+    async for values in kept_pages(ask, address, marks):
+        for value in values:
+            receiver = re.split("[#:/]", value.receiver)[0]  # the node of a shard, an entity or a replica
+            wire, _, _ = value.kind.partition(MARK)
+            if wire in lost.get(receiver, ()):
                 found.append(receiver)
-        start = page.start
     return found

@@ -18,12 +18,13 @@ from zactor.plugins.apart import apart, within
 from zactor.stateful.checks.entity_folders import objection_in_folders
 from zactor.stateful.checks.run_folders import environment_of, verdict_of_folders
 from zactor.stateful.checks.saves import objection_to_journal
-from zactor.stateful.checks.trial import SHARD_S, StateTrial
+from zactor.stateful.checks.trial import SHARD_S, StateTrial, instances_named
 from zactor.stateful.durable import homefiles
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance, Topology
 from zactor.upgrades.state_checks import ReturnVerdict
 from zactor.values import dropped_fields
+from zactor.values.phrases import counted
 
 NEWER_STATE = "the state has version "
 """Stands in the refusal of a state that a higher `version` has written."""
@@ -42,8 +43,10 @@ def _tried(
     home: Home, topology: Topology, names: Collection[str], timeout_s: float, answering: Collection[str] | None
 ) -> ReturnVerdict:
     kinds_in(topology.processes, names)
-    chosen = (each for process in topology.processes for each in process.instances if each.name in names)
-    instances = list({each.node if each.sharding else each.name: each for each in chosen}.values())
+    by_state = {}  # the instances of a node with shards have one state together
+    for each in instances_named(topology, names):
+        by_state[each.node if each.sharding else each.name] = each
+    instances = list(by_state.values())
     verdict = ReturnVerdict()
     with dropped_fields.counting() as counts:
         if answering is None:
@@ -70,18 +73,19 @@ async def _of_running(
         rows, _ = await states(client)
         idle = {row["node"] for row in rows if row["state"] in ("gone", "stopped", "restarting")}
         for instance in instances:
-            if (
-                not instance.sharding
-                and not _is_remote(topology, instance)
-                and (instance.name in idle or instance.name not in client.book.nodes)
-            ):
+            is_local_journal = not instance.sharding and not _is_remote(topology, instance)
+            is_down = instance.name in idle or instance.name not in client.book.nodes
+            if is_local_journal and is_down:
                 objections += _in_folders(home, topology, instance, verdict)
                 continue
             is_strict = instance.name in answering
             patience_s = timeout_s if is_strict else min(timeout_s, SHARD_S)
             trial = StateTrial(client, home, topology, rows, patience_s, patience_s)
             objections.append(await trial.run([instance.name]))
-            (objections if is_strict else verdict.warnings).extend(trial.untried)
+            if is_strict:
+                objections += trial.untried
+            else:
+                verdict.warnings += trial.untried
             verdict.warnings += trial.notes
             verdict.erased += trial.losses
     return objections
@@ -118,4 +122,4 @@ def _counted(place: str, count: int) -> str:
     what, _, node = place.rpartition(" of ")
     if what not in _SINGULARS:
         return place
-    return f"{count:,} {_SINGULARS[what] if count == 1 else what} of {node}"
+    return f"{counted(count, _SINGULARS[what], what)} of {node}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import tempfile
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -95,7 +95,8 @@ def stored_folders(
     memory = read_memory(home)
     records = {} if memory is None else memory.records
     known = {name: each.place for name, each in records.items() if name.partition("/")[0] == node}
-    own = (place_of(each, topology) for each in topology.processes if any(one.node == node for one in each.instances))
+    processes = (each for each in topology.processes if any(one.node == node for one in each.instances))
+    own = (place_of(each, topology) for each in processes)
     places: dict[str, StatePlace] = {each.key: each for each in (*known.values(), *own)}
     reached = {key: files_at(place, home) for key, place in places.items() if not (place.host and place.host.pod)}
     with ThreadPoolExecutor(max(1, len(reached))) as threads:  # each host takes a while to connect
@@ -104,24 +105,31 @@ def stored_folders(
         try:
             if key not in reached:
                 raise UserError("they are in the volumes of pods")
-            files, survey = reached[key], surveys[key].result().survey
+            survey = surveys[key].result().survey
             for name, found in survey.plain.items() if survey else ():
                 is_current = name not in known or known[name].key == key
                 if name.partition("/")[0] != node or not stored_shards(found.kind) or not is_current:
                     continue
                 if place.host is None:
                     yield found.kind, home.state / name
-                    continue
-                folder = Path(tempfile.mkdtemp(dir=copies))
-                for path, pieces in files.export(StateJob("export", (name,))):
-                    if not (folder / path).resolve().is_relative_to(folder.resolve()):
-                        raise UserError(f"{place} has sent a file outside of its state: {path!r}")
-                    (folder / path).parent.mkdir(parents=True, exist_ok=True)
-                    with (folder / path).open("wb") as file:
-                        file.writelines(pieces)
-                yield found.kind, folder
+                else:
+                    yield found.kind, _copy_folder(reached[key].export(StateJob("export", (name,))), place, copies)
         except (UserError, Corrupt, OSError) as problem:
-            troubles += [str(problem)] * any(each.key == key for each in known.values())
+            if any(each.key == key for each in known.values()):  # else the node has never had a state there
+                troubles.append(str(problem))
+
+
+def _copy_folder(files: Iterable[tuple[str, Iterable[bytes]]], place: StatePlace, copies: Path) -> Path:
+    """Write the files that another host sends into a new folder below `copies`, and return that folder."""
+    folder = Path(tempfile.mkdtemp(dir=copies))
+    for path, pieces in files:
+        target = folder / path
+        if not target.resolve().is_relative_to(folder.resolve()):
+            raise UserError(f"{place} has sent a file outside of its state: {path!r}")
+        target.parent.mkdir(parents=True, exist_ok=True)
+        with target.open("wb") as file:
+            file.writelines(pieces)
+    return folder
 
 
 def _verdict(topology: Topology, instance: Instance, folders: list[Path]) -> RunsVerdict:

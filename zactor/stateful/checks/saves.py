@@ -18,7 +18,7 @@ from zactor.stateful.checks.run_folders import environment_of, verdict_in_folder
 from zactor.stateful.durable import homefiles
 from zactor.stateful.durable.entries import ATTRIBUTES, Entries
 from zactor.stateful.durable.export import write_copy
-from zactor.stateful.durable.kept_values import KeptCheck, changed_marks, kept_in, shapes_in
+from zactor.stateful.durable.kept_values import objection_to_entries
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance, Topology
 from zactor.topology.statekinds import stored_shards
@@ -57,9 +57,8 @@ def _durable_instances(topology: Topology) -> Iterator[Instance]:
     """Yield each durable instance without copies, and the first instance of each node with shards."""
     for process in topology.processes:
         for instance in process.instances:
-            if instance.durable or (
-                instance.sharding and instance.name == topology.nodes[instance.node].instances()[0]
-            ):
+            is_first = instance.name == topology.nodes[instance.node].instances()[0]
+            if instance.durable or (instance.sharding and is_first):
                 yield instance
 
 
@@ -76,12 +75,10 @@ def objection_to_journal(state: Path, name: str, topology: Topology, instance: I
     if ATTRIBUTES not in values:  # the actor has never finished its first start
         return ""
     with within(environment_of(topology, instance)):
-        kept = KeptCheck(name)
-        shapes = shapes_in(values)
-        kept.add((each for _, each in kept_in(values, changed_marks(shapes), time.time_ns())), shapes)
+        of_kept_values = objection_to_entries(name, values, time.time_ns())
         copies = {"": write_copy(Entries(values))}
         warnings += warnings_of(instance, copies)
-        return objection(instance, copies) or kept.objection()
+        return objection(instance, copies) or of_kept_values
 
 
 def _objection_to_shards(

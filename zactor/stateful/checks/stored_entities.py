@@ -28,9 +28,8 @@ from zactor.stateful.checks.entity_shapes import (
     version_in,
 )
 from zactor.stateful.checks.kept_messages import KeptRows
-from zactor.stateful.checks.orphaned_entities import may_have_orphans
-from zactor.stateful.checks.renamed_attributes import has_defaults
 from zactor.stateful.checks.stored_state import SAMPLE_COUNT, NoStart, hint_for_timers, refusals_of
+from zactor.stateful.checks.unread_values import may_have_unread
 from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.steps import has_unfinished_steps
@@ -136,11 +135,10 @@ class EntityTrial:
         least = "at least " if self._passed_over else ""
         share = f"{least}{self._failed:,} of its {max(stored, self._failed):,} entities"
         text = f"the code of {node} cannot take the state of {address} ({share} fail): {because}"
-        if dropped_fields.is_counting():
-            lines = (
-                f"\n  {one_line(f'{node}:{each}')}: {'the same' if why == because else why}" for each, why in others
-            )
-            return text + "".join(lines) + hint_for_timers(node, "\n".join(self._failures.values()))
+        if dropped_fields.is_counting():  # the operator of a return has to learn of all that stands in the way
+            for other_key, why in others:
+                text += f"\n  {one_line(f'{node}:{other_key}')}: {'the same' if why == because else why}"
+            return text + hint_for_timers(node, "\n".join(self._failures.values()))
         if (hint := hint_for_timers(node, because)) or not self._may_upgrade:
             return text + hint
         return (
@@ -231,7 +229,7 @@ def _rows_of_entities(found: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[by
 def _warnings(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> list[str]:
     """Return warnings about values in the first entities that the code would leave unread. Shapes do not show these."""
     kind = registry.find(instance.kind, Path(instance.folder))
-    if not has_defaults(kind) and not may_have_orphans(kind, shared.values()):  # then no shard has to be opened again
+    if not may_have_unread(kind, shared.values()):  # then no shard has to be opened again
         return []
     first = entities_in(itertools.islice(_rows_of_entities(found), WARNING_ROWS), shared)
     return stored_state.warnings_of(instance, {key: copy for key, _, copy in first})

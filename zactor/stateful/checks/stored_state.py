@@ -12,7 +12,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from zactor.actor import Actor
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Refused
 from zactor.home.folders import command_name
@@ -20,14 +19,13 @@ from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import Cell
 from zactor.plugins import registry
 from zactor.sim.virtual import Virtual
-from zactor.stateful.checks.orphaned_entities import warning_of_orphan
-from zactor.stateful.checks.renamed_attributes import warning_of_rename
+from zactor.stateful.checks.unread_values import warning_of
 from zactor.stateful.durable.client import copy_of
-from zactor.stateful.durable.entries import TIMER, Entries, name_of
+from zactor.stateful.durable.entries import Entries, name_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.journaled import JournaledActor
 from zactor.stateful.durable.steps import check_steps
-from zactor.stateful.durable.timers import DECLARED, Timer
+from zactor.stateful.durable.timers import DECLARED, timers_in
 from zactor.stateful.entities.client import shard_addresses
 from zactor.stateful.entities.messages import KeyPage, ListKeys, NoSuchEntity
 from zactor.stateful.entities.runtime import runtime_in
@@ -96,16 +94,10 @@ def warnings_of(instance: Instance, copies: Mapping[str, bytes]) -> list[str]:
     kind = registry.find(instance.kind, Path(instance.folder))
     name = instance.node if instance.sharding else instance.name
     for key in sorted(copies):
-        entries = read_copy(copies[key])
-        if because := warning_of_orphan(kind, entries) or _warning_of_rename(kind, entries):
+        if because := warning_of(kind, read_copy(copies[key])):
             address = one_line(f"{name}:{key}") if key else name
             return [f"{address}: {because}"]
     return []
-
-
-def _warning_of_rename(kind: type[Actor], entries: Entries) -> str:
-    """Return the warning of a renamed attribute. In a return, an unused attribute is one of the newer code."""
-    return "" if dropped_fields.is_counting() else warning_of_rename(kind, entries)
 
 
 def refusals_of(instance: Instance, copies: dict[str, bytes]) -> dict[str, str]:
@@ -161,7 +153,9 @@ def _restore(cell: Cell, key: str, entries: Entries) -> None:
 
 def _check_timers(cell: Cell, entries: Entries) -> None:
     """In a return, raise `Refused` for a timer that the earlier code has no handler for, and would park."""
-    for timer in (Timer(*values) for _, values in entries.of(TIMER) if dropped_fields.is_counting()):
+    if not dropped_fields.is_counting():
+        return
+    for timer in timers_in(entries).values():
         wire = entries.opaque(timer.kept).name
         if timer.sort < DECLARED and wire not in cell.wires:
             raise Refused(f"a timer has {name_of(timer.kept)}, for which {cell.kind.__name__} has no handler")

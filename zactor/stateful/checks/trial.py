@@ -49,6 +49,12 @@ def try_states(
     return notes + losses, refusal
 
 
+def instances_named(topology: Topology, names: Collection[str]) -> list[Instance]:
+    """Return the instances with these names, in the order of the topology."""
+    every = (each for process in topology.processes for each in process.instances)
+    return [each for each in every if each.name in names]
+
+
 def try_workflows(home: Home, topology: Topology, timeout_s: float) -> list[RunsVerdict]:
     """Replay the waiting runs of a running topology against the source of all its workflows."""
     return apart(_verdicts, home, topology, timeout_s)
@@ -160,8 +166,9 @@ class StateTrial:
         self.losses: list[str] = []  # the runs that a lower `retention` erases
 
     async def run(self, names: Collection[str]) -> str:
-        chosen = [each for process in self._topology.processes for each in process.instances if each.name in names]
-        for instance in {each.node: each for each in chosen if each.sharding}.values():
+        chosen = instances_named(self._topology, names)
+        one_of_each_node = {each.node: each for each in chosen if each.sharding}
+        for instance in one_of_each_node.values():
             if objection := await self._try_sharded(instance):
                 return objection
         for instance in chosen:

@@ -20,12 +20,14 @@ from zactor.topology.model import Topology
 
 def copies_with_steps(home: Home, topology: Topology, names: list[str]) -> dict[str, bytes]:
     """Return a copy of the state of each named actor that has an unfinished step. Actors on other hosts are skipped."""
-    local = {each.name for process in topology.processes if not process.host for each in process.instances}
+    local_processes = (process for process in topology.processes if not process.host)
+    local = {each.name for process in local_processes for each in process.instances}
     try:
         listed = homefiles.listed(home.state)
         homes = {name: listed[name] for name in local.intersection(names, listed) if not listed[name].has_left}
-        folders = {folder for folder in {each.folder for each in homes.values()} if _names_a_step(home.state / folder)}
-        states = homefiles.read_states(home.state, {name: at for name, at in homes.items() if at.folder in folders})
+        folders = {at.folder for at in homes.values()}
+        with_steps = {folder for folder in folders if _names_a_step(home.state / folder)}
+        states = homefiles.read_states(home.state, {name: at for name, at in homes.items() if at.folder in with_steps})
     except (Corrupt, OSError):  # the launcher checks the folders next, and names the choices
         return {}
     entries = {name: Entries(states[name]) for name in sorted(states)}

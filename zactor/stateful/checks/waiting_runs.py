@@ -58,11 +58,10 @@ async def stored_runs(
             if page.damage and damage is not None:
                 damage.append(page.damage)
             await asyncio.sleep(0)
-            yield (
-                await _large_run(client, node, page.large, timeout_s)
-                if page.large
-                else list(runs_in(page.rows, page.shared))
-            )
+            if page.large:
+                yield await _large_run(client, node, page.large, timeout_s)
+            else:
+                yield list(runs_in(page.rows, page.shared))
 
 
 async def _large_run(client: TopologyClient, node: str, key: str, timeout_s: float) -> list[StoredRun]:
@@ -78,7 +77,8 @@ async def _large_run(client: TopologyClient, node: str, key: str, timeout_s: flo
 
 async def verdict_of_running(client: TopologyClient, instance: Instance, timeout_s: float) -> RunsVerdict:
     """Replay the waiting runs of a running workflow against the code of an instance."""
-    node, check = instance.node, _check_of(instance)
+    node = instance.node
+    check = _check_of(instance)
     if check is None:
         return RunsVerdict(node, 0, f"{node} has runs, and its new class is no Workflow; give that node another name")
     damage: list[str] = []

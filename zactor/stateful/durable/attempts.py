@@ -249,6 +249,12 @@ class Attempt:
         finally:
             self._listeners.remove(listener)
 
+    def _end(self) -> None:
+        """Refuse all further items."""
+        self._is_over = True
+        if self._emitter is not None:
+            self._emitter.close()
+
     def _interrupt(self, *, is_cancelled: bool = False, is_stopping: bool = False) -> None:
         self._is_cancelled |= is_cancelled
         self._is_stopping |= is_stopping

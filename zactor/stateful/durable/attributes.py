@@ -211,14 +211,14 @@ class Attributes:
         own = self._actor.__dict__
         names, values, content = self._flat
         if content is entries.values.get(ATTRIBUTES) and tuple(own) == names and all(map(is_, own.values(), values)):
-            return self._commit_only_rows()
+            return self._commit_only_rows()  # each attribute is the same object as before, and cannot change in place
         state = self._state()
         self._found = {}
+        changes = []
         try:
-            content = self._writer.dumps(state)
-            changes = (
-                [changed_rows(each, self._row_writer.dumps) for each in self._found.values()] if self._found else []
-            )
+            content = self._writer.dumps(state)  # this fills `_found`, by `_number`
+            for table in self._found.values():
+                changes.append(changed_rows(table, self._row_writer.dumps))
         except (Unkeepable, TooLarge):
             self._name_the_attribute(state)
             raise
@@ -275,11 +275,12 @@ class Attributes:
     def _state(self) -> dict[str, object]:
         """Return the attributes without the unchanged settings and links."""
         fixed = self._fixed
-        return {
-            name: value
-            for name, value in self._actor.__dict__.items()
-            if name not in fixed or (value is not fixed[name] and differs(value, fixed[name]))
-        }
+        state = {}
+        for name, value in self._actor.__dict__.items():
+            is_given = name in fixed and (value is fixed[name] or not differs(value, fixed[name]))
+            if not is_given:
+                state[name] = value
+        return state
 
     def _note_flat(self, state: dict[str, Any]) -> None:
         """Note the values just stored. If none can change in place, `commit` can compare identities, and not encode."""

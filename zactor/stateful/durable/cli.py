@@ -22,10 +22,10 @@ from zactor.home.folders import command_name
 from zactor.stateful.checks.cli import upgrade
 from zactor.stateful.durable.cli_timers import schedule_of, timers
 from zactor.stateful.durable.client import check_durable, copy_of
-from zactor.stateful.durable.entries import TIMER, Entries, name_of
+from zactor.stateful.durable.entries import Entries, name_of
 from zactor.stateful.durable.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.stateful.durable.messages import AdoptState
-from zactor.stateful.durable.timers import CANCELLED, Timer
+from zactor.stateful.durable.timers import CANCELLED, timers_in
 from zactor.stateful.entities.cli_drain import drain
 from zactor.stateful.entities.cli_shards import ask_any
 from zactor.stateful.entities.client import is_absent, raise_for_damage
@@ -98,7 +98,8 @@ def list_keys(
             await asyncio.to_thread(show, [key for key in found if key.startswith(prefix) and key > after][:left])
             raise_for_damage(node, damage)
             return
-        if (status, after, limit) == (None, "", None) and workflow_runs.is_workflow(client, node):
+        wants_keys = status is not None or after or limit is not None
+        if not wants_keys and workflow_runs.is_workflow(client, node):
             counts = await workflow_runs.count_runs(client, node, prefix, timeout_s, damage)
             workflow_runs.show_counts(counts, as_json=as_json)
             raise_for_damage(node, damage)
@@ -144,7 +145,7 @@ def get(
 
 
 def _timers_of(entries: Entries) -> list[dict[str, str]]:
-    stored = sorted(Timer(*values) for _, values in entries.of(TIMER))
+    stored = sorted(timers_in(entries).values())
     return [{"message": name_of(each.kept)} | schedule_of(each) for each in stored if each.sort != CANCELLED]
 
 

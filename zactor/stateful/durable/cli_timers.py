@@ -18,17 +18,17 @@ from zactor.clients.addresses import node_of
 from zactor.errors import Refused, Unhandled, UserError
 from zactor.home.folders import command_name
 from zactor.jobs.cron import local_time
-from zactor.message import BUILT_IN
 from zactor.stateful.checks.entity_shapes import entities_in
-from zactor.stateful.durable.client import check_durable, copy_of
-from zactor.stateful.durable.entries import TIMER, name_of
+from zactor.stateful.durable.client import copy_of, instances_of
+from zactor.stateful.durable.entries import name_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.messages import RemoveTimers
-from zactor.stateful.durable.timers import BY_PERMIT_NS, CANCELLED, DECLARED, ONCE, Timer
+from zactor.stateful.durable.timers import BY_PERMIT_NS, CANCELLED, DECLARED, ONCE, Timer, timers_in
 from zactor.stateful.entities.client import raise_for_damage, shard_addresses
 from zactor.stateful.entities.messages import NoSuchEntity, ReadEntities
 from zactor.stateful.workflows import cli_runs as workflow_runs
 from zactor.units import format_duration
+from zactor.values.phrases import counted
 from zactor.values.text import did_you_mean, one_line
 
 
@@ -101,15 +101,14 @@ async def _remove(
         try:
             count += await client.ask(address, RemoveTimers(message=message), timeout_s)
         except Unhandled:
-            raise Refused(
-                f"{node_of(node)} runs an older zactor; first: {command_name()} restart {node_of(node)}"
-            ) from None
+            whole = node_of(node)
+            raise Refused(f"{whole} runs an older zactor; first: {command_name()} restart {whole}") from None
     if declared := sum(timer.sort >= DECLARED for _, timer in meant):
         say(f"{declared:,} stay, since `on_start` declares them; they end when you remove that `every`")
     if as_json:
         print_json({"node": node, "message": message, "removed": count})
     else:
-        typer.echo(f"{one_line(node)}: {count:,} {'timer' if count == 1 else 'timers'} removed")
+        typer.echo(f"{one_line(node)}: {counted(count, 'timer')} removed")
 
 
 async def _stored_timers(
@@ -117,8 +116,8 @@ async def _stored_timers(
 ) -> AsyncIterator[tuple[str, Timer]]:
     """Yield the timers that the user's code has set, each with the address of its actor."""
     async for address, copy in _copies(client, node, timeout_s, damage):
-        for timer in sorted(Timer(*values) for _, values in read_copy(copy).of(TIMER)):
-            if timer.sort != CANCELLED and not timer.kept[0].startswith(BUILT_IN):
+        for timer in sorted(timers_in(read_copy(copy)).values()):
+            if timer.sort != CANCELLED and timer.is_of_user:
                 yield address, timer
 
 
@@ -127,9 +126,7 @@ async def _copies(
 ) -> AsyncIterator[tuple[str, bytes]]:
     """Yield the address and a copy of each actor that `node` means, and that may have timers."""
     if not client.book.sharded.get(node):
-        replicas = [name for name in client.book.durable if name.partition("/")[0] == node]
-        for name in replicas or [node]:
-            check_durable(client, name)
+        for name in instances_of(client, node):
             yield name, await copy_of(client, name, timeout_s)
         return
     ask = partial(client.ask, timeout_s=timeout_s)

@@ -20,6 +20,11 @@ async def copy_of(client: TopologyClient, node: str, timeout_s: float) -> bytes:
             return bytes(content)
 
 
+def instances_of(client: TopologyClient, node: str) -> list[str]:
+    """Return the replicas of a durable node without shards, or else the name itself."""
+    return [name for name in client.book.durable if name.partition("/")[0] == node] or [node]
+
+
 def check_durable(client: TopologyClient, node: str) -> None:
     """Raise `UserError` unless this is a durable node that is meant to run."""
     client.ref(node)

@@ -84,8 +84,8 @@ class Continuity:
         self._note("state_outdated" if message.last else "state_lost", because, RECEIVED + entry, message.last)
 
     # --- at the sender
-    def reused_up_to(self, outbox: Outbox, number: int, answer: Opaque, *, is_first: bool) -> int:
-        """Check the acknowledgement of a message. `is_first`: the message was never sent before.
+    def take_acknowledgement(self, outbox: Outbox, number: int, answer: Opaque, *, is_first: bool) -> int:
+        """Check and note the acknowledgement of a message. `is_first`: the message was never sent before.
 
         Returns 0, or the last number that a later state of this actor has used: the receiver takes this message, and
         all up to that number, for repeated ones.

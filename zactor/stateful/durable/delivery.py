@@ -118,11 +118,11 @@ class Delivery:
 
     def troubles(self) -> list[str]:
         """Return why messages wait."""
-        return [
-            f"{len(outbox)} kept for {outbox.log.target}: {trouble.because:.200}"
-            for channel, trouble in self._troubles.items()
-            if (outbox := self.outboxes.get(channel)) is not None
-        ]
+        lines = []
+        for channel, trouble in self._troubles.items():
+            if (outbox := self.outboxes.get(channel)) is not None:
+                lines.append(f"{len(outbox)} kept for {outbox.log.target}: {trouble.because:.200}")
+        return lines
 
     def _committed(self, outbox: Outbox, number: int) -> None:
         outbox.synced = number
@@ -151,13 +151,14 @@ class Delivery:
                 asked.notify = partial(self._found_out, outbox)
 
     def _send(self, outbox: Outbox, receiver: Ref[Any]) -> None:
-        for each in outbox.due():
+        for each in outbox.take_due():
             asked = self._attempt(outbox, each, receiver)
             if asked is None:
                 self._interrupt(outbox)
                 self._pause(outbox, Overloaded(f"{receiver.name} is full"))
                 return
-            asked.notify = partial(self._answered, outbox, outbox.round, each.number, each.number > outbox.tried)
+            is_first = each.number > outbox.tried
+            asked.notify = partial(self._answered, outbox, outbox.round, each.number, is_first)
             outbox.tried = max(outbox.tried, each.number)
 
     def _attempt(self, outbox: Outbox, outgoing: Outgoing, receiver: Ref[Any]) -> Wait | None:
@@ -230,7 +231,7 @@ class Delivery:
             del self.outboxes[outbox.channel]
 
     def _acknowledged(self, outbox: Outbox, number: int, answer: Opaque, is_first: bool) -> None:
-        if last := self._shell.continuity.reused_up_to(outbox, number, answer, is_first=is_first):
+        if last := self._shell.continuity.take_acknowledgement(outbox, number, answer, is_first=is_first):
             if outbox.log.leave_reused(last):
                 self._go_on_after_commit(outbox)
                 return

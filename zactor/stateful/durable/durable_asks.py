@@ -159,11 +159,10 @@ def serve_ask(context: Any, ask: DurableAsk, passing: type[Failure]) -> Failure 
     if isinstance(error, passing):
         return error
     if not isinstance(error, NotYet):
-        answer = (
-            failure_of(ask.key, error)
-            if error
-            else AskAnswered(key=ask.key, value=_wrapped_kept(context.common, kept, "answer", type(message)))
-        )
+        if error:
+            answer = failure_of(ask.key, error)
+        else:
+            answer = AskAnswered(key=ask.key, value=_wrapped_kept(context.common, kept, "answer", type(message)))
         context.delivery.add(ask.asker, context.common.message(answer), answer)
     return None
 

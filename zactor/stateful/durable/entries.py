@@ -24,6 +24,7 @@ from zactor.stateful.durable.kept_shapes import (
     converted,
     has_changed,
     present_wire,
+    shapes_mark_in,
     type_of_kept,
 )
 from zactor.values.changes import Shapes, decode_shapes, shapes_of
@@ -198,9 +199,9 @@ class Entries:
 
     def shapes_of_kept(self, kept: Kept) -> bytes | None:
         """Return the encoded shapes of a kept value, or None if the value has no classes of the user."""
-        _, _, marks = kept[0].partition(MARK)
-        _, sign, checksum = marks.partition(SHAPES_MARK)
-        return self.values.get(LAYOUT + sign + checksum) if sign else None
+        kind, _ = kept
+        mark = shapes_mark_in(kind)
+        return self.values.get(LAYOUT + mark) if mark else None
 
     def as_written(self, kept: Kept) -> Opaque:
         """Return a kept value unchanged, with the layout of the code that wrote the value."""
@@ -222,9 +223,8 @@ class Entries:
         except MessageIsGone:
             return written
         except ValueError as problem:
-            return Opaque(
-                name=present_wire(written.name, shapes), body=written.body, layout=unreadable_layout(str(problem))
-            )
+            layout = unreadable_layout(str(problem))
+            return Opaque(name=present_wire(written.name, shapes), body=written.body, layout=layout)
         return Opaque(name=new.wire, body=Raw(new.body), layout=written.layout if new.is_inner else new.layout)
 
 
@@ -237,9 +237,8 @@ def _body_of(what: str, value: object) -> bytes:
 
 def entries_of_kind(kind: str) -> list[str]:
     """Return the names of the entries that the kind of a kept value needs."""
-    _, _, marks = kind.partition(MARK)
-    _, sign, checksum = marks.partition(SHAPES_MARK)
-    return [LAYOUT + kind, LAYOUT + sign + checksum] if sign else [LAYOUT + kind]
+    mark = shapes_mark_in(kind)
+    return [LAYOUT + kind, LAYOUT + mark] if mark else [LAYOUT + kind]
 
 
 @functools.lru_cache(maxsize=1024)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 
 from zactor.errors import Failure, plugin_name
+from zactor.stateful.durable.stored_errors import StoredError
 from zactor.values.changes import Migration, ShapeMismatch, classes_named_in
 from zactor.values.classes import class_named, is_shipped, without_imports
 from zactor.values.stored import ValueWriter, loads, refuse
@@ -24,30 +25,30 @@ class _InnerError:
 
 def classes_of_error(content: bytes) -> set[type]:
     """Return the classes that a stored exception needs, also for inner exceptions and for values."""
-    classes, _, parts, attributes, _ = loads(content)
+    stored = StoredError.read(content)
     found = classes_named_in(content)
     with without_imports():
-        kind = class_named(*classes[0])
+        kind = class_named(*stored.classes[0])
     if kind is not None and kind.__module__ != "builtins":
         found.add(kind)
-    for part in filter(None, (*parts, *attributes.values())):
+    for part in filter(None, (*stored.arguments, *stored.attributes.values())):
         loads(part, lambda inner: found.update(classes_of_error(inner)), for_people=True)
     return found
 
 
 def migrated_error(content: bytes, migration: Migration) -> bytes:
     """Return a stored exception with the present names. Raises ValueError if the class is gone, or a value is lost."""
-    classes, text, parts, attributes, wire = loads(content)
-    module, name = classes[0]
-    kind = _present_class(module, name, wire)
+    stored = StoredError.read(content)
+    module, name = stored.classes[0]
+    kind = _present_class(module, name, stored.wire)
     if kind is None and (module, name) in migration.old_classes():
         raise _lost(module, name)
     if kind is not None and (kind.__module__, kind.__qualname__) != (module, name):
         classes = [(each.__module__, each.__qualname__) for each in kind.__mro__ if issubclass(each, BaseException)]
-        wire = kind.wire if issubclass(kind, Failure) else ""
-    parts = [_migrated_part(each, migration) for each in parts]
-    attributes = {name: _migrated_part(each, migration) for name, each in attributes.items()}
-    return ValueWriter().dumps((classes, text, parts, attributes, wire))
+        stored = stored._replace(classes=classes, wire=kind.wire if issubclass(kind, Failure) else "")
+    arguments = [_migrated_part(each, migration) for each in stored.arguments]
+    attributes = {name: _migrated_part(each, migration) for name, each in stored.attributes.items()}
+    return stored._replace(arguments=arguments, attributes=attributes).encoded()
 
 
 def classes_of_failure(wire: str, error: bytes) -> set[type]:

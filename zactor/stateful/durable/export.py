@@ -14,10 +14,10 @@ import msgspec
 
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, encode
-from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, FEED, LAYOUT, NUMBER, OWN, RNG, ROW, TIMER, Entries, Kept
+from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, FEED, LAYOUT, NUMBER, OWN, RNG, ROW, TIMER, Entries
 from zactor.stateful.durable.messages import PutCopy
 from zactor.stateful.durable.opening import rows_by_table
-from zactor.stateful.durable.timers import Timer
+from zactor.stateful.durable.timers import Timer, timers_in
 from zactor.system.checksum import crc32c
 from zactor.values.exact import ExactForm
 from zactor.values.stored import keys_for_people, loads
@@ -35,25 +35,12 @@ PIECE_SIZE = 512 << 10
 """Bytes of an export in one message, unless one entry has more."""
 
 
-class _Timer(msgspec.Struct, array_like=True):
-    """The entry of a timer. zactor 0.1.0 wrote only the first three values."""
-
-    due_ns: int
-    span_ns: int
-    message: Kept
-    how: int = 0
-    machine: int = 0
-    set_ns: int = 0
-    line: str = ""
-    zone: str = ""
-
-
 _TYPES: dict[str, Any] = {
     CLASS: tuple[str, int],
     ATTRIBUTES: bytes,
     ROW: tuple[bytes, bytes],
     RNG: tuple[int, int],
-    TIMER: _Timer,
+    TIMER: Timer,
     LAYOUT: bytes,
     NUMBER: int,
     FEED: bytes | tuple[int, bytes],
@@ -63,13 +50,13 @@ _DECODERS = {letter: msgspec.msgpack.Decoder(kind).decode for letter, kind in _T
 
 def _entry(name: str, content: msgspec.Raw) -> object:
     value = _DECODERS[name[0]](content)
-    return Timer(*msgspec.structs.astuple(value)).entry() if isinstance(value, _Timer) else value
+    return value.entry() if isinstance(value, Timer) else value
 
 
 def _format_of(entries: Entries) -> int:
     if FEED in entries.values:
         return 4
-    timers = [_Timer(*entry) for _, entry in entries.of(TIMER)]
+    timers = timers_in(entries).values()
     if any(timer.line for timer in timers):
         return 3
     return 2 if timers or entries.shapes() else 1

@@ -18,11 +18,12 @@ from typing import Any, NamedTuple, cast
 import msgspec
 
 from zactor.errors import Corrupt
-from zactor.message import UNDECODABLE, encode
+from zactor.message import encode
 from zactor.stateful.durable.batches import Batch, States, parts_of
 from zactor.stateful.durable.entries import NODE, NUMBER, OUTGOING, PARKED, RECEIVED
 from zactor.stateful.durable.journals import JOURNAL, PART_SIZE_MAX, journals_in, read_journals
-from zactor.stateful.durable.migration import ATTEMPTS, NODES
+from zactor.stateful.durable.migration import ATTEMPTS, NODES, generations_in
+from zactor.stateful.durable.parked import ParkedEntry
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.disk import Disk
 from zactor.storage.journal import OURS, Journal, origin_of, record
@@ -133,7 +134,9 @@ def renamed(entries: dict[str, Any], names: Mapping[str, str]) -> dict[str, Any]
         if start and key[len(start) :] in names:
             changed[start + names[key[len(start) :]]] = value
         elif key[0] == PARKED:
-            changed[key] = [*value[:2], *(names.get(each, each) for each in value[2:4]), *value[4:]]
+            parked = ParkedEntry(*value)
+            sender = names.get(parked.sender, parked.sender)
+            changed[key] = list(parked._replace(sender=sender, target=names.get(parked.target, parked.target)))
         else:
             changed.setdefault(key, value)
     return changed
@@ -169,17 +172,10 @@ def _generations(folder: Path) -> dict[str, int] | None:
 
 @functools.lru_cache(maxsize=4)  # each actor of a process asks for the same file
 def _read_generations(path: Path, *_version: int) -> dict[str, int] | None:
-    found: dict[str, int] = {}
     try:
-        for payload in _records(path, is_closed=False):
-            found |= msgspec.msgpack.decode(payload, type=dict[str, int])
-    except (Corrupt, *UNDECODABLE):
+        return generations_in(Journal(cast("Disk", None), NODES).records_in(path.read_bytes(), is_closed=False))
+    except Corrupt:
         return None
-    return found
-
-
-def _records(path: Path, *, is_closed: bool) -> list[bytes]:
-    return Journal(cast("Disk", None), path.name).records_in(path.read_bytes(), is_closed=is_closed)
 
 
 def _write_journal(path: Path, payloads: list[bytes]) -> None:

@@ -150,11 +150,10 @@ def message_hash(message: Message[object]) -> str:
 
     Fields with their default do not count, so a new version of the class may add one.
     """
-    given = {
-        name: item
-        for name, default in _defaults(message.__class__)
-        if not same(item := getattr(message, name), default)
-    }
+    given = {}
+    for name, default in _defaults(message.__class__):
+        if not same(item := getattr(message, name), default):
+            given[name] = item
     content = exact_json(given, is_canonical=True)
     found = digest(type(message).__name__.encode(), content).hex()
     return marked(Secret(found)) if has_secret(content) else found  # a recording must not help to guess a secret

@@ -10,6 +10,8 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Any
 
+import msgspec
+
 from zactor.actor import WITH_ENVELOPE, Actor, Handler
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import Later
@@ -31,12 +33,13 @@ from zactor.stateful.durable.entries import (
     OWN,
     RNG,
     SHAPES,
+    Changes,
     Entries,
     Kept,
 )
 from zactor.stateful.durable.export import write_copy
 from zactor.stateful.durable.journal_state import JournalState
-from zactor.stateful.durable.kept_values import KeptCheck, changed_marks, kept_in, shapes_in
+from zactor.stateful.durable.kept_values import objection_to_entries
 from zactor.stateful.durable.messages import Due
 from zactor.stateful.durable.shell import HELD
 from zactor.stateful.durable.state_store import DurableRequest
@@ -50,6 +53,21 @@ from zactor.stateful.limits.process import limit_counts, limit_warnings
 from zactor.values.codec import decode_any
 
 CHECKPOINT_ENTRIES_MAX = 10_000
+
+
+class _Checkpoint(msgspec.Struct, array_like=True):
+    """The state of an actor and its shell in a recording. One of an older zactor lacks the last fields."""
+
+    values: dict[str, Any]
+    changes: Changes
+    durable_receivers: list[str]
+    plain_receivers: dict[str, int]
+    timer_tokens: dict[int, int]
+    exports: dict[str, list[bytes]]
+    noted: tuple[str, ...]
+    published: dict[str, int] = {}
+    acknowledged: dict[str, int] = {}  # by receiver
+    feed_writer: int = 0
 
 
 class JournaledActor(DurableContext):
@@ -78,7 +96,8 @@ class JournaledActor(DurableContext):
         entries = self.entries
         self._in_transaction = True
         if CLASS in entries.values:
-            self._check_kept_values()
+            if because := objection_to_entries(self.name, entries.values, self._kernel.hlc & WALL_MASK):
+                raise UserError(because)
             self.must_write = self._take_over(self._attributes, entries) or self.must_write
             warn_of_stored_defaults(self.cell, self._actor, set())
         else:
@@ -93,16 +112,6 @@ class JournaledActor(DurableContext):
             self._store.note(self.cell, entries.record())
         self.state.resume_outboxes()  # only now: a full outbox must not fail an `on_start` whose messages do not count
         self._finish()
-
-    def _check_kept_values(self) -> None:
-        """Raise `UserError` if the code cannot read a message in an outbox, or an answer for an idempotency key."""
-        values = self.entries.values
-        check = KeptCheck(self.name)
-        shapes = shapes_in(values)
-        if marks := changed_marks(shapes):
-            check.add((each for _, each in kept_in(values, marks, self._kernel.hlc & WALL_MASK)), shapes)
-        if because := check.objection():
-            raise UserError(because)
 
     def _use(self, values: dict[str, object]) -> None:
         self.state.open(values)
@@ -292,37 +301,35 @@ class JournaledActor(DurableContext):
             raise ValueError("the state is too large for a checkpoint")
         given = {name: value for name, value in self._given.items() if name != "_cell"}
         acknowledged = shell.continuity.acknowledged
-        content = (
-            self.entries.values,
-            self.entries.changes,
-            list(shell.delivery.receivers.durable),
-            shell.delivery.receivers.plain,
-            self.timers.tokens,
-            shell.operating.exports.pieces,
-            self.state.noted,
-            shell.receiving.publications.before,
-            {counter.removeprefix(NUMBER + OUTGOING): number for counter, number in acknowledged.items()},
-            shell.feed_writer,
+        content = _Checkpoint(
+            values=self.entries.values,
+            changes=self.entries.changes,
+            durable_receivers=list(shell.delivery.receivers.durable),
+            plain_receivers=shell.delivery.receivers.plain,
+            timer_tokens=self.timers.tokens,
+            exports=shell.operating.exports.pieces,
+            noted=self.state.noted,
+            published=shell.receiving.publications.before,
+            acknowledged={counter.removeprefix(NUMBER + OUTGOING): number for counter, number in acknowledged.items()},
+            feed_writer=shell.feed_writer,
         )
         return given, encode(content)
 
     def from_checkpoint(self, content: bytes) -> None:
-        """Go on from the second part of a `checkpoint`. One of an older zactor lacks the last values."""
-        values, changes, durable, plain, tokens, exports, noted, *newer = decode_any(content)
-        published = newer.pop(0) if newer else {}
-        acknowledged = newer.pop(0) if newer else {}
+        """Go on from the second part of a `checkpoint`."""
+        saved = _Checkpoint(*decode_any(content)[: len(_Checkpoint.__struct_fields__)])  # a newer zactor may have more
         shell = self.shell
-        shell.feed_writer = newer.pop(0) if newer else 0
-        self._use(values)
+        shell.feed_writer = saved.feed_writer
+        self._use(saved.values)
         self._attributes.reset({})
         self._attributes.note_defaults()
         self._attributes.load(self.entries)
-        self.entries.changes = changes
-        self.timers.tokens = tokens
-        self.state.noted = tuple(noted)
+        self.entries.changes = saved.changes
+        self.timers.tokens = saved.timer_tokens
+        self.state.noted = tuple(saved.noted)
         self.state.resume_outboxes()
-        shell.delivery.receivers.durable = {name: Ref(name) for name in durable}
-        shell.delivery.receivers.plain = plain
-        shell.operating.exports.pieces = exports
-        shell.receiving.publications.before = published
-        shell.continuity.acknowledged = {NUMBER + OUTGOING + name: number for name, number in acknowledged.items()}
+        shell.delivery.receivers.durable = {name: Ref(name) for name in saved.durable_receivers}
+        shell.delivery.receivers.plain = saved.plain_receivers
+        shell.operating.exports.pieces = saved.exports
+        shell.receiving.publications.before = saved.published
+        shell.continuity.acknowledged = {NUMBER + OUTGOING + name: last for name, last in saved.acknowledged.items()}

@@ -17,7 +17,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from zactor.kernel.formats.layouts import Layout, answer_layout, layout_of
+from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, layout_of
 from zactor.message import Message
 from zactor.stateful.durable.error_changes import migrated_error, migrated_wire
 from zactor.system.checksum import crc32c
@@ -71,6 +71,13 @@ class ConvertedValue(NamedTuple):
     layout: Layout | None
     value: Any
     is_inner: bool = False
+
+
+def shapes_mark_in(kind: str) -> str:
+    """Return the mark of the shapes at the end of a kind, or "" if the kept value has no classes of the user."""
+    _, _, marks = kind.partition(MARK)
+    _, sign, checksum = marks.partition(SHAPES_MARK)
+    return sign + checksum
 
 
 def type_of_kept(form: Form, message: Any, body: bytes) -> KeptType | None:
@@ -164,9 +171,8 @@ def _converted(kept: KeptShapes, wire: str, body: bytes, how: str, *, is_upgrade
     message = _message_class(kept, wire)
     shapes = dict(kept.shapes)
     if kept.form == "message" and class_named(kept.module, kept.name) is None:  # it has moved, and kept its wire name
-        shapes[f"{message.__module__}:{message.__qualname__}"] = shapes.pop(
-            f"{kept.module}:{kept.name}", shape_of(message)
-        )
+        old_shape = shapes.pop(f"{kept.module}:{kept.name}", shape_of(message))
+        shapes[f"{message.__module__}:{message.__qualname__}"] = old_shape
     annotation = message if kept.form == "message" else message.answer
     value = read_changed(annotation, body, shapes, Migration(shapes, how, is_upgrade=is_upgrade))
     try:

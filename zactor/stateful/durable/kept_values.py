@@ -17,8 +17,9 @@ import msgspec
 from zactor.errors import Failure, plugin_name
 from zactor.kernel.formats.layouts import MARK
 from zactor.stateful.durable.entries import IDEMPOTENT, LAYOUT, OUTGOING
-from zactor.stateful.durable.kept_shapes import SHAPES_MARK, converted, has_changed
+from zactor.stateful.durable.kept_shapes import SHAPES_MARK, converted, has_changed, shapes_mark_in
 from zactor.values import dropped_fields
+from zactor.values.phrases import counted
 
 FAILURE = "!"
 """Stands in the place of a mark for the answers that are failures."""
@@ -50,9 +51,7 @@ def kept_value(receiver: str, kept: Any) -> KeptValue:
         wire, *_ = kept
         return KeptValue("", FAILURE, wire, b"")
     kind, body = kept
-    _, _, marks = kind.partition(MARK)
-    _, sign, checksum = marks.partition(SHAPES_MARK)
-    return KeptValue(receiver, sign + checksum, kind, body)
+    return KeptValue(receiver, shapes_mark_in(kind), kind, body)
 
 
 def kept_in(values: Mapping[str, Any], marks: Collection[str], now_ns: int) -> Iterator[tuple[str, KeptValue]]:
@@ -107,10 +106,19 @@ class KeptCheck:
             return ""
         (receiver, because), count = self._counts.most_common(1)[0]
         if receiver:
-            what = "1 message" if count == 1 else f"{count:,} messages"
+            what = counted(count, "message")
             return f"{self._node} keeps {what} until {receiver} takes it, and its code cannot read that: {because}"
-        what = "1 answer" if count == 1 else f"{count:,} answers"
+        what = counted(count, "answer")
         return f"{self._node} keeps {what} for idempotency keys, for a day, and its code cannot read that: {because}"
+
+
+def objection_to_entries(node: str, values: Mapping[str, Any], now_ns: int) -> str:
+    """Return why the code cannot read an actor's message in an outbox, or an answer for an idempotency key; or ""."""
+    check = KeptCheck(node)
+    shapes = shapes_in(values)
+    if marks := changed_marks(shapes):
+        check.add((each for _, each in kept_in(values, marks, now_ns)), shapes)
+    return check.objection()
 
 
 def _check_failure(wire: str) -> None:

@@ -306,28 +306,39 @@ def _ignore(_actor: Actor, _message: Message[object]) -> None:
     """Do nothing: only a workflow waits for others."""
 
 
-_MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, ReadKept, GiveBack, AdoptState, WentBack)
-_BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
-_BUILT_IN[RemoveTimers] = Handler(_serve, SYNC, RemoveTimers, decoder(RemoveTimers), False)
-_BUILT_IN[ListDue] = Handler(_serve, SYNC, ListDue, decoder(ListDue), False)
-_BUILT_IN[ScanState] = Handler(_serve, SYNC, ScanState, decoder(ScanState), False)
-_BUILT_IN[ReadFeed] = Handler(_read_feed, SYNC, ReadFeed, decoder(ReadFeed), False)
-_BUILT_IN[PermitsWait] = Handler(permits_wait, SYNC, PermitsWait, decoder(PermitsWait), False)
+def _handlers_of(functions: dict[Any, Any]) -> dict[type, Handler]:
+    return {kind: Handler(function, SYNC, kind, decoder(kind), False) for kind, function in functions.items()}
 
-_FUNCTIONS: dict[Any, Any] = {StepDue: step_due, StepEnded: step_ended, DurableAsk: _ignore, AskProbe: _ignore}
-_FUNCTIONS[StepsInterrupted] = steps_interrupted
-_FUNCTIONS[StepDueByPermit] = step_permitted
-_STEPS_AND_ASKS = {kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in _FUNCTIONS.items()}
+
+_OF_TOOLS = (GetCopy, PutCopy, ListAside, ReadKept, GiveBack, AdoptState, WentBack, RemoveTimers, ListDue, ScanState)
+"""The messages that `operating.py` answers."""
+
+_BUILT_IN = _handlers_of(
+    {Due: _due, **dict.fromkeys(_OF_TOOLS, _serve), ReadFeed: _read_feed, PermitsWait: permits_wait}
+)
+
+_STEPS_AND_ASKS = _handlers_of(
+    {
+        StepDue: step_due,
+        StepEnded: step_ended,
+        DurableAsk: _ignore,
+        AskProbe: _ignore,
+        StepsInterrupted: steps_interrupted,
+        StepDueByPermit: step_permitted,
+    }
+)
 """Built-in handlers that run as transactions. The context itself unwraps a `DurableAsk`."""
 
 
 def _members(kind: type) -> Iterator[tuple[str, Any]]:
     """Yield the members that users have written into a class and the bases, the bases first."""
     for base in reversed(kind.__mro__):
-        if base not in (Actor, object):
-            yield from (
-                (name, value) for name, value in vars(base).items() if value is not _CONTEXT.get(name, _CONTEXT)
-            )
+        if base in (Actor, object):
+            continue
+        for name, value in vars(base).items():
+            is_of_zactor = name in _CONTEXT and value is _CONTEXT[name]  # `make_durable` has put it into a base
+            if not is_of_zactor:
+                yield name, value
 
 
 def _check(kind: type[Actor], version: int) -> None:
@@ -350,16 +361,23 @@ def _check(kind: type[Actor], version: int) -> None:
     if "upgrade" in members and version == 1:
         hint = f"count its changes: class {kind.__name__}(Actor, durable=True, version=2)"
         raise TypeError(f"{kind.__name__}.upgrade would never be called; {hint}")
-    functions = [inspect.unwrap(getattr(each, "fget", each)) for each in members.values() if _is_method(each)]
-    codes = [each.__code__ for each in (*functions, *(inspect.unwrap(h.function) for h in kind._handlers.values()))]
+    _check_code(kind, members)
+    _check_messages(kind)
+
+
+def _check_code(kind: type[Actor], members: dict[str, Any]) -> None:
+    """Raise TypeError for a method that waits, or that uses a part of `self` which a durable actor lacks."""
+    getters = (each.fget if isinstance(each, property) else each for each in members.values())
+    functions: list[Any] = [*filter(inspect.isfunction, getters), *(each.function for each in kind._handlers.values())]
+    codes = [inspect.unwrap(each).__code__ for each in functions]
     methods = [code for code in codes if code.co_argcount]
-    uses = [(code, *use) for code in methods for use in uses_of(REFUSED.keys(), code, code.co_varnames[0])]
-    own = {name for _, name, _, is_set in uses if is_set} | members.keys()
+    uses = [(code, use) for code in methods for use in uses_of(REFUSED.keys(), code, code.co_varnames[0])]
+    own = {use.name for _, use in uses if use.is_assigned} | members.keys()  # a user may have an attribute `stop`
     own.update(*(written_annotations(base) for base in kind.__mro__))
-    for code, name, line, _ in uses:
-        if name not in own:
-            where = f"{code.co_filename}:{line}: {code.co_qualname}"
-            raise TypeError(f"{where} uses self.{name}, but a durable actor {REFUSED[name]}")
+    for code, use in uses:
+        if use.name not in own:
+            where = f"{code.co_filename}:{use.line}: {code.co_qualname}"
+            raise TypeError(f"{where} uses self.{use.name}, but a durable actor {REFUSED[use.name]}")
     for code in codes:
         if code.co_flags & inspect.CO_COROUTINE:
             where = f"{code.co_filename}:{code.co_firstlineno}: {code.co_qualname}"
@@ -368,7 +386,6 @@ def _check(kind: type[Actor], version: int) -> None:
         if handler.mode & ~WITH_ENVELOPE != SYNC:
             where = f"{place_of(handler.function)}: {kind.__name__}.{handler.function.__name__}"
             raise TypeError(f"{where} has an async decorator, but a durable actor cannot wait; remove the decorator")
-    _check_messages(kind)
 
 
 def _check_messages(kind: type[Actor]) -> None:
@@ -380,10 +397,6 @@ def _check_messages(kind: type[Actor]) -> None:
         return  # its links name classes that come later in the file: `tell` refuses those
     for message in itertools.chain(*about.topics.values(), *(link.messages for link in about.links.values())):
         _check_message(kind, message)
-
-
-def _is_method(value: object) -> bool:
-    return inspect.isfunction(value.fget if isinstance(value, property) else value)
 
 
 def _check_message(kind: type, message: Any) -> None:

@@ -60,7 +60,7 @@ class SuspectSteps:
         self._running[key] = is_running
         return ALONE if self._limit == 1 else IN_COMPANY
 
-    def has_ended(self, key: str) -> None:
+    def note_end(self, key: str) -> None:
         """Note the end of an attempt."""
         if self._running.pop(key, None) is not None:
             self._limit += 1

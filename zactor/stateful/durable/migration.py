@@ -49,7 +49,7 @@ class Ownership:
 
     async def recover(self) -> None:
         """Read the list of this process. Raises `Corrupt`."""
-        self._own = _generations(await self._list.recover())
+        self._own = generations_in(await self._list.recover())
 
     async def claim(self, names: Iterable[str]) -> None:
         """Become the owner of these actors, and drop the states of actors that have moved away. Raises `Corrupt`."""
@@ -59,18 +59,21 @@ class Ownership:
         for owner in sorted({elsewhere[name].owner for name, _ in batch}):
             await self._do(Sync(DURABLE, (f"{owner}/{NODES}",)))  # else a power failure could undo the move
         claimed: dict[str, int] = {}
-        theirs: dict[str, States] = {"": states}
+        theirs: dict[str, States] = {"": states}  # by owner; "" is this process
         for name in names:
             generation, owner = elsewhere.get(name, (self._own.get(name, 0), ""))
             if owner not in theirs:
                 theirs[owner] = await self._states_of(owner)
             if generation and NODE not in theirs[owner].get(name, ()):
-                raise Corrupt(f"{name} is missing in the journals{owner and ' of '}{owner}")
-            if owner or not generation:
-                batch.append((name, theirs[owner][name] if owner else {NODE: True}))
-                claimed[name] = generation + 1
+                whose = f" of {owner}" if owner else ""
+                raise Corrupt(f"{name} is missing in the journals{whose}")
             if owner:
+                batch.append((name, theirs[owner][name]))
+                claimed[name] = generation + 1
                 self._store.log.info("state_moved", actor=name, before=owner)
+            elif not generation:  # the first start of this actor
+                batch.append((name, {NODE: True}))
+                claimed[name] = 1
         if batch:
             await self._journals.write(batch)
         if claimed:
@@ -83,7 +86,7 @@ class Ownership:
         found: dict[str, _Claim] = {}
         for owner in await self._do(List(DURABLE, "")):
             if owner != own:
-                for name, generation in _generations(await self._records(owner, NODES, is_closed=False)).items():
+                for name, generation in generations_in(await self._list_of(owner)).items():
                     highest = found[name].generation if name in found else self._own.get(name, 0)
                     if generation > highest:
                         found[name] = _Claim(generation, owner)
@@ -105,10 +108,10 @@ class Ownership:
                 return states
         raise problem
 
-    async def _records(self, owner: str, file: str, *, is_closed: bool) -> list[bytes]:
-        content = await self._do(Read(DURABLE, f"{owner}/{file}", 0, -1))
+    async def _list_of(self, owner: str) -> list[bytes]:
+        content = await self._do(Read(DURABLE, f"{owner}/{NODES}", 0, -1))
         try:
-            return Journal(self._store.disk, file).records_in(content, is_closed=is_closed)
+            return Journal(self._store.disk, NODES).records_in(content, is_closed=False)
         except Corrupt as problem:
             raise Corrupt(f"../{owner}/{problem}") from None
 
@@ -117,7 +120,8 @@ class Ownership:
         return cell.kernel.waits.operate(cell, operation, None)
 
 
-def _generations(records: list[bytes]) -> dict[str, int]:
+def generations_in(records: list[bytes]) -> dict[str, int]:
+    """Return the generation of each actor in the records of a list `nodes`. Raises `Corrupt`."""
     found: dict[str, int] = {}
     try:
         for record in records:

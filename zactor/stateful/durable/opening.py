@@ -15,8 +15,9 @@ from typing import Any
 from zactor.actor import Handler
 from zactor.kernel.versions import read_body
 from zactor.message import encode
-from zactor.stateful.durable.entries import ATTRIBUTES, ROW, SHAPES, TIMER, Entries, Kept, name_of
+from zactor.stateful.durable.entries import ATTRIBUTES, ROW, SHAPES, Entries, Kept, name_of
 from zactor.stateful.durable.kept_shapes import converted
+from zactor.stateful.durable.timers import replace_message, timers_in
 from zactor.table import Row, Table, table_by_keys, table_of
 from zactor.values.changes import Migration, Shapes, are_current, check_members, enums_in, shapes_of
 from zactor.values.stored import Unkeepable, ValueWriter, dumps, has_objects, loads, refuse
@@ -83,10 +84,10 @@ class OpenedState:
     def _migrate_timers(self, handlers: Mapping[str, Handler], shapes: Shapes) -> set[type]:
         """Write the messages of timers with the present classes, and return these classes."""
         entries = self._entries
-        for number, (due_ns, span_ns, stored, *rest) in list(entries.of(TIMER)):
-            message = self._message_of(stored, handlers, shapes)
-            if message is not None and (kept := entries.timer_message(message)) != tuple(stored):
-                entries.put(TIMER + number, (due_ns, span_ns, kept, *rest))
+        for number, timer in timers_in(entries).items():
+            message = self._message_of(timer.kept, handlers, shapes)
+            if message is not None and (kept := entries.timer_message(message)) != tuple(timer.kept):
+                replace_message(entries, number, kept)
         return set(entries.timer_classes)
 
     def _message_of(self, kept: Kept, handlers: Mapping[str, Handler], shapes: Shapes) -> Any:

@@ -139,8 +139,8 @@ class Outbox:
                 self.unread -= len(self.messages)
         return bool(self.messages)
 
-    def due(self) -> list[Outgoing]:
-        """Return the messages to send now."""
+    def take_due(self) -> list[Outgoing]:
+        """Return the messages to send now, which count as in flight from here on."""
         found = [each for each in islice(self.messages, self._sent, self._window) if each.number <= self.synced]
         self._sent += len(found)
         return found

@@ -47,20 +47,13 @@ class Publications:
 
     def is_new(self, mail: Mail) -> bool:
         """Return whether a published message was neither taken, nor followed by one of a later process that was."""
-        topology_run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
-        if topology_run == self._cell.kernel.peers.us.topology_run and any(
-            _is_later(Mark(*each), mail) for each in marks
-        ):
-            return False
-        return not self.was_taken(mail)
+        is_outdated = any(_is_later(mark, mail) for mark in self._marks_of(sender_name(mail)))
+        return not is_outdated and not self.was_taken(mail)
 
     def last_taken(self) -> dict[str, int]:
         """Return for each publisher the id of the last message that was taken since the topology started."""
-        return {
-            publisher: max(Mark(*each).id for each in marks)
-            for publisher, (topology_run, marks) in self._entries.of(PUBLISHED)
-            if topology_run == self._cell.kernel.peers.us.topology_run
-        }
+        by_publisher = {publisher: self._marks_of(publisher) for publisher, _ in self._entries.of(PUBLISHED)}
+        return {publisher: max(mark.id for mark in marks) for publisher, marks in by_publisher.items() if marks}
 
     def take(self, mail: Mail) -> None:
         """Note a published message."""
@@ -81,11 +74,17 @@ class Publications:
         self.changes = {}
         return changes
 
-    def _marks(self, mail: Mail) -> list[Mark]:
-        topology_run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
+    def _marks_of(self, publisher: str | None) -> list[Mark]:
+        """Return the marks of a publisher. Those of an earlier topology run do not count, since its ids repeat."""
+        topology_run, marks = self._entries.values.get(f"{PUBLISHED}{publisher}", (None, ()))
         if topology_run != self._cell.kernel.peers.us.topology_run:
             return []
-        return [mark for each in marks if (mark := Mark(*each)).id >> SEQUENCE_BITS == mail.id >> SEQUENCE_BITS]
+        return [Mark(*each) for each in marks]
+
+    def _marks(self, mail: Mail) -> list[Mark]:
+        """Return the marks of that life of its publisher in which a message was sent."""
+        life = mail.id >> SEQUENCE_BITS
+        return [mark for mark in self._marks_of(sender_name(mail)) if mark.id >> SEQUENCE_BITS == life]
 
 
 def _is_later(mark: Mark, mail: Mail) -> bool:

@@ -12,6 +12,7 @@ import zlib
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, SupportsFloat
 
+from zactor.stateful.durable.stored_errors import StoredError
 from zactor.stateful.former_rules import replays_rules_of_0_3
 from zactor.storage.disk import Disk
 from zactor.units import TimeSpan, to_seconds
@@ -125,7 +126,7 @@ def pause_after(cell: Cell, options: StepOptions, ended: StepEnded) -> int:
     usual_ns = options.pause_after(ended.attempt)
     if replays_rules_of_0_3(Disk(cell)):
         return usual_ns
-    _, _, _, attributes, _ = loads(ended.body)
+    attributes = StoredError.read(ended.body).attributes
     asked_ns: int = loads(attributes[_WAIT]) if _WAIT in attributes else _NO_WAIT
     has_jitter = getattr(cell.kernel.world, "has_jitter", True)
     share = zlib.crc32(f"{ended.attempt} {ended.key}".encode()) % _SHARES if has_jitter else 0

@@ -8,6 +8,14 @@ of an attempt comes to the owner as the message `StepEnded`.
 Invariant: a function is called only when the turn that gave the attempt is committed, and never after the owner has
 taken a result or has withdrawn the step. An attempt goes through `add`, `_admit`, `_begin`, `_start`, `_call`,
 `_returned` and `_end`. With a limit or a `thread_pool_size`, the attempt waits before `_call`: see `limits/gate.py`.
+
+| a job in `_jobs` | shows by |
+| --- | --- |
+| waits for the commit, or for a place | it is not in `_running` |
+| waits at the gate, or for the end of a drain | it is in `_running`, and has no `deadline_ns` |
+| has its function called | it has a `deadline_ns` |
+| has returned, and the actor has had no turn since | `_has_returned` |
+| has ended, and the owner has not taken the end | it has the message `ended` |
 """
 
 from __future__ import annotations
@@ -79,7 +87,7 @@ class StepRunner:
         self._limited_count = 0  # among `_running`; their limits bound these attempts, and not `RUNNING_MAX`
         self._waiting: deque[StepJob] = deque()
         self._threads = Threads(f"steps of {cell.name}", RUNNING_MAX, shares_loop=True, on_error=read_body)
-        self._look_ns = 0
+        self._look_ns = 0  # when the next look for timeouts is due; 0 if none is planned
         self._began_ns = cell.kernel.now_ns
         self._suspects: SuspectSteps = vars(cell.kernel).setdefault("suspect_steps", SuspectSteps())  # of all runners
         self._uncommitted: set[str] = set()  # the keys of ends that their owners have not kept yet
@@ -166,7 +174,7 @@ class StepRunner:
             losses = self._suspects.after_loss(key, losses, kernel.now_ns - self._began_ns, is_running)
         if tap is not None:  # a replay has no attempts
             losses = tap.reading(self._cell, losses)
-        if losses == HELD != before:
+        if losses == HELD and before != HELD:
             kernel.log("warning", self._cell, "step_held", _key_field(owner) | {"step": step, "idempotency_key": key})
         return losses
 
@@ -193,15 +201,18 @@ class StepRunner:
 
     def keys_of(self, owner: str) -> list[str]:
         """Return the idempotency keys of the attempts of an owner that run or wait."""
-        jobs = (job for job in self._jobs.values() if job.owner == owner)
-        return [job.key for job in jobs if not (job.is_alone or job.target or job.ended)]
+        return [job.key for job in self._open_attempts() if job.owner == owner and not job.is_alone]
 
     def longest_wait_ns(self) -> int:
         """Return how long the oldest attempt has waited for a permit, a thread or a place; 0 if none waits."""
         now_ns = self._kernel.world.now_ns()
-        waiting = (job for job in self._jobs.values() if not (job.deadline_ns or job.target or job.ended))
+        waiting = (job for job in self._open_attempts() if not job.deadline_ns)
         own_ns = max((now_ns - job.admitted_ns for job in waiting if job.admitted_ns is not None), default=0)
         return own_ns if self._gate is None else max(own_ns, self._gate.longest_wait_ns())
+
+    def _open_attempts(self) -> list[StepJob]:
+        """Return the attempts that run or wait. The asks of workflows, which have a `target`, are no attempts."""
+        return [job for job in self._jobs.values() if not job.target and job.ended is None]
 
     def withdraw_waiting(self, owner: str) -> None:
         """Cancel the steps of an owner that have not begun."""
@@ -267,7 +278,7 @@ class StepRunner:
 
     def _emitted(self, job: StepJob, bodies: list[bytes]) -> None:
         """Take a batch from the world, between two turns."""
-        if job.wait is None or _has_ended(job):  # a timeout or a stop has ended the attempt
+        if job.wait is None or _has_returned(job):  # a timeout or a stop has ended the attempt
             return
         if job.batches is not None:
             job.batches.add(bodies)
@@ -280,7 +291,7 @@ class StepRunner:
     @property
     def is_busy(self) -> bool:
         """Whether an attempt runs, or the end of an attempt is not committed."""
-        return bool(self._uncommitted) or any(job.deadline_ns or _has_ended(job) for job in self._running)
+        return bool(self._uncommitted) or any(job.deadline_ns or _has_returned(job) for job in self._running)
 
     def drain(self) -> None:
         """Begin no more attempts, and tell the functions that run."""
@@ -297,12 +308,12 @@ class StepRunner:
         self._is_draining = False
         if self._gate is not None:
             self._gate.resume()
-        for job in [each for each in self._running if not each.deadline_ns and not _has_ended(each)]:
+        for job in [each for each in self._running if not each.deadline_ns and not _has_returned(each)]:
             self._start(job)
 
     def leave(self) -> list[str]:
         """Give each step without a result back to the owner. Return the names of the steps that are cut off."""
-        cut = [job for job in self._running if job.deadline_ns and not _has_ended(job)]
+        cut = [job for job in self._running if job.deadline_ns and not _has_returned(job)]
         for job in cut:
             self._log("warning", "step_cut_off", job, {"fix": "raise the stop_timeout of the node"}, is_turn=False)
         for job in self._running:
@@ -341,11 +352,10 @@ class StepRunner:
             named = named | {KEY_PARAMETER: job.key}
         wait = kernel.waits.wait(self._cell)
         job.wait = wait
-        wait.operation = (
-            Call(job.function, values, named)
-            if traits.is_async
-            else InThread(job.function, values, named, self._threads)
-        )
+        if traits.is_async:
+            wait.operation = Call(job.function, values, named)
+        else:
+            wait.operation = InThread(job.function, values, named, self._threads)
         wait.mail = job.mail
         wait.notify = functools.partial(self._returned, job)
         if job.signals is not None and self._cell.sharding is None:
@@ -412,7 +422,7 @@ class StepRunner:
         else:
             mail = self._traces.begin_attempt(job, variables)
             variables.run(kernel.run_for, mail, kernel.world.begin, token, operation)
-        if not 0 < self._look_ns <= job.deadline_ns:
+        if not self._look_ns or job.deadline_ns < self._look_ns:
             self._look_at(job.deadline_ns)
 
     def _returned(self, job: StepJob, wait: Wait) -> None:
@@ -461,9 +471,7 @@ class StepRunner:
     def _note_end(self, job: StepJob, message: Message[None]) -> None:
         job.ended = message
         if job.signals is not None:
-            job.signals._is_over = True
-            if job.signals._emitter is not None:
-                job.signals._emitter.close()
+            job.signals._end()
         job.wait = None
         job.gated_call = None
         job.function = None
@@ -478,9 +486,7 @@ class StepRunner:
 
     def _stop(self, job: StepJob, error: Exception | None) -> None:
         if job.signals is not None:
-            job.signals._is_over = True
-            if job.signals._emitter is not None:
-                job.signals._emitter.close()
+            job.signals._end()
         if job.wait is not None and job.wait.is_pending:
             if job.gated_call is not None:
                 self.gate.node.left_calls[job.gated_call.id] = job.name
@@ -515,33 +521,41 @@ class StepRunner:
     def _end(self, job: StepJob, value: Any, error: BaseException | None) -> None:
         if self._jobs.get(job.key) is not job:
             return
-        self._suspects.has_ended(job.key)
-        is_final = (error is not None and is_final_error(error)) or bool(job.target)
+        self._suspects.note_end(job.key)
+        is_ask = bool(job.target)
+        is_final = is_ask or (error is not None and is_final_error(error))
         if error is None:
+            what = "the answer to" if is_ask else "the result of the step"
             try:
-                body = stored_value(value, f"the {'answer to' if job.target else 'result of the step'} {job.name}")
+                body = stored_value(value, f"{what} {job.name}")
             except Failure as problem:
                 error = problem
-                is_final = True
+                is_final = True  # the function has done its work, and must not be called again
         if error is not None:
-            if isinstance(error, RetryAfter) and (because := fix_wait(error, self._kernel.hlc & WALL_MASK)):
-                fields = {"when": shown_time(error), "because": because}
-                self._log("warning", "retry_after_changed", job, fields, is_turn=False)
-            lost: list[LostClass] = []
-            body = stored_error(error, lost)
-            for each in lost:
-                fields = {"error": each.name, "base": each.base, "fix": "define the class at the top of a file"}
-                self._log("warning", "error_class_not_found", job, fields, is_turn=False)
-            if not (job.target or isinstance(error, Refused)):
-                self._log("warning", "step_failed", job, {"exc_info": error})
-        has_ended = is_final or job.is_last or error is None
-        if has_ended and not job.target and (error is not None or self._traces.open):
+            body = self._store_error(job, error)
+        ends_step = error is None or is_final or job.is_last
+        is_traced = error is not None or bool(self._traces.open)
+        if ends_step and is_traced and not is_ask:
             self._traces.note_last_attempt(job, error)
         ended = StepEnded(
             step=job.name, key=job.key, attempt=job.attempt, body=body, has_failed=error is not None, is_final=is_final
         )
         self._note_end(job, ended)
         job.post(ended)
+
+    def _store_error(self, job: StepJob, error: BaseException) -> bytes:
+        """Return the error of an attempt in the stored form. Log the failure, and what that form changes."""
+        if isinstance(error, RetryAfter) and (because := fix_wait(error, self._kernel.hlc & WALL_MASK)):
+            fields = {"when": shown_time(error), "because": because}
+            self._log("warning", "retry_after_changed", job, fields, is_turn=False)
+        lost: list[LostClass] = []
+        body = stored_error(error, lost)
+        for each in lost:
+            fields = {"error": each.name, "base": each.base, "fix": "define the class at the top of a file"}
+            self._log("warning", "error_class_not_found", job, fields, is_turn=False)
+        if not (job.target or isinstance(error, Refused)):
+            self._log("warning", "step_failed", job, {"exc_info": error})
+        return body
 
     def _log(self, level: Any, event: str, job: StepJob, fields: dict[str, Any], *, is_turn: bool = True) -> None:
         key = _key_field(job.owner)
@@ -589,7 +603,7 @@ def _key_field(owner: str) -> dict[str, Any]:
     return {"key": key} if key else {}
 
 
-def _has_ended(job: StepJob) -> bool:
+def _has_returned(job: StepJob) -> bool:
     """Return whether the end of a running attempt waits for the next turn of its actor."""
     return job.wait is not None and not job.wait.is_pending
 

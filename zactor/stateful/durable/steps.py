@@ -13,8 +13,8 @@ from __future__ import annotations
 import functools
 import hashlib
 import importlib
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeAlias
+from collections.abc import Callable, MutableMapping
+from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
 import msgspec
 
@@ -26,7 +26,7 @@ from zactor.introspection.bytecode import code_names
 from zactor.kernel.cell import Cell, sender_name
 from zactor.message import BUILT_IN, Message
 from zactor.moved import main_names
-from zactor.stateful.durable.entries import FEED, TIMER, Entries
+from zactor.stateful.durable.entries import FEED, Entries
 from zactor.stateful.durable.kept_shapes import KeptType, kept_type
 from zactor.stateful.durable.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.stateful.durable.outcomes import stored_value
@@ -34,7 +34,7 @@ from zactor.stateful.durable.retries import pause_after
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepOptions, StepsInterrupted, step_name
 from zactor.stateful.durable.step_runner import WATCHDOG_NS_MAX, WATCHDOG_NS_MIN
 from zactor.stateful.durable.stored_errors import error_text
-from zactor.stateful.durable.timers import Timer
+from zactor.stateful.durable.timers import timers_in
 from zactor.stateful.feeds.writing import before_attempt, keep_items, take_back
 from zactor.stateful.introspection.step_functions import new_path_of
 from zactor.stateful.limits.link import StepLimit, take_limit
@@ -51,20 +51,22 @@ if TYPE_CHECKING:
 
 STEPS = "_steps"
 
-StepRow: TypeAlias = dict[str, Any]
-"""A stored step. The row is a dictionary, since each version has to read the rows of the others."""
 
-LIMIT = "limit"
-"""The field of a row with a limit: the name of the link, the limit's node, the limit key and the priority."""
+class StepRow(TypedDict):
+    """A stored step. The row is a dictionary, since each version has to read the rows of the others."""
 
-LOSSES = "losses"
-"""The field of a row whose attempt was lost: see `lost_steps.py`."""
+    function: str  # `module:name`
+    arguments: tuple[tuple[object, ...], dict[str, object]]
+    then: str  # the wire name of the message for the result
+    fields: dict[str, object]  # of that message
+    options: tuple[int, ...]  # the fields of `StepOptions`
+    attempt: int
+    timer: NotRequired[int]  # the number of the step's one timer, from the first attempt on
+    limit: NotRequired[tuple[str, str, str, int]]  # the name of the link, the limit's node, limit key and priority
+    losses: NotRequired[int]  # if its attempt was lost: see `lost_steps.py`
+    message: NotRequired[Any]  # `then` itself, which follows the changes of its class; older versions read `fields`
+    erased: NotRequired[bool]  # the handler that made the step has erased its entity: see `erasing/steps.py`
 
-MESSAGE = "message"
-"""The field of a row with `then` itself, which follows the changes of its class. Older versions read `fields`."""
-
-ERASED = "erased"
-"""The field of a row whose entity was erased by the handler that made the step: see `stateful/erasing/steps.py`."""
 
 RESULT = "result"
 ERROR = "error"
@@ -90,6 +92,11 @@ def transaction_of(actor: Actor) -> DurableContext:
     return context
 
 
+def _steps_of(actor: Actor) -> MutableMapping[str, StepRow]:
+    steps: MutableMapping[str, StepRow] = vars(actor).get(STEPS, {})  # the first step makes the table
+    return steps
+
+
 def begin_step(
     actor: Actor,
     function: object,
@@ -103,7 +110,7 @@ def begin_step(
     name = step_name(function)
     kind, fields = _message_of(actor, then)
     limit = take_limit(values, named)
-    row = {
+    row: StepRow = {
         "function": _path_of(function, name),
         "arguments": (values, named),
         "then": kind.wire,
@@ -113,9 +120,9 @@ def begin_step(
     }
     if limit is not None:
         link = next((name for name, node in linked_limits(context.cell).items() if node == limit.node), "")
-        row[LIMIT] = (link, *limit)
+        row["limit"] = (link, *limit)
     if then is not kind and class_named(kind.__module__, kind.__qualname__) is kind:
-        row[MESSAGE] = then
+        row["message"] = then
     row = loads(stored_value(row, f"an argument of the step {name}"))
     # With the time, since a state that was restored draws the same numbers again, for other steps.
     lot = f"{context.name} {context.cell.kernel.hlc & WALL_MASK} {context.rng().getrandbits(128)}"
@@ -130,30 +137,30 @@ def step_due(actor: Actor, message: StepDue) -> None:
     context = own_context(actor)
     if message.row:
         parked = loads(message.row)
-        if parked.get(ERASED):  # the step must not bring the entity back, nor reach a new entity
+        if parked.get("erased"):  # the step must not bring the entity back, nor reach a new entity
             entity: Any = context
             entity.shard.erased_steps.add(entity.key, message.key, parked)
             return
         vars(actor).setdefault(STEPS, Table())[message.key] = parked
-    row = vars(actor).get(STEPS, {}).get(message.key)
-    if row is None or (message.span_ns and _queue(context, message, row)):
+    row = _steps_of(actor).get(message.key)
+    is_watchdog = message.span_ns > 0  # else a pause has ended
+    if row is None or (is_watchdog and _try_to_queue(context, message, row)):
         return
-    losses = row.pop(LOSSES, 0)
-    if message.span_ns:  # the watchdog, and not the end of a pause
-        losses = context.step_runner().losses_after(context.name, message.step, message.key, losses)
-    else:
-        losses = 0
+    losses_before = row.pop("losses", 0)
+    losses = 0
+    if is_watchdog:
+        losses = context.step_runner().losses_after(context.name, message.step, message.key, losses_before)
     if losses == KILLS:
         del vars(actor)[STEPS][message.key]
         _end_items(context, message.key, has_result=False)
         _park(context, message.step, message.key, row, killer_text(message.step))
         return
     if losses:
-        row[LOSSES] = losses
+        row["losses"] = losses
     _attempt(context, message.key, row, Backoff(WATCHDOG_NS_MIN, WATCHDOG_NS_MAX).after(message.span_ns))
 
 
-def _queue(context: DurableContext, watchdog: StepDue, row: StepRow) -> bool:
+def _try_to_queue(context: DurableContext, watchdog: StepDue, row: StepRow) -> bool:
     """Queue a step whose attempt has waited for a permit for a while. Return whether the step is queued."""
     limit = _limit_in(context.cell, row)
     runner = context.step_runner()
@@ -168,16 +175,16 @@ def _queue(context: DurableContext, watchdog: StepDue, row: StepRow) -> bool:
 def step_permitted(actor: Actor, message: StepDueByPermit) -> None:
     """Give the runner the attempt of a queued step again, since the step has a permit."""
     context = own_context(actor)
-    row = vars(actor).get(STEPS, {}).get(message.key)
+    row = _steps_of(actor).get(message.key)
     if row is not None:
         _attempt(context, message.key, row, WATCHDOG_NS_MIN, message.since_ns)
 
 
 def _limit_in(cell: Cell, row: StepRow) -> StepLimit | None:
     """Return the limit of a step. The link may lead to another node than when the step was stored."""
-    if LIMIT not in row:
+    if "limit" not in row:
         return None
-    link, node, limit_key, priority = row[LIMIT]
+    link, node, limit_key, priority = row["limit"]
     return StepLimit(linked_limits(cell).get(link, node), limit_key, priority)
 
 
@@ -185,7 +192,7 @@ def step_ended(actor: Actor, message: StepEnded) -> None:
     """Take the end of an attempt: pause before the next attempt, or give the actor the message `then`."""
     context = own_context(actor)
     key = message.key
-    steps = vars(actor).get(STEPS, {})
+    steps = _steps_of(actor)
     row = steps.get(key)
     if row is None or row["attempt"] != message.attempt:
         context.step_runner().forget(key, message.attempt)  # as an effect it would store an entity that was erased
@@ -200,9 +207,15 @@ def step_ended(actor: Actor, message: StepEnded) -> None:
         row["timer"] = context.timers.after(pause_ns, StepDue(step=message.step, key=key))
         return
     del steps[key]
+    _give_outcome(actor, context, message, row)
+
+
+def _give_outcome(actor: Actor, context: DurableContext, message: StepEnded, row: StepRow) -> None:
+    """Give the actor `then` with the result, or with the error if `then` has such a field. Else park the step."""
+    key = message.key
     because = error_text(message.body) if message.has_failed else ""
     handler = _handler_of(context.cell, row)
-    fields = msgspec.structs.asdict(row[MESSAGE]) if MESSAGE in row else row["fields"]
+    fields = msgspec.structs.asdict(row["message"]) if "message" in row else row["fields"]
     if handler is None:
         because = f"{type(actor).__name__} has no handler for {row['then']} any more"
     elif not because:
@@ -226,22 +239,22 @@ def _end_items(context: DurableContext, key: str, *, has_result: bool) -> None:
 def steps_interrupted(actor: Actor, message: StepsInterrupted) -> None:
     """Note attempts that a stop has left, or that have given up. Their watchdogs make them again."""
     context = own_context(actor)
-    steps = vars(actor).get(STEPS, {})
+    steps = _steps_of(actor)
     for key, attempt in message.attempts.items():
         context.step_runner().forget(key, attempt)  # as an effect it would store an entity that was erased
         if key in steps:
-            steps[key][LOSSES] = EXCUSED
+            steps[key]["losses"] = EXCUSED
 
 
 def has_unfinished_steps(entries: Entries) -> bool:
     """Return whether a stored state has a step without a result, by the timer of that step."""
-    messages = (Timer(*entry).kept for _, entry in entries.of(TIMER))
+    messages = (timer.kept for timer in timers_in(entries).values())
     return any(kind.startswith(StepDue.wire) for kind, _ in messages)
 
 
 def check_steps(actor: Any) -> None:
     """Raise `Refused` if the code has lost the function of an unfinished step, or the handler for its `then`."""
-    for row in vars(actor).get(STEPS, {}).values():
+    for row in _steps_of(actor).values():
         name = name_in(row)
         try:
             function = _function_at(row["function"])
@@ -251,7 +264,7 @@ def check_steps(actor: Any) -> None:
             raise Refused(f"the step {name} has not ended, and {_text_of_loss(row['function'])}")
         limit = _limit_in(actor._cell, row)
         if limit is not None and limit.node not in linked_limits(actor._cell).values():
-            link, *_ = row[LIMIT]
+            link, *_ = row["limit"]
             hint = f"keep the link {link}, or another link to {limit.node}, until the step has ended"
             raise Refused(f"the step {name} has not ended, and waits for a limit: {hint}")
         if _handler_of(actor._cell, row) is None:
@@ -268,7 +281,7 @@ def may_have_steps(kind: type) -> bool:
 def _handler_of(cell: Cell, row: StepRow) -> Handler | None:
     """Return the handler for the message of a step, whose class may have been renamed. None: there is none."""
     wires = cell.wires
-    wire = row[MESSAGE].wire if MESSAGE in row else row["then"]
+    wire = row["message"].wire if "message" in row else row["then"]
     if wire in wires:
         return wires[wire]
     _, _, class_name = wire.rpartition(".")
@@ -289,7 +302,7 @@ def own_context(actor: Actor) -> DurableContext:
 
 def _attempt(context: DurableContext, key: str, row: StepRow, span_ns: int, since_ns: int = 0) -> None:
     row["timer"] = context.timers.after(span_ns, StepDue(step=name_in(row), key=key, span_ns=span_ns))
-    if row.get(LOSSES) != HELD:
+    if row.get("losses") != HELD:
         job = job_of(context.cell, context.name, context.post, key, row)
         job.since_ns = since_ns
         job.variables = context.variables
@@ -300,7 +313,7 @@ def _attempt(context: DurableContext, key: str, row: StepRow, span_ns: int, sinc
 
 def name_in(row: StepRow) -> str:
     """Return the name of the function of a step."""
-    _, _, name = str(row["function"]).replace(":", ".").rpartition(".")
+    _, _, name = row["function"].replace(":", ".").rpartition(".")
     return name
 
 

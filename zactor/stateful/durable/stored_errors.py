@@ -8,8 +8,7 @@ An exception keeps the class, the `__cause__`, the members of a group, and all s
 and depth never change a class: the texts of a large exception are cut. `library_errors.py` adds the parts that callers
 read from the errors of common libraries.
 
-The stored form is `(classes, text, arguments, attributes, wire)`. The first of `classes` could be found by name when
-the exception was stored. Each argument and attribute may hold further exceptions.
+`StoredError` is the stored form.
 """
 
 from __future__ import annotations
@@ -45,6 +44,25 @@ _LIBRARY = "$library"  # the parts that libraries make again, by attribute; "" i
 _CAUSE = "$cause"
 _NAME = "$name"  # the name of a class that cannot be found by name
 _GENERATED = "$generated"  # the `ClassPath` to such a class
+
+
+class StoredError(NamedTuple):
+    """The stored form of an exception. Each argument and attribute is encoded, and may hold further exceptions."""
+
+    classes: list[tuple[str, str]]  # module and name, up the MRO; the first could be found by name when it was stored
+    text: str
+    arguments: list[bytes]  # b"" for one that could not be stored
+    attributes: dict[str, bytes]
+    wire: str  # of a `Failure`, and else ""
+
+    @classmethod
+    def read(cls, content: bytes) -> StoredError:
+        """Decode the form, but none of its parts. Raises ValueError."""
+        return cls(*loads(content))
+
+    def encoded(self) -> bytes:
+        """Return the bytes to store."""
+        return dumps(tuple(self))
 
 
 class _Room(NamedTuple):
@@ -113,7 +131,8 @@ class _ErrorWriter:
             self._within.pop()
         text = _cut(_text_of(error), min(self._room.text_length, TEXT_LENGTH_MAX))
         wire = error.wire if isinstance(error, Failure) and _is_found_by_wire(type(error)) else ""
-        content = dumps((classes, text, arguments, {name: each for name, each in attributes.items() if each}, wire))
+        storable = {name: each for name, each in attributes.items() if each}
+        content = StoredError(classes, text, arguments, storable, wire).encoded()
         self._left = left - len(content)
         if self._left < 0:
             raise _NoRoom
@@ -166,7 +185,8 @@ class _ErrorWriter:
         if not self._room.has_values:
             values = {}
         size = self._room.text_length
-        parts = {name: part for name, value in (("", error), *values.items()) if (part := library_part(value, size))}
+        tried = {name: library_part(value, size) for name, value in {"": error, **values}.items()}
+        parts = {name: part for name, part in tried.items() if part}
         attributes = {name: self._part(value) for name, value in values.items() if name not in parts}
         if parts:
             with contextlib.suppress(Unkeepable):
@@ -245,10 +265,10 @@ def _text_of(value: object) -> str:
 # --- reading
 def error_from(content: bytes) -> BaseException:
     """Return a new exception like the encoded one. If the class is gone, the nearest base stands in."""
-    classes, text, arguments, parts, wire = loads(content)
-    made = _library_parts(parts.pop(_LIBRARY, b""))
+    stored = StoredError.read(content)
+    made = _library_parts(stored.attributes.pop(_LIBRARY, b""))
     attributes = {}
-    for name, part in parts.items():
+    for name, part in stored.attributes.items():
         with contextlib.suppress(ValueError):  # its class is gone
             attributes[name] = _read_part(part)
     attributes.pop(_NAME, None)
@@ -256,8 +276,8 @@ def error_from(content: bytes) -> BaseException:
     path = attributes.pop(_GENERATED, ())
     error: BaseException | None = made.pop("", None)
     if error is None:
-        own = Failure.by_wire.get(wire) or (path and class_at(path)) or class_named(*classes[0])
-        error = _error_of(own, classes, text, arguments, attributes | made)
+        own = Failure.by_wire.get(stored.wire) or (path and class_at(path)) or class_named(*stored.classes[0])
+        error = _error_of(own, stored, attributes | made)
     if cause is not None:
         error.__cause__ = cause
     return error
@@ -265,13 +285,13 @@ def error_from(content: bytes) -> BaseException:
 
 def error_text(content: bytes) -> str:
     """Return the name and the text of an encoded exception, without importing the class."""
-    classes, text, _, attributes, _ = loads(content)
-    if _NAME in attributes:
-        name = loads(attributes[_NAME])
+    stored = StoredError.read(content)
+    if _NAME in stored.attributes:
+        name = loads(stored.attributes[_NAME])
     else:
-        _, qualified_name = classes[0]
+        _, qualified_name = stored.classes[0]
         _, _, name = qualified_name.rpartition(".")
-    return f"{name}: {text}" if text else str(name)
+    return f"{name}: {stored.text}" if stored.text else str(name)
 
 
 def _library_parts(content: bytes) -> dict[str, Any]:
@@ -282,18 +302,21 @@ def _library_parts(content: bytes) -> dict[str, Any]:
     return made
 
 
-def _error_of(own: Any, classes: Any, text: str, arguments: list[bytes], attributes: dict[str, Any]) -> BaseException:
-    values: tuple[Any, ...] = (text,)
+def _error_of(own: Any, stored: StoredError, attributes: dict[str, Any]) -> BaseException:
+    """Make an exception of the class `own`, or else of the nearest stored base, which gets only the text."""
+    text = stored.text
+    own_values: tuple[Any, ...] = (text,)
     with contextlib.suppress(ValueError):
-        if own is not None and all(arguments):
-            values = tuple(map(_read_part, arguments))
-    for kind in (own, *(class_named(*each) for each in classes)):
+        if own is not None and all(stored.arguments):
+            own_values = tuple(map(_read_part, stored.arguments))
+    for kind in (own, *(class_named(*each) for each in stored.classes)):
+        values = own_values if kind is own else (text,)
         with contextlib.suppress(Exception):  # the class is gone or has changed: its base comes next
-            error = _made(kind, values if kind is own else (text,), attributes)
+            error = _made(kind, values, attributes)
             if _has_text(error, text):
                 return error
             if not isinstance(error, Failure):  # its text is made of something that is not stored
-                error = _made(_with_stored_text(kind), values if kind is own else (text,), attributes)
+                error = _made(_with_stored_text(kind), values, attributes)
             vars(error)["_stored_text"] = text
             return error
     return RuntimeError(text)

@@ -76,6 +76,12 @@ class Timer(NamedTuple):
         return bytes.fromhex(self.zone) if self.zone and not self.line else None
 
     @property
+    def is_of_user(self) -> bool:
+        """Whether the user's code has set the timer, and not zactor for a step."""
+        kind, _ = self.kept
+        return not kind.startswith(BUILT_IN)
+
+    @property
     def cron(self) -> Cron:
         """The schedule of a timer with a `line`."""
         return Cron(self.line, self.zone)
@@ -97,11 +103,22 @@ def sort_of(entry: Sequence[Any]) -> int:
     return sort
 
 
+def timers_in(entries: Entries) -> dict[int, Timer]:
+    """Return the stored timers by their numbers."""
+    return {int(number): Timer(*entry) for number, entry in entries.of(TIMER)}
+
+
+def replace_message(entries: Entries, number: int, kept: Kept) -> None:
+    """Give a stored timer another message. The entry keeps its length, so the version that wrote it can read it."""
+    entry = entries.values[f"{TIMER}{number}"]
+    timer = Timer(*entry)._replace(kept=kept)
+    entries.put(f"{TIMER}{number}", timer[: len(entry)])
+
+
 def removable(entries: Entries, message: str) -> list[int]:
     """Return the numbers of the timers whose message is of a user's class with this name, but not the declared ones."""
-    timers = {int(number): Timer(*entry) for number, entry in entries.of(TIMER)}
-    own = (number for number, timer in timers.items() if not timer.kept[0].startswith(BUILT_IN))
-    return [number for number in own if timers[number].sort < DECLARED and name_of(timers[number].kept) == message]
+    own = {number: timer for number, timer in timers_in(entries).items() if timer.is_of_user}
+    return [number for number, timer in own.items() if timer.sort < DECLARED and name_of(timer.kept) == message]
 
 
 def must_park(timer: Timer, failure: Failure) -> bool:
@@ -117,11 +134,8 @@ class _Declaration(NamedTuple):
 
     def is_same_as(self, other: _Declaration) -> bool:
         own = self.timer
-        is_same_schedule = (own.span_ns, own.line, own.zone) == (
-            other.timer.span_ns,
-            other.timer.line,
-            other.timer.zone,
-        )
+        theirs = other.timer
+        is_same_schedule = (own.span_ns, own.line, own.zone) == (theirs.span_ns, theirs.line, theirs.zone)
         return is_same_schedule and self.message == other.message
 
 
@@ -162,7 +176,8 @@ class Timers:
         if isinstance(schedule, Cron):
             wall_ns, _ = self._now()
             kept = self._new(0, message, sort).kept
-            timer = Timer(next_time_ns(schedule, wall_ns), CRON_SPAN_NS, kept, sort, 0, 0, schedule.line, schedule.zone)
+            due_ns = next_time_ns(schedule, wall_ns)
+            timer = Timer(due_ns, CRON_SPAN_NS, kept, sort, line=schedule.line, zone=schedule.zone)
         else:
             timer = self._new(schedule, message, sort)
         if self._declared is None:
@@ -284,9 +299,7 @@ class Timers:
 
     def replace(self, due: Due, message: Message[Any]) -> None:
         """Give a timer another message, for a replay with other values."""
-        entry = self._entries.values[f"{TIMER}{due.timer}"]
-        timer = Timer(*entry)._replace(kept=self._entries.message(message))
-        self._entries.put(f"{TIMER}{due.timer}", timer[: len(entry)])
+        replace_message(self._entries, due.timer, self._entries.message(message))
 
     # --- starts
     def begin_declaring(self, source: Entries) -> None:
@@ -357,7 +370,7 @@ class Timers:
             self._cell.kernel.waits.cancel_timer(self._cell, token)
         self.tokens = {}
         has_changed = False
-        timers = {int(number): Timer(*entry) for number, entry in entries.of(TIMER)}
+        timers = timers_in(entries)
         for _, number in sorted((timer.due_ns, number) for number, timer in timers.items()):
             stored = timers[number]
             timer = stored

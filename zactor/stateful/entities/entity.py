@@ -25,7 +25,7 @@ from zactor.stateful.durable.export import write_copy
 from zactor.stateful.durable.large_attributes import WATCHED_SIZE
 from zactor.stateful.durable.step_jobs import StepJob
 from zactor.stateful.durable.step_runner import StepRunner
-from zactor.stateful.durable.steps import STEPS
+from zactor.stateful.durable.steps import STEPS, StepRow
 from zactor.stateful.durable.stored_defaults import warn_of_stored_defaults
 from zactor.stateful.durable.timers import ONCE, Timer, Timers
 from zactor.stateful.entities import rows
@@ -489,7 +489,7 @@ class Entity(DurableContext):
         elif self.must_write or self.entries.changes:
             self.save()
 
-    def _leave_steps(self, steps: MutableMapping[str, dict[str, Any]]) -> None:
+    def _leave_steps(self, steps: MutableMapping[str, StepRow]) -> None:
         """Give the shard the steps of the handler that erases the entity. The steps of earlier handlers end."""
         jobs = [values[0] for _, values in self._effects if _begins_step(values)]
         self._effects = [(function, values) for function, values in self._effects if not _begins_step(values)]

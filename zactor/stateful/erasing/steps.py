@@ -19,7 +19,7 @@ from zactor.stateful.durable.entries import Entries, Kept
 from zactor.stateful.durable.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.stateful.durable.step_jobs import StepEnded, StepOptions, StepsInterrupted
 from zactor.stateful.durable.step_runner import WATCHDOG_NS_MAX
-from zactor.stateful.durable.steps import ERASED, StepDue, job_of, name_in
+from zactor.stateful.durable.steps import StepDue, StepRow, job_of, name_in
 from zactor.stateful.durable.stored_errors import error_text
 from zactor.stateful.entities import rows
 from zactor.values.stored import dumps, loads
@@ -63,10 +63,10 @@ class ErasedSteps:
         for name in erased_steps(self._shard.entries):
             self._look(name)
 
-    def add(self, key: str, step_key: str, row: dict[str, object]) -> None:
+    def add(self, key: str, step_key: str, row: StepRow) -> None:
         """Take over a step that has not begun, and make the first attempt when this turn is committed."""
         name = f"{rows.ERASED_STEP}{slot_of(key):02}{step_key}"
-        due = StepDue(step=name_in(row), key=step_key, row=dumps(row | {ERASED: True}))
+        due = StepDue(step=name_in(row), key=step_key, row=dumps(row | {"erased": True}))
         self._put(name, ErasedStepEntry(key, self._shard.entries.message(due)))
         self._attempt(name)
 
@@ -86,12 +86,12 @@ class ErasedSteps:
         shard.shell.must_write = True
         shard.wake()
 
-    def _row(self, name: str) -> dict[str, Any] | None:
+    def _row(self, name: str) -> StepRow | None:
         """Return the row of a step, or park the step and return None."""
         shard = self._shard
         try:
             due: Any = read_message(shard.cell, shard.entries.opaque(self._get(name).due))
-            row: dict[str, Any] = loads(due.row)
+            row: StepRow = loads(due.row)
         except Exception as problem:
             self._park(name, f"the arguments of a step cannot be read any more: {problem}")
             return None
