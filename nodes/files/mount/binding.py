@@ -18,6 +18,8 @@ import traceback
 from collections.abc import Awaitable, Callable
 from typing import Literal, NamedTuple, TypeAlias
 
+from msgspec.structs import replace
+
 from zactor.system.mounts import process_of
 
 from ..operations import FileLock, Settings, Special, Stat
@@ -27,6 +29,7 @@ from .filesystem import MountedFiles
 from .locking import MountLocks
 from .names import MountedNames, Shown
 from .nodes import Node
+from .open_file import OpenFile
 from .protocol import Feature, KernelChannel, KernelRequest, Opcode
 from .remote import refusal
 
@@ -148,6 +151,8 @@ class FuseCalls:
         elif self._is_stopped:
             self._channel.answer(request.unique, error=errno.ENOTCONN)
         else:
+            if request.opcode not in (Opcode.LOOKUP, Opcode.GETATTR):  # a walk has only these
+                self._names.sent_back.discard(request.thread)
             looked_up, when_s = self._walks.pop(request.thread, (None, 0.0))
             is_in_walk = looked_up == request.node and time.monotonic() - when_s < WALK_GAP_S
             self._running[request.unique] = asyncio.create_task(self._serve(request, is_in_walk=is_in_walk))
@@ -176,13 +181,20 @@ class FuseCalls:
         self._locks.stop()
 
     async def _refresh(self, node: Node) -> None:
-        file = node.file
-        if file is None:
+        """Make the kernel read a node again, whose content has changed without its knowledge."""
+        if not node.descriptors:
             return
-        has_grown = file.size > node.size
-        size = node.size = file.size
-        last_byte = await file.read(node.descriptors[-1], size - 1, 1) if has_grown else b""
+        longest = max(node.descriptors, key=lambda each: each.file.size)
+        size = longest.file.size
+        last_byte = await longest.file.last_byte(longest) if size else b""
+        node.size = size
         await asyncio.to_thread(self._channel.refresh, node.number, size, last_byte)
+
+    async def _refresh_others(self, node: Node, file: OpenFile | None) -> None:
+        """Refresh the other nodes of a file that was changed through `node`. A lock or a rename has made those."""
+        if file is not None:
+            for other in {each.node: None for each in file.descriptors if each.node is not node and each.may_read}:
+                await self._refresh(other)
 
     async def _init(self, call: _Call) -> bytes:
         _, _, ahead_size, offered = protocol.INIT_IN.unpack_from(call.request.body)
@@ -234,6 +246,7 @@ class FuseCalls:
         shown = await self._names.lookup(call.node, name, thread, is_in_walk=call.is_in_walk)
         if len(self._walks) >= WALKS_MAX:
             self._walks.clear()
+            self._names.sent_back.clear()
         if thread:
             self._walks[thread] = (shown.node.number, time.monotonic())
         return self._entry_out(shown)
@@ -242,6 +255,10 @@ class FuseCalls:
         flags, handle = protocol.GETATTR_IN.unpack_from(call.request.body)
         descriptor = self._files.descriptors[handle] if flags & protocol.GETATTR_FH else None
         shown = await self._names.status(call.node, descriptor, call.request.thread, is_in_walk=call.is_in_walk)
+        if call.node.is_split and shown.stat.size < call.node.longest_size:
+            if descriptor is not None:  # lseek(2), which uses the size that the kernel believes
+                raise self._files.refuse_split(call.node, "a seek from the end")
+            self._channel.outdate_attributes(call.node.number)
         return self._attr_out(shown)
 
     async def _access(self, call: _Call) -> None:
@@ -344,6 +361,7 @@ class FuseCalls:
         time_ns = None
         if given & protocol.FATTR_SIZE and given & protocol.FATTR_FH:
             await self._files.truncate(handle, size)
+            await self._refresh_others(node, self._files.descriptors[handle].file)
         elif given & protocol.FATTR_SIZE:
             await self._names.truncate(node, size, call.request.thread)
         elif given & protocol.FATTR_MTIME_NOW:
@@ -352,10 +370,14 @@ class FuseCalls:
             time_ns = min(max(mtime_s * SECOND_NS + mtime_ns, -TIME_NS_MAX), TIME_NS_MAX)
         settings = Settings(stat.S_IMODE(mode) if given & protocol.FATTR_MODE else None, owner, group, time_ns)
         if settings != Settings():
-            return self._attr_out(await self._names.set(node, settings))
-        if node.file is not None:
-            return self._attr_out(self._names.show(node))
-        return self._attr_out(await self._names.status(node, is_in_walk=call.is_in_walk))
+            shown = await self._names.set(node, settings)
+        elif node.file is not None:
+            shown = self._names.show(node)
+        else:
+            shown = await self._names.status(node, is_in_walk=call.is_in_walk)
+        if node.is_split:  # only the kernel sees this answer
+            shown = shown._replace(stat=replace(shown.stat, size=node.longest_size))
+        return self._attr_out(shown)
 
     # --- open files
     async def _open(self, call: _Call) -> bytes:
@@ -390,6 +412,7 @@ class FuseCalls:
         start = None if flags & os.O_APPEND else offset
         goes_on = size > IO_SIZE - os.sysconf("SC_PAGE_SIZE")
         written = await self._files.write(handle, content, start, call.request.thread, goes_on=goes_on)
+        await self._refresh_others(call.node, self._files.descriptors[handle].file)
         if flags & os.O_DSYNC:  # `O_SYNC` has this bit, too
             await self._files.sync(handle)
         return protocol.WRITE_OUT.pack(written)

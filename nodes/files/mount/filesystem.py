@@ -193,7 +193,7 @@ class MountedFiles:
         if self.options.cache_s:
             is_in_place = Place(seen.found.folder, seen.found.stat.name) == node.place
             is_as_shown = is_as_shown and is_in_place and (file.stat.inode == node.stat.inode or file is shown)
-        if node.file in (None, file) and (is_as_shown or is_retry):
+        if node.file in (None, file) and not node.is_split and (is_as_shown or is_retry):
             return file
         if not file.descriptors:
             await file.close()
@@ -442,10 +442,7 @@ class MountedFiles:
         """Move a descriptor to a later version of its file, as a lock does. The caller holds the file's lock."""
         old = descriptor.file
         must_close = self._detach(descriptor)
-        for other in descriptor.node.descriptors:
-            other.is_left_behind = other.file is not file
         descriptor.file = file
-        descriptor.is_left_behind = False
         self._attach(descriptor)
         if must_close:
             await old.close()
@@ -471,10 +468,14 @@ class MountedFiles:
     async def read_for_cache(self, handle: int, offset: int, size: int) -> bytes:
         """Read for the kernel's cache of a node, which `mmap` and `sendfile` use. Only one version may fill it."""
         descriptor = self.descriptors[handle]
-        if descriptor.is_left_behind:
-            self.remote.say(f"{descriptor.node}: mmap or sendfile has failed, since a lock has shown a later version")
-            raise refusal(errno.ESTALE, descriptor.node)
+        if descriptor.node.is_split:
+            raise self.refuse_split(descriptor.node, "mmap, sendfile or copy_file_range")
         return await self._read(descriptor, offset, size)
+
+    def refuse_split(self, node: Node, call: str) -> OSError:
+        """Print why a call on a split node fails, and return its error."""
+        self.remote.say(f"{node}: {call} has failed, since a lock has left its descriptors with different versions")
+        return refusal(errno.ESTALE, node)
 
     async def _read(self, descriptor: Descriptor, offset: int, size: int) -> bytes:
         file = descriptor.file
@@ -519,7 +520,9 @@ class MountedFiles:
                 raise
             descriptor.has_changes = True
             descriptor.last_writer = thread
-            descriptor.node.size = max(descriptor.node.size, file.size)
+            node = descriptor.node
+            start = node.size if offset is None else offset  # the kernel does not count the appends of others
+            node.size = max(node.size, start + written)
             file.write_ends_s = time.monotonic() + PIECE_GAP_S if goes_on else 0.0
         if offset is None and file not in self._append_timers:
             self._append_timers[file] = asyncio.get_running_loop().call_later(APPEND_DELAY_S, self._on_timer, file)
@@ -540,7 +543,7 @@ class MountedFiles:
                     file.discard()
                 raise
             descriptor.has_changes = True
-            descriptor.node.size = size
+            descriptor.node.size = descriptor.node.longest_size
 
     async def _before_rewrite(self, file: OpenFile) -> None:
         """Take in the appends of others, which would make the store fail."""

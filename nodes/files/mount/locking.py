@@ -22,7 +22,7 @@ from zactor.backoff import Backoff
 
 from ..messages import TooMany
 from ..metaserver.locks import LockTable
-from ..operations import Done, DropLocks, FileLock, GetLock, Guard, LockState, SetLock
+from ..operations import LOCK_END, Done, DropLocks, FileLock, GetLock, Guard, LockState, SetLock
 from .filesystem import MountedFiles
 from .nodes import Node
 from .open_file import Descriptor, OpenFile
@@ -32,7 +32,10 @@ POLLS_S = Backoff(0.005, 0.1)
 """The pauses between the questions of a program that waits for a lock."""
 
 RELEASE_S = 0.1
-"""Seconds that flock(2) waits even with `LOCK_NB`. The kernel tells a mount of a `close` only after it has returned."""
+"""Seconds for which a lock on a whole file waits for another mount, even if it must not block.
+
+A lock of flock(2) or `F_OFD_SETLK` ends with its descriptor, and a mount hears of that only after the `close`.
+"""
 
 DROP_AGAIN_S = 1.0
 """Seconds between two attempts to give up the locks that the servers may still have."""
@@ -78,12 +81,14 @@ class MountLocks:
             await self._give_up(descriptor, lock)
             return
         began_s = time.monotonic()
+        is_whole_file = (lock.start, lock.end) == (0, LOCK_END)
         pauses_s = iter(POLLS_S)
         conflict = await self._try(descriptor, lock)
         if conflict is not None and lock.is_flock and is_interrupted is not None:
             await self._give_up(descriptor, _whole(lock))  # as Linux does, or two readers would wait for each other
         while conflict is not None:
-            may_be_closed = lock.is_flock and not conflict.process and time.monotonic() - began_s < RELEASE_S
+            is_elsewhere = not conflict.process
+            may_be_closed = is_whole_file and is_elsewhere and time.monotonic() - began_s < RELEASE_S
             if is_interrupted is None and not may_be_closed:
                 raise refusal(errno.EAGAIN, descriptor.node)
             if is_interrupted is not None and is_interrupted():
@@ -208,7 +213,7 @@ class MountLocks:
                 await file.store()
         movers = [each for each in movers if each.file.change is None]  # a rewrite stays, and its store will fail
         if not movers:
-            return [descriptor.node] if descriptor.node.size != descriptor.file.size else []
+            return [descriptor.node] if descriptor.node.size != descriptor.node.longest_size else []
         try:
             newest, _ = await files.newest(descriptor.node, needs_content=True)
         except FileNotFoundError:

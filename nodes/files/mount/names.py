@@ -51,6 +51,7 @@ class MountedNames:
         self._answers = files.answers
         self._nodes = files.nodes
         self._process_of = process_of
+        self.sent_back: set[int] = set()  # the threads that walk their path a second time, by `_refuse_if_renamed`
 
     # --- reading
     async def lookup(self, folder: Node, name: str, thread: int = 0, *, is_in_walk: bool = False) -> Shown:
@@ -64,7 +65,10 @@ class MountedNames:
             seen = kept or await self._answers.ask(folder, name)
             stat = seen.found.stat
             if stat is None:
+                self.sent_back.discard(thread)
                 return self._look_up_new(folder, name, self._files.new_files.get(place, new), thread)
+            if stat.kind == "folder" and not is_retry:
+                self._refuse_if_renamed(self._nodes.latest(seen.found.era, stat.id), folder, name, thread)
             self._answers.note_step(folder, stat)
             if not is_retry or stat.kind != "file" or stat.special:
                 break
@@ -74,6 +78,17 @@ class MountedNames:
         if file is not None:
             await self._files.take(file, seen)
         return self._enter(folder, name, seen)
+
+    def _refuse_if_renamed(self, found: Node | None, folder: Node, name: str, thread: int) -> None:
+        """Raise ESTALE if the kernel knows a folder by another name in the same place. It then begins its call again.
+
+        The call may be a rename of the old name to the new one, which the kernel would take for done. It tries only
+        twice, so a thread is not sent back again before its call is over.
+        """
+        if found is None or found.parent is not folder or found.name == name or thread in self.sent_back:
+            return
+        self.sent_back.add(thread)
+        raise refusal(errno.ESTALE, name)
 
     def _look_up_new(self, folder: Node, name: str, file: OpenFile | None, thread: int) -> Shown:
         """Show a file that the servers did not know when they were asked. It may have been stored since."""
@@ -105,7 +120,7 @@ class MountedNames:
 
     def _show(self, node: Node, stat: Stat, file: OpenFile | None, valid_s: float = 0.0) -> Shown:
         node.stat = stat
-        node.size = stat.size
+        node.size = node.longest_size if node.is_split else stat.size
         if node.parent is not None and node.parent.has_locks:  # a lock must show the journal beside a database, too
             valid_s = 0.0
         if file is None:
@@ -139,7 +154,7 @@ class MountedNames:
     def _file_of(self, node: Node, thread: int) -> OpenFile:
         """Return the version that a thread means. fstat(2) names no descriptor, and locks leave some behind."""
         descriptors = node.descriptors
-        if any(each.is_left_behind for each in descriptors):
+        if node.is_split:
             process = self._process_of(thread)
             descriptors = [each for each in descriptors if self._process_of(each.opener) == process] or descriptors
         return descriptors[-1].file
@@ -230,7 +245,7 @@ class MountedNames:
             self._files.unname([self._files.new_files[to]] if to in self._files.new_files else [])
             versions = self._files.versions(era, moved.stat.id)
             for node in [self._nodes.latest(era, moved.stat.id), *(file.node for file in versions)]:
-                if node is not None:
+                if node is not None and node.place == place:  # of any other node the kernel has another name
                     self._nodes.move(node, to_folder, to_name)
 
     def _open_at(self, place: Place) -> list[OpenFile]:

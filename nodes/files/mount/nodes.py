@@ -3,6 +3,13 @@
 The kernel keeps one size and one cache of pages for each node, and `sendfile`, `copy_file_range` and `mmap` trust both.
 So a node whose descriptors read one version must never show another. A file that is replaced while it is open gets a
 second node for the new version. Both show the file's id as `st_ino`.
+
+Only a lock can *split* a node: it moves some descriptors to a later version, and leaves the others. Then no page is
+right for all, so the kernel gets none, and those three calls fail. They would end without an error at the kernel's
+size, so that stays the size of the longest version.
+
+The kernel takes two names of one node for hard links, and a rename of one onto the other for done. So a file that
+another client has renamed gets a second node, too.
 """
 
 from __future__ import annotations
@@ -33,7 +40,7 @@ class Node:
         self.parent: Node | None = None
         self.name = ""
         self.lookups = 0  # the kernel's references
-        self.descriptors: list[Descriptor] = []  # the last one has the version that the kernel's cache may hold
+        self.descriptors: list[Descriptor] = []  # the last one has the newest version
         self.has_locks = False  # a file in this folder was locked, so its names are not cached
 
     def __str__(self) -> str:
@@ -44,6 +51,22 @@ class Node:
     def file(self) -> OpenFile | None:
         """The version that the node shows, if the node is open."""
         return self.descriptors[-1].file if self.descriptors else None
+
+    @property
+    def is_split(self) -> bool:
+        """Whether a lock has left the descriptors with different versions."""
+        return any(each.file is not self.file for each in self.descriptors)
+
+    @property
+    def longest_size(self) -> int:
+        """The size of the longest version that a descriptor has."""
+        return max([each.file.size for each in self.descriptors], default=0)
+
+    def may_show(self, place: Place, file: OpenFile | None) -> bool:
+        """Return whether a lookup that finds this file under a name may get this node. `file` is its open version."""
+        if self.stat.kind == "folder":
+            return True  # the kernel moves the one name of a folder, and so `getcwd` follows
+        return self.place == place and self.file in (None, file) and not self.is_split
 
     @property
     def place(self) -> Place | None:
@@ -81,7 +104,7 @@ class NodeTable:
     def enter(self, folder: Node, name: str, era: int, stat: Stat, file: OpenFile | None) -> Node:
         """Return the node for a lookup, and count the kernel's reference. `file` is the open version of `stat`."""
         node = self.latest(era, stat.id)
-        if node is None or node.file not in (None, file):
+        if node is None or not node.may_show(Place(folder.id, name), file):
             node = Node(next(self._numbers), era, stat)
             self._by_number[node.number] = node
             self._latest[node.id] = node

@@ -53,7 +53,6 @@ class Descriptor:
         self.ahead: ReadAhead | None = None
         self.error: OSError | None = None  # why its changes were discarded
         self.is_broken = False  # `error` stays, since later writes would make a file with holes
-        self.is_left_behind = False  # a lock has moved its node to a later version
 
     def raise_error(self) -> None:
         """Raise the error by which the descriptor has lost changes, if there is one."""
@@ -210,6 +209,12 @@ class OpenFile:
             if self.version is version:
                 raise
         return await self.read(descriptor, start, size)  # the version was released for a longer one meanwhile
+
+    async def last_byte(self, descriptor: Descriptor) -> bytes:
+        """Return the last byte of a file that is not empty, also of an append that waits."""
+        if self._tail is not None:
+            return os.pread(self._tail.fileno(), 1, self.size - self.stat.size - 1)
+        return await self.read(descriptor, self.size - 1, 1)
 
     # --- changing the draft
     async def write(self, content: bytes | memoryview, offset: int | None) -> int:

@@ -94,6 +94,7 @@ RENAME_NOREPLACE = 1 << 0
 
 NOTIFY_INVAL_INODE = 2
 NOTIFY_STORE = 4
+NO_PAGES = -1  # as the offset of INVAL_INODE
 
 IN_HEADER = struct.Struct("=IIQQIII4x")  # length, opcode, unique, node, uid, gid, thread
 OUT_HEADER = struct.Struct("=IiQ")  # length, error, unique
@@ -161,9 +162,15 @@ class KernelChannel:
 
         The kernel first waits for its reads of those pages. So call this in a thread, while the loop answers them.
         """
-        self._write(NOTIFY_INVAL_INODE, 0, INVAL_INODE.pack(node, 0, 0))
+        drop_all = INVAL_INODE.pack(node, 0, 0)
+        self._write(NOTIFY_INVAL_INODE, 0, drop_all)
         if last_byte:  # no other notice changes the size, and `sendfile` does not ask for it
             self._write(NOTIFY_STORE, 0, STORE.pack(node, size - 1, 1) + last_byte)
+            self._write(NOTIFY_INVAL_INODE, 0, drop_all)  # a split node must not keep that byte
+
+    def outdate_attributes(self, node: int) -> None:
+        """Make the kernel pass the answers to its present GETATTRs on to their callers, but not believe them."""
+        self._write(NOTIFY_INVAL_INODE, 0, INVAL_INODE.pack(node, NO_PAGES, 0))
 
     def _write(self, code: int, unique: int, content: bytes) -> None:
         with suppress(FileNotFoundError):  # the kernel has given the request up, or has forgotten the node

@@ -136,7 +136,7 @@ class Kernel:
         await self.locks.set(handle, lock, (lambda: False) if waits else None)
 
     async def status(self, path: str) -> Status:
-        return status_of((await self.walk(path)).stat)
+        return status_of((await self._twice(lambda: self.walk(path))).stat)
 
     async def fstat(self, handle: int, thread: int = 0) -> Shown:
         return await self.names.status(self.files.descriptors[handle].node, None, thread)

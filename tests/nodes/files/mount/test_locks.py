@@ -9,11 +9,11 @@ import os
 import pytest
 
 from nodes.files.mount import locking, remote
-from nodes.files.operations import FileLock
+from nodes.files.operations import LOCK_END, FileLock
 from tests.nodes.files.mount.mounts import APPEND, NEW, Mounts, close, errno_of, read, with_mounts, write, written
 from tests.nodes.files.mount.test_filesystem import reconnect
 from zactor.errors import OutcomeUnknown
-from zactor.replication.messages import Submit
+from zactor.replication.messages import Query, Submit
 
 FLOCK = ()
 RANGE = (0, 9)
@@ -47,6 +47,21 @@ async def test_the_next_holder_waits_and_then_sees_what_the_last_has_written(m, 
     assert m.b.refreshed == [m.b.files.descriptors[second].node]
 
 
+@pytest.mark.parametrize("ends", [FLOCK, (0, LOCK_END)], ids=["flock", "fcntl"])
+@with_mounts
+async def test_a_lock_on_a_whole_file_waits_for_a_release_that_is_under_way(m, monkeypatch, ends):
+    monkeypatch.setattr(locking, "RELEASE_S", 60.0)
+    first, second = await opened(m)
+    await m.a.lock(first, "exclusive", *ends)
+    asked = m.count(Query)
+    taking = asyncio.create_task(m.b.lock(second, "exclusive", *ends))
+    while m.count(Query) == asked and not taking.done():
+        await asyncio.sleep(0)
+
+    await m.a.release(first)
+    await taking
+
+
 @with_mounts
 async def test_of_two_writers_of_different_ranges_the_second_gets_estale_and_loses_its_lock(m):
     first, second = await opened(m)
@@ -69,7 +84,10 @@ async def test_fcntl_moves_all_descriptors_of_its_process_and_leaves_the_others_
 
     assert [await m.a.read(each, 0, 9) for each in (locker, sibling, stranger)] == [b"newer", b"newer", b"old"]
     assert [(await m.a.fstat(locker, thread)).stat.size for thread in (10, 20)] == [5, 3]
-    assert await errno_of(m.a.files.read_for_cache(stranger, 0, 9)) == errno.ESTALE
+    assert [await errno_of(m.a.files.read_for_cache(each, 0, 9)) for each in (locker, stranger)] == [errno.ESTALE] * 2
+    assert await m.a.files.read_for_cache(await m.a.open("/f", os.O_RDONLY), 0, 9) == b"newer"
+    await close(m.a, stranger)
+    assert await m.a.files.read_for_cache(locker, 0, 9) == b"newer"
 
 
 @with_mounts

@@ -25,7 +25,7 @@ nodes:
 
 BEGINNING = r"""
 set -o pipefail
-trap 'echo "failed in line $LINENO: $BASH_COMMAND" >&2; tail -n 20 *.log >&2' ERR
+trap 'echo "failed in line $LINENO: $BASH_COMMAND" >&2; tail -n 8 *.log >&2' ERR
 soon() { for _ in $(seq 120); do "$@" && return; sleep 0.5; done; return 1; }
 fails() { local text=$1 said; shift; if said=$("$@" 2>&1); then return 1; fi; grep -q "$text" <<< "$said"; }
 mount_on() {
@@ -184,6 +184,104 @@ assert errno_of(fcntl.flock, os.open("c/f", os.O_RDONLY), fcntl.LOCK_EX | fcntl.
 assert sorted(os.listdir("b")) == ["f", "lock"]
 """
 
+KERNEL_CACHE = """
+import errno, fcntl, itertools, mmap, os, signal, tempfile
+from pathlib import Path
+
+def copied(call, source, start=0):
+    with tempfile.TemporaryFile(dir="b") as copy:  # copy_file_range stays within a file system
+        try:
+            while count := call(source, copy.fileno(), start):
+                start += count
+        except OSError:
+            return None
+        return os.pread(copy.fileno(), 1 << 20, 0)
+
+def sent(source, start=0):
+    return copied(lambda source, copy, start: os.sendfile(copy, source, start, 1 << 20), source, start)
+
+def ranged(source, start=0):
+    return copied(lambda source, copy, start: os.copy_file_range(source, copy, 1 << 20, start), source, start)
+
+def has_mapped(source, content):
+    if not (child := os.fork()):
+        os._exit(mmap.mmap(source, 1, access=mmap.ACCESS_COPY)[:] != content[:1])
+    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) in (0, -signal.SIGBUS)
+
+def end_of(source):
+    try:
+        return os.lseek(source, 0, os.SEEK_END)
+    except OSError as error:
+        assert error.errno == errno.ESTALE
+
+# A lock moves one of two descriptors. Each has its version, or gets an error.
+for old_size, new_size in [*itertools.permutations((0, 3, 9000), 2), (3, 3)]:
+    old, new = b"o" * old_size, b"n" * new_size
+    Path("a/split").write_bytes(old)
+    locker, left = (os.open("b/split", os.O_RDONLY) for _ in range(2))
+    assert sent(left) == old
+    Path("a/split").write_bytes(new)
+    fcntl.flock(locker, fcntl.LOCK_SH)
+    assert sent(locker, 5000) in (new[5000:], None)
+    assert os.fstat(locker).st_size == new_size
+    for source, content in ((locker, new), (left, old), (locker, new)):
+        assert end_of(source) in (len(content), None)
+        os.fchmod(source, 0o644)
+        os.fstat(source)
+        for call, start in itertools.product((sent, ranged), (0, 5000)):
+            assert call(source, start) in (content[start:], None), (old_size, new_size, call, start)
+        assert not (old and new) or has_mapped(source, content)
+        assert os.pread(source, 1 << 20, 0) == content
+    later = os.open("b/split", os.O_RDONLY)
+    assert sent(later) == new
+    os.close(left)
+    assert (sent(locker), end_of(locker)) == (new, new_size)
+    os.close(locker)
+    os.close(later)
+
+# A write reaches the pages of a descriptor that has found the file under another name.
+Path("a/first").write_bytes(b"old")
+reader = os.open("b/first", os.O_RDONLY)
+assert sent(reader) == b"old"
+os.rename("a/first", "a/second")
+writer = os.open("b/second", os.O_WRONLY)
+os.write(writer, b"longer")
+assert sent(reader) == b"longer"
+os.ftruncate(writer, 2)
+assert sent(reader) == b"lo"
+os.pwrite(writer, b"w", 2)
+assert sent(reader) == b"low"
+
+# Whoever opens a log gets all of it, also after this mount has appended behind another.
+log = os.open("c/log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+for piece in (b"aa", b"bb", b"cc"):
+    with open("a/log", "ab") as other:
+        other.write(b"-")
+    os.write(log, piece)
+    os.fsync(log)
+os.write(log, b"dd")
+os.fsync(log)
+assert sent(os.open("c/log", os.O_RDONLY)) == b"-aa-bb-ccdd"
+
+# Of two mounts that make the same rename, only one succeeds.
+for number, make in enumerate((Path.touch, Path.mkdir, lambda path: path.symlink_to("nowhere"))):
+    make(Path(f"a/job-{number}"))
+    os.lstat(f"c/job-{number}")
+    os.rename(f"a/job-{number}", f"a/taken-{number}")
+    try:
+        os.rename(f"c/job-{number}", f"c/taken-{number}")
+    except FileNotFoundError:
+        continue
+    raise AssertionError(make)
+
+os.makedirs("a/outer/inner")
+top = os.getcwd()
+os.chdir("c/outer/inner")
+os.rename(f"{top}/a/outer/inner", f"{top}/a/outer/two")
+os.rename(f"{top}/a/outer", f"{top}/a/one")
+assert os.path.samefile(f"{top}/c/one/two", ".") and os.getcwd() == f"{top}/c/one/two"
+"""
+
 SQLITE_WRITER = """
 import sqlite3, sys
 database = sqlite3.connect(sys.argv[1], timeout=600, isolation_level=None)
@@ -203,8 +301,13 @@ try:
     database.execute("pragma journal_mode=wal")
     database.execute("insert into counts values (0, 0)")
 except sqlite3.OperationalError:
-    sys.exit()
-sys.exit("WAL was not refused")
+    database.close()
+else:
+    sys.exit("WAL was not refused")
+database = sqlite3.connect(sys.argv[1])
+database.executescript("pragma locking_mode=exclusive; pragma journal_mode=delete")
+database.close()
+assert sqlite3.connect(sys.argv[1]).execute("pragma integrity_check").fetchall() == [("ok",)]
 """
 
 SAVES = """
@@ -334,6 +437,24 @@ ann sh -ec 'echo one > disk/f; flock disk/f sh -c "echo two >> disk/f"; mv disk/
 [ "$(zactor fs get /g - | xargs)" = 'one two' ]
 ann fusermount3 -u disk
 wait $mounted
+
+: > /home/fuse.conf
+mount --bind /home/fuse.conf /etc/fuse.conf
+fails user_allow_other ann zactor fs mount -t ann.key disk --allow-other
+echo user_allow_other > /home/fuse.conf
+chmod 755 /home/ann
+zactor fs put - /older <<< older
+ann zactor fs mount -t ann.key disk --allow-other > shared.log 2>&1 &
+mounted=$!
+soon grep -q 'mounted on' shared.log
+bob() { setpriv --reuid 1002 --regid 1002 --clear-groups env -C /home/ann/disk "$@"; }
+ann mkdir -m 1777 disk/tmp
+bob sh -ec 'cat older > tmp/copy; mkfifo tmp/pipe'
+fails 'Permission denied' bob sh -c 'echo more >> older'
+[ "$(bob stat -c '%u %s' older tmp/copy | xargs)" = '65534 6 1002 6' ]
+[ -z "$(zactor fs get /tmp/pipe -)" ]
+ann fusermount3 -u disk
+wait $mounted
 """
 
 BAD_INPUT = r"""
@@ -400,6 +521,7 @@ def run_story(folder: Path, story: str, *, replicas: int, capacity: str) -> None
         "SQLITE_WRITER": SQLITE_WRITER,
         "SQLITE_CHECK": SQLITE_CHECK,
         "SAVES": SAVES,
+        "KERNEL_CACHE": KERNEL_CACHE,
     }
     command = [*APART, "timeout", "1800", "bash", "-eEc", f"{BEGINNING}{story}zactor down"]
     done = subprocess.run(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, capture_output=True)
@@ -414,6 +536,11 @@ def test_git_tar_rsync_and_appends_work_while_servers_are_killed_and_a_snapshot_
 
 def test_sqlite_flock_tail_make_and_random_calls_work_from_several_mounts(tmp_path):
     run_story(tmp_path, SHARED_WORK, replicas=3, capacity="2GiB")
+
+
+def test_the_caches_of_the_kernel_show_no_other_version_and_hide_no_rename(tmp_path):
+    story = 'mount_on a; mount_on b; mount_on c --cache 60s; python -c "$KERNEL_CACHE"; '
+    run_story(tmp_path, story, replicas=1, capacity="256MiB")
 
 
 def test_the_kernel_enforces_the_modes_and_a_restore_makes_descriptors_stale(tmp_path):
