@@ -87,7 +87,7 @@ def _names_of(answer: Any) -> Iterable[str]:
     if kind is op.Found or kind is op.Moved:
         return _names_of(answer.stat)
     if kind is op.Way:
-        return [name for step in answer.steps for name in _names_of(step)]
+        return [answer.names or "", *(name for step in answer.steps for name in _names_of(step))]
     if kind is op.Entries:
         return *_names_of(answer.found), *_names_of(answer.page)
     if kind is op.LockState:

@@ -763,6 +763,7 @@ class GetWay(QuestionById, frozen=True, tag="way"):
     """Look up the names in `way`, which slashes divide, each in the folder before. Answer: `Way`."""
 
     way: Path
+    wants_names: bool = False
 
 
 class GetEntries(QuestionById, frozen=True, tag="entries"):
@@ -804,9 +805,13 @@ class Page(msgspec.Struct, frozen=True, array_like=True, tag="page"):
 
 
 class Way(msgspec.Struct, frozen=True, array_like=True, tag="way"):
-    """The answer to `GetWay`: what each name has, up to the first that is no folder."""
+    """The answer to `GetWay`: what each name has, up to the first that is no folder.
+
+    `names` has all names in the last step, divided by slashes, if they were wanted and that is a small folder.
+    """
 
     steps: tuple[Found, ...]
+    names: str | None = None
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag="entries"):

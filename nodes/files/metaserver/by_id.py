@@ -38,6 +38,9 @@ from .tree import ResolvedPath
 if TYPE_CHECKING:
     from .namespace import Namespace
 
+WAY_NAMES_MAX = 512
+"""The most names that a `Way` lists. So many cost less than the question that they save."""
+
 
 class RequestsById:
     """Makes the changes and answers the queries that name ids."""
@@ -229,9 +232,12 @@ class RequestsById:
             found = self._found(self._resolve(op.Place(folder, name)), index)
             steps.append(found)
             if found.stat is None or found.stat.kind != "folder":
-                break
+                return op.Way(tuple(steps))
             folder = found.stat.id
-        return op.Way(tuple(steps))
+        if not query.wants_names or self._tables.folders[folder].count > WAY_NAMES_MAX:
+            return op.Way(tuple(steps))
+        keys = self._tables.names_in(folder, b"", WAY_NAMES_MAX)
+        return op.Way(tuple(steps), b"/".join([key[NAME_AT:] for key in keys]).decode())
 
     def content(self, lasting_id: int, version: int | None, index: int) -> op.Found:
         """Return a version of a file with its chunks: the inode `version`, also without a name, or the present one."""

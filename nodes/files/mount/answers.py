@@ -5,7 +5,8 @@ confirms all of them, and any other drops them. That serves two ends:
 
 - Without `--cache`, a system call must see all that was done before it. But the kernel looks up each name of a path by
   itself. Only the first step of such a *walk* must ask: the answers that it confirms are as new as the call. It
-  also asks for the folders that the last walk has gone through, since any change has dropped those answers.
+  also asks for the folders that the last walk has gone through, since any change has dropped those answers. If
+  that walk has missed a name, as a program does that makes file after file, it asks for the names in that folder, too.
 - With `--cache`, answers serve for so long after they were last confirmed. A missing name is always asked for.
 """
 
@@ -13,9 +14,12 @@ from __future__ import annotations
 
 import errno
 import time
+from typing import NamedTuple
 
+from ..escaping import spell
 from ..messages import FileGone, OtherEra
 from ..operations import Entries, Found, GetEntries, GetEntry, GetWay, Stat, Way
+from ..paths import NAME_SIZE_MAX
 from .nodes import Node
 from .remote import Remote, Seen
 
@@ -26,6 +30,14 @@ WAY_MAX = 8
 """The most names of one question. Together they fit into a path."""
 
 
+class _State(NamedTuple):
+    """The moment that an answer shows. Within an era, a later one is greater. `changes` is `Remote.changes`."""
+
+    era: int
+    changes: int
+    log_index: int
+
+
 class Answers:
     """Asks for names and attributes. Answers serve for `cache_s` seconds."""
 
@@ -33,9 +45,11 @@ class Answers:
         self.cache_s = cache_s
         self._remote = remote
         self._kept: dict[tuple[int, str], Found] = {}  # by folder and name, and by id and ""
-        self._state = (0, 0, 0)  # of all kept answers: era, `Remote.changes`, index
+        self._names: dict[int, frozenset[str]] = {}  # by folder: all its names, kept like an answer
+        self._state = _State(0, 0, 0)  # of all kept answers
         self._confirmed_s = 0.0
         self._last_steps: dict[int, Stat] = {}  # by folder: the folder in it that was looked up last
+        self._missed_in = 0  # the folder in which a name was missing, unless a file was found there since
 
     @property
     def valid_s(self) -> float:
@@ -44,12 +58,25 @@ class Answers:
 
     def kept(self, node: Node, name: str, *, is_in_walk: bool = False) -> Seen | None:
         """Return the answer about a name in a folder, or with "" about the node itself, if one may still serve."""
-        era, changes, _ = self._state
-        found = self._kept.get((node.id, name))
-        if found is None or changes != self._remote.changes or node.era not in (0, era):
+        state = self._state
+        if state.changes != self._remote.changes or node.era not in (0, state.era):
             return None
-        may_serve = found.stat is not None and self.valid_s > 0 if self.cache_s else is_in_walk
-        return Seen(found, changes) if may_serve else None
+        found = self._kept.get((node.id, name))
+        if found is None and self._is_known_to_lack(node.id, name):
+            found = Found(state.era, state.log_index, None, node.id)
+        if found is None:
+            return None
+        if self.cache_s:
+            may_serve = found.stat is not None and self.valid_s > 0
+        else:
+            may_serve = is_in_walk
+        return Seen(found, state.changes) if may_serve else None
+
+    def _is_known_to_lack(self, folder: int, name: str) -> bool:
+        names = self._names.get(folder)
+        if names is None or not name or name in names:
+            return False
+        return len(spell(name).encode()) <= NAME_SIZE_MAX  # a longer name has another error
 
     async def find(self, node: Node, name: str, *, is_in_walk: bool = False) -> Seen:
         """Return what `kept` returns, or else ask."""
@@ -60,13 +87,15 @@ class Answers:
         remote = self._remote
         asked_s = time.monotonic()
         changes = remote.changes
-        way = self._likely_way(node.id, name)
+        folders = self._likely_folders(node.id, name)
+        wants_names = bool(folders) and folders[-1].id == self._missed_in
+        names = [each.name for each in folders] or [name]
         async with remote.calling(node):
             try:
-                if len(way) > 1:
-                    steps = (await remote.metadata.query(GetWay(node.era, node.id, "/".join(way)), Way)).steps
+                if len(names) > 1 or wants_names:
+                    way = await remote.metadata.query(GetWay(node.era, node.id, "/".join(names), wants_names), Way)
                 else:
-                    steps = (await remote.metadata.query(GetEntry(node.era, node.id, name), Found),)
+                    way = Way((await remote.metadata.query(GetEntry(node.era, node.id, name), Found),))
             except OtherEra:
                 self._end_era(node.era)
                 raise
@@ -74,28 +103,42 @@ class Answers:
                 if self.cache_s:  # after ESTALE the kernel walks the path again, past its cache
                     raise OSError(errno.ESTALE, "the folder was removed", str(node)) from None
                 raise
-        seen = Seen(steps[0], changes)
+        seen = Seen(way.steps[0], changes)
         if self.learn(seen, asked_s):
-            self._keep((node.id, name), steps[0])
-            for step_name, step in zip(way[1:], steps[1:], strict=False):
-                self._keep((step.folder, step_name), step)
+            self._keep_way(node.id, names, way)
         return seen
 
-    def note_step(self, folder: Node, stat: Stat) -> None:
-        """Remember that a walk has found `stat` in a folder. With a cache the kernel remembers that itself."""
-        if stat.kind == "folder" and not self.cache_s:
+    def _keep_way(self, folder: int, names: list[str], way: Way) -> None:
+        for name, step in zip(names, way.steps, strict=False):
+            self._keep((folder, name), step)
+            if step.stat is not None:
+                folder = step.stat.id
+        if way.names is not None:
+            self._names = {folder: frozenset(way.names.split("/"))}
+
+    def note_step(self, folder: Node, stat: Stat | None) -> None:
+        """Remember what a walk has found in a folder. With a cache the kernel remembers the folders itself."""
+        if self.cache_s:
+            return
+        if stat is None:
+            self._missed_in = folder.id
+        elif stat.kind == "folder":
             if len(self._last_steps) >= ANSWERS_MAX:
                 self._last_steps.clear()
             self._last_steps[folder.id] = stat
+        elif self._missed_in == folder.id:
+            self._missed_in = 0
 
-    def _likely_way(self, folder: int, name: str) -> list[str]:
-        """Return `name`, and the folders that have followed it in the last walk."""
-        way = [name]
+    def _likely_folders(self, folder: int, name: str) -> list[Stat]:
+        """Return the folder that had `name` in the last walk, if any, and those that have followed it."""
         step = self._last_steps.get(folder)
-        if step is not None and step.name == name:
-            while len(way) < WAY_MAX and (step := self._last_steps.get(step.id)) is not None:
-                way.append(step.name)
-        return way
+        if step is None or step.name != name:
+            return []
+        folders = []
+        while step is not None and len(folders) < WAY_MAX:
+            folders.append(step)
+            step = self._last_steps.get(step.id)
+        return folders
 
     async def entries(self, folder: Node) -> tuple[Found, list[Stat]]:
         """Return a folder and all its entries, and keep an answer for each."""
@@ -120,11 +163,12 @@ class Answers:
         """Confirm or drop the kept answers by one whose question began at `asked_s`. Return whether it may be kept."""
         found = seen.found
         self._remote.era = found.era
-        state = (found.era, seen.changes, found.index)
-        if seen.changes != self._remote.changes or (found.era == self._state[0] and state < self._state):
+        state = _State(found.era, seen.changes, found.index)
+        is_overtaken = state.era == self._state.era and state < self._state
+        if is_overtaken or seen.changes != self._remote.changes:
             return False
         if state != self._state:
-            self._kept.clear()
+            self._drop_all()
             self._state = state
         self._confirmed_s = max(self._confirmed_s, asked_s)
         return True
@@ -140,4 +184,8 @@ class Answers:
         """Make all nodes of an era stale. The next question about the root learns the new era."""
         if self._remote.era == era:
             self._remote.era = 0
-            self._kept.clear()
+            self._drop_all()
+
+    def _drop_all(self) -> None:
+        self._kept.clear()
+        self._names.clear()

@@ -64,12 +64,12 @@ class MountedNames:
             kept = None if is_retry else self._answers.kept(folder, name, is_in_walk=is_in_walk)
             seen = kept or await self._answers.ask(folder, name)
             stat = seen.found.stat
+            self._answers.note_step(folder, stat)
             if stat is None:
                 self.sent_back.discard(thread)
                 return self._look_up_new(folder, name, self._files.new_files.get(place, new), thread)
             if stat.kind == "folder" and not is_retry:
                 self._refuse_if_renamed(self._nodes.latest(seen.found.era, stat.id), folder, name, thread)
-            self._answers.note_step(folder, stat)
             if not is_retry or stat.kind != "file" or stat.special:
                 break
             with suppress(FileNotFoundError):

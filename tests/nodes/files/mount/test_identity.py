@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+from nodes.files.metaserver import by_id
 from nodes.files.mount import filesystem
 from nodes.files.operations import Settings
 from tests.nodes.files.mount.model import Story
@@ -254,6 +255,33 @@ async def test_a_walk_asks_once_while_nothing_changes_and_still_sees_each_change
     for content in (b"other", b"name"):
         await m.files.put(content, "/a/\r/f")
         assert (await m.a.status("/a/\r/f")).size == len(content)
+
+
+@pytest.mark.parametrize("folder", ["/a", "/a/b/c"])
+@with_mounts
+async def test_file_after_file_costs_one_question_each_and_no_name_is_missed(m, folder):
+    await m.files.mkdir(folder, parents=True)
+    for name in "abc":
+        asked = m.count(Query)
+        await write(m.a, f"{folder}/{name}", b"x", EXCLUSIVE)
+    assert m.count(Query) == asked + 1
+
+    for name in ("theirs", "odd\r\udcff"):
+        assert await errno_of(m.a.status(f"{folder}/{name}")) == errno.ENOENT
+        await m.files.put(b"four", f"{folder}/{name}")
+        assert (await m.a.status(f"{folder}/{name}")).size == 4
+    assert await errno_of(m.a.status(f"{folder}/missing")) == errno.ENOENT
+    assert await errno_of(m.a.status(f"{folder}/{'x' * 256}")) == errno.ENAMETOOLONG
+
+
+@with_mounts
+async def test_a_folder_with_too_many_names_for_one_answer_still_has_all(m, monkeypatch):
+    monkeypatch.setattr(by_id, "WAY_NAMES_MAX", 2)
+    for name in "abc":
+        await m.files.put(b"x", f"/d/{name}", parents=True)
+    assert await errno_of(m.a.status("/d/missing")) == errno.ENOENT
+
+    assert (await m.a.status("/d/c")).size == 1
 
 
 @with_mounts

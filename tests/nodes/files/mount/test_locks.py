@@ -56,7 +56,7 @@ async def test_a_lock_on_a_whole_file_waits_for_a_release_that_is_under_way(m, m
     asked = m.count(Query)
     taking = asyncio.create_task(m.b.lock(second, "exclusive", *ends))
     while m.count(Query) == asked and not taking.done():
-        await asyncio.sleep(0)
+        await asyncio.wait((taking,), timeout=0.001)
 
     await m.a.release(first)
     await taking
