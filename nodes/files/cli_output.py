@@ -75,7 +75,11 @@ def json_of(item: Stat) -> dict[str, Any]:
     }
     if item.kind == "file":
         found["checksum"] = f"{item.checksum:08x}"
-    return found | {"target": item.target} if item.kind == "link" else found
+    if item.kind == "link":
+        found["target"] = item.target
+    if item.id:  # older metadata servers have none
+        found["id"] = item.id
+    return found
 
 
 # --- chunks

@@ -53,6 +53,7 @@ _MASKS: list[tuple[re.Pattern[str], str | Callable[[re.Match[str]], str]]] = [
     (re.compile(r"\b\d\d:\d\d:\d\d(\.\d{3})?\b"), "TIME"),
     (re.compile(r"\b\d{4}-\d\d-\d\d TIME\b"), "DATE TIME"),
     (re.compile(r'"(inode|mtime_ns|used|reserved|room)":\d+'), r'"\1":N'),
+    (re.compile(r'("inode":N,[^{}]*"id":)\d+'), r"\1N"),
     (re.compile(r"^inode +\d+$", re.MULTILINE), "inode  N"),
     (re.compile(r"free: store/.*"), "free: SIZES"),
     (re.compile(r"^(\S+ .*\b(?:up|lost|leaving|drained)) +[0-9.]+[KMGT]?i?B .*", re.MULTILINE), r"\1  SIZES"),

@@ -134,7 +134,7 @@ class Answers:
         step = self._last_steps.get(folder)
         if step is None or step.name != name:
             return []
-        folders = []
+        folders: list[Stat] = []
         while step is not None and len(folders) < WAY_MAX:
             folders.append(step)
             step = self._last_steps.get(step.id)
