@@ -145,7 +145,7 @@ class Entity(DurableContext):
 
     # Beyond 30 attributes in its `__dict__`, Python would give each object its own keys: 1.7 KB.
     __slots__ = (
-        "_counters", "_first", "_head", "_is_erasing", "_schedules", "_sender", "_shared", "_tap",
+        "_counters", "_first", "_head", "_is_erasing", "_sender", "_shared", "_tap",
         "key", "may_refuse", "memory", "place", "record", "segment", "shard", "shell", "size", "slot", "variables",
     )  # fmt: skip
 
@@ -173,7 +173,6 @@ class Entity(DurableContext):
         self.segment = -1  # the segment of the recording that has its entries
         self._tap: EntityTap | None = None  # while the entity is recorded or replayed
         self._actor = None
-        self._schedules = None
         self._sender: Cell | None = None
         self._first: _FirstStart | None = None
         self._shared = ""  # empty while the entity is not stored

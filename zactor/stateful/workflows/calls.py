@@ -211,7 +211,7 @@ class RunCalls:
             command.arguments = self._digests(arguments)
             if real is not None:
                 command.key_mark = self._new_key_mark(real, arguments, command.arguments)
-            if sort <= ASK:
+            if sort <= ASK:  # a step or an ask
                 command.result_type = _result_type(call, real).checksum
             recorded = command
         else:
@@ -272,13 +272,8 @@ class RunCalls:
             if PLAIN.issuperset(map(type, values)):
                 try:
                     return _DIGESTS[len(values)].pack(*map(crc32c, map(encode, values), _POSITIONS))
-                except (
-                    IndexError,
-                    struct.error,
-                    OverflowError,
-                    UnicodeEncodeError,
-                ):  # too many, too large, or no valid text
-                    pass
+                except (IndexError, struct.error, OverflowError, UnicodeEncodeError):
+                    pass  # too many, too large, or no valid text
         return self._digests(_arguments_of(call, real))
 
     def _digests(self, arguments: list[tuple[int, Any]]) -> bytes:
