@@ -10,7 +10,7 @@ the message's id, so the order in which the files are read does not matter:
   | a frame with `$reply` or `$error` | either | `answered_ns` and `failure`, to the hop of the ask |
   | a row of `MAIL` | both actors (one process) | names, body, `came`, and `handled_ns` from the turn's stamp |
 
-`mailboxes.py` finds `handled_ns` for messages that came in frames.
+`mailboxes.py` finds `handled_ns` for messages that came in frames, or that the first turn did not take.
 """
 
 from __future__ import annotations
@@ -26,30 +26,31 @@ from zactor.kernel.addresses import place_in
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
-from zactor.recording.extract import TIMER_FIELDS, each_row
+from zactor.recording.extract import TIMER_FIELDS
 from zactor.recording.file import (
     ACTOR,
     CHECKPOINT,
+    CHECKPOINT_ROWS,
     FRAME,
     INPUT,
     INPUT_TAG,
     INPUT_VALUES,
     KIND,
     MAIL,
+    MAIL_COUNT,
+    MAIL_ROWS,
     RECEIVED,
     ROUTED,
     SENT,
     STAMP,
     TURN,
 )
+from zactor.recording.mailbox import each_row
 from zactor.recording.values import LostValue, unkept
 from zactor.values.codec import encoded, exactly
 
 DUE = f"{BUILT_IN}Due"
 """The wire name under which older recordings have a durable actor's timer. The body has only the message's name."""
-
-MAIL_COUNT = 3
-"""The index in a `MAIL` entry of the number of messages that the turn was offered."""
 
 _ROW_ID = 0
 _ROW_ROOT = 2
@@ -183,8 +184,9 @@ def gather(
                 hop.process = process
                 if entry[KIND] == MAIL:
                     hop.handled_ns = turn_time(entry)
-                    if entry[MAIL_COUNT] > 1:  # the turn may not have taken all that it was offered
-                        came.append(hop.id)
+                is_taken = entry[KIND] == MAIL and entry[MAIL_COUNT] == 1  # a turn may take fewer of several
+                if not is_taken:
+                    came.append(hop.id)
     return came
 
 
@@ -195,12 +197,18 @@ def turn_time(entry: list[Any]) -> int | None:
 
 def _rows_of(entry: list[Any]) -> list[Any]:
     """Return the messages that an entry of a recording lists: a turn's, or the mailbox at a start or a checkpoint."""
+    rows = entry[MAIL_ROWS] if entry[KIND] == MAIL else whole_mailbox(entry)
+    return rows if isinstance(rows, list) else []
+
+
+def whole_mailbox(entry: list[Any]) -> list[Any] | None:
+    """Return the rows of the mailbox at a start or a checkpoint. Return None if the entry does not list the mailbox."""
     rows = None
-    if entry[KIND] in (MAIL, CHECKPOINT):
-        rows = entry[-2] if isinstance(entry[-1], dict) else entry[-1]  # context variables may follow
+    if entry[KIND] == CHECKPOINT:
+        rows = entry[CHECKPOINT_ROWS]
     elif entry[KIND] == INPUT and entry[INPUT_TAG] == "boot":
         rows = entry[INPUT_VALUES][-1]
-    return rows if isinstance(rows, list) else []
+    return rows if isinstance(rows, list) else None
 
 
 def _take_row(hops: dict[int, Hop], row: list[Any], target: str) -> Hop:

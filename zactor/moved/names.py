@@ -139,6 +139,8 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.testing.stage": {"zactor.testing.faults": "FOR_EVER_NS Simulated"},
     "zactor.debug.replay": {"zactor.debug.outcome": "Outcome=ReplayOutcome", "zactor.debug.shown": "TEXT_LENGTH_MAX"},
     "zactor.debug.trace": {"zactor.recording.extract": "TIMER_FIELDS"},
+    "zactor.recording.extract": {"zactor.recording.mailbox": "RUN_FIELDS"},
+    "zactor.recording.scan": {"zactor.recording.mailbox": "DROPS_BACK"},
     "zactor.stateful.durable.attributes": {"zactor.stateful.durable.opening": "rows_by_table"},
     "zactor.kernel": {"zactor.kernel.scheduler": "Kernel TURN_NS STRIDE RUN_TURNS LOUD_DEAD_LETTERS"},
     "zactor.kernel.asking.asks": {"zactor.kernel.asking.cancelling": "cancel_ask given_up"},

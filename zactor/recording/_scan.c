@@ -12,6 +12,7 @@ enum { ASK = 1, TIMER = 2, FAR = 4, LOST = 8, FAILED = 16, LEFT = 32 };
 #define NAMES_MAX 512
 #define LETTERS_MAX 128
 #define DROPS_BACK 256
+#define UNKNOWN_MAX 65536
 #define NOBODY UINT64_MAX
 
 typedef struct { uint64_t id, cause, stamp, came, handled, body; uint32_t sender, target, kind, flags; } Message;
@@ -28,6 +29,7 @@ typedef struct {
     Table came, left, answers, turns, places;
     Name **names;
     uint32_t *slots, count, room; /* a hash table of names: their numbers plus 1 */
+    uint64_t *by_id, by_id_count, by_id_room; /* a hash table of the first rows of `came`: their numbers plus 1 */
     uint64_t now, head, damaged;
     jmp_buf full;
 } Scan;
@@ -276,7 +278,39 @@ static void frame(Scan *scan, Reader *entry, int came)
     entry->bad |= reader.bad;
 }
 
-/* --- mailboxes */
+/* --- mailboxes: `RecordedMailbox` of mailbox.py. `frames` has the arrived messages, and `box` the listed ones. */
+static uint64_t *slot_by_id(Scan *scan, uint32_t target, uint64_t id)
+{
+    for (uint64_t at = (id + ((uint64_t)target << 32)) * 0x9e3779b97f4a7c15 >> 24;; at++) {
+        uint64_t *slot = scan->by_id + (at & (scan->by_id_room - 1));
+        if (!*slot || (CAME(*slot - 1)->id == id && CAME(*slot - 1)->target == target))
+            return slot;
+    }
+}
+
+/* The newest row of a message, or NOBODY. Most recordings never need the hash table, so it is filled only here. */
+static uint64_t row_by_id(Scan *scan, uint32_t target, uint64_t id)
+{
+    uint64_t count = scan->came.size / sizeof(Message);
+    if (2 * count >= scan->by_id_room) {
+        for (scan->by_id_room = 64; scan->by_id_room <= 2 * count;)
+            scan->by_id_room *= 2;
+        free(scan->by_id), scan->by_id = NULL, scan->by_id_count = 0;
+        scan->by_id = got(scan, calloc(scan->by_id_room, 8));
+    }
+    for (; scan->by_id_count < count; scan->by_id_count++)
+        *slot_by_id(scan, CAME(scan->by_id_count)->target, CAME(scan->by_id_count)->id) = scan->by_id_count + 1;
+    return *slot_by_id(scan, target, id) - 1;
+}
+
+static uint64_t push_placeholders(Scan *scan, Queue *queue, uint64_t count)
+{
+    count = count < UNKNOWN_MAX ? count : UNKNOWN_MAX;
+    for (uint64_t each = 0; each < count; each++)
+        push(scan, queue, NOBODY);
+    return count;
+}
+
 static uint64_t pop_until(Scan *scan, Queue *queue, uint64_t id)
 {
     for (size_t at = queue->head; at < queue->size; at++)
@@ -285,14 +319,19 @@ static uint64_t pop_until(Scan *scan, Queue *queue, uint64_t id)
     return NOBODY;
 }
 
-static void from_frames(Scan *scan, Name *actor, uint64_t first, uint64_t count)
+static void from_frames(Scan *scan, uint32_t target, uint64_t first, uint64_t count)
 {
+    Name *actor = scan->names[target];
     Queue *frames = &actor->frames;
     uint64_t row = pop_until(scan, frames, first);
+    if (row == NOBODY) /* the message was deferred, and is back; or its frame is not in the recording */
+        row = row_by_id(scan, target, first);
     push(scan, &actor->box, row);
     while (row != NOBODY && count > 1 && frames->head < frames->size)
         if (!(CAME(frames->rows[frames->head++])->flags & LOST))
             push(scan, &actor->box, frames->rows[frames->head - 1]), count--;
+    if (count > 1)
+        push_placeholders(scan, &actor->box, count - 1);
 }
 
 /* A row of mail. With `before`, it may repeat a message of that queue or of a frame. */
@@ -330,7 +369,7 @@ static void mailbox(Scan *scan, Reader *reader, uint32_t target)
 static void handle(Scan *scan, uint64_t row, uint64_t at)
 {
     if (row != NOBODY)
-        CAME(row)->handled = at;
+        CAME(row)->handled = at, CAME(row)->flags &= ~LOST; /* a withdrawn message was only deferred */
 }
 
 static void mail(Scan *scan, Reader *reader, uint32_t target)
@@ -338,10 +377,17 @@ static void mail(Scan *scan, Reader *reader, uint32_t target)
     Name *actor = scan->names[target];
     uint64_t offered = number(reader), first;
     if (peek(reader) == 0x81)
-        reader->at++, first = number(reader), from_frames(scan, actor, first, number(reader));
+        reader->at++, first = number(reader), from_frames(scan, target, first, number(reader));
     else if (!took_nil(reader))
         for (uint64_t count = array(reader); count && !reader->bad; count--)
-            is_array(reader) ? mail_row(scan, reader, target, NULL) : from_frames(scan, actor, number(reader), 1);
+            is_array(reader) ? mail_row(scan, reader, target, NULL) : from_frames(scan, target, number(reader), 1);
+    Queue *box = &actor->box;
+    size_t listed = box->size - box->head;
+    if (offered > listed) { /* the messages at the head were listed by entries that are overwritten */
+        size_t missing = push_placeholders(scan, box, offered - listed);
+        memmove(box->rows + box->head + missing, box->rows + box->head, listed * sizeof *box->rows);
+        memset(box->rows + box->head, 0xff, missing * sizeof *box->rows); /* NOBODY */
+    }
     for (actor->offered = 0; actor->offered < offered && actor->box.head < actor->box.size; actor->offered++)
         handle(scan, actor->box.rows[actor->box.head++], scan->now);
 }
@@ -388,9 +434,11 @@ static void dropped(Scan *scan, Reader *reader)
             memmove(box->rows + at, box->rows + at + 1, (--box->size - at) * sizeof *box->rows);
             return;
         }
-    for (size_t at = frames->size; at > frames->head && frames->size - at < DROPS_BACK; at--)
-        if (CAME(frames->rows[at - 1])->id - first < count)
-            CAME(frames->rows[at - 1])->flags |= LOST;
+    for (uint64_t each = 0; each < count && each < DROPS_BACK && frames->head < frames->size; each++) {
+        uint64_t row = row_by_id(scan, target, first + each);
+        if (row != NOBODY && row >= frames->rows[frames->head] && CAME(row)->flags & FAR) /* it is still in `frames` */
+            CAME(row)->flags |= LOST;
+    }
 }
 
 static void entry(Scan *scan, Reader *reader)
@@ -472,7 +520,7 @@ static PyObject *scan_of(PyObject *Py_UNUSED(module), PyObject *arguments)
         failed = PyByteArray_Resize(tables[each]->array, tables[each]->size);
     for (uint32_t each = 0; each < scan.count; each++)
         free(scan.names[each]->frames.rows), free(scan.names[each]->box.rows), free(scan.names[each]);
-    free(scan.names), free(scan.slots);
+    free(scan.names), free(scan.slots), free(scan.by_id);
     PyBuffer_Release(&content), PyBuffer_Release(&places);
     return failed ? PyErr_NoMemory() : Py_BuildValue("KK", (unsigned long long)scan.head, (unsigned long long)scan.damaged);
 }

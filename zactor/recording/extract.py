@@ -5,12 +5,11 @@ The recorder writes each message once, so a sent message is found on the receive
 process, or in the mail of a local actor. A local message that was still in a mailbox when the recording ended is
 unknown, and the replay does not compare it.
 
-To know which messages a turn got, `ActorExtract` follows the actor's mailbox as the recorder did.
+To know which messages a turn got, `ActorExtract` follows the actor's mailbox: see `mailbox.py`.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
 from collections.abc import Container, Iterable, Iterator
 from sys import intern
 from typing import Any, NamedTuple
@@ -20,23 +19,28 @@ import msgspec
 from zactor.errors import ActorFailed, Refused
 from zactor.kernel.addresses import place_in
 from zactor.kernel.formats.layouts import MARK
-from zactor.kernel.formats.wire import FRAME_LETTERS, Frame, Letter, decode_frame, targets_of, unfolded
+from zactor.kernel.formats.wire import Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import Opaque
 from zactor.recording.file import (
+    ACTOR,
     CHECKPOINT,
     DROPPED,
     ENDED,
     HEAD,
     INPUT,
+    KIND,
     MAIL,
+    MAIL_ROWS,
     OUTPUTS,
     RECEIVED,
     ROUTED,
     SENT,
     SETTLED,
     TAKEN,
+    TAKEN_COUNT,
     Recording,
 )
+from zactor.recording.mailbox import RecordedMailbox, each_row
 from zactor.recording.values import LostValue, thaw
 from zactor.values.codec import encoded, exactly
 
@@ -50,12 +54,13 @@ NESTED = ("boot", "stop", "child")
 TIMER_FIELDS = 6
 """The number of fields in a timer's row. The row of a durable actor has one more: the `Due` that woke the actor."""
 
-RUN_FIELDS = 7
-"""The number of fields in the row of a run of messages. No other row of mail has this number."""
-
-
 OF_ONE = (MAIL, TAKEN, SETTLED, INPUT, CHECKPOINT)
 """The kinds of entries that belong to a single actor, whose name is their second field."""
+
+# The indices in the row of a message: see `rows.py`.
+_ROW_SENDER = 3
+_ROW_BODY = 5
+_ROW_ASK = 6
 
 
 class RecordedInput(msgspec.Struct, gc=False):
@@ -97,8 +102,6 @@ class Turn(msgspec.Struct, gc=False):
     when: tuple[int, int, int, int]
     inputs: list[tuple[str, list[Any]]] = []
     mail: list[RecordedInput] = []
-    offered: int = 0
-    taken: int | None = None
     ends: int | None = None
 
 
@@ -146,16 +149,11 @@ class ActorExtract:
         self.seen = False
         self.is_cut = False
         """Whether the recording may end in the middle of the actor's last turn."""
-        self._frames: OrderedDict[int, RecordedInput] = OrderedDict()  # arrived in frames, and not yet in `_box`
-        self._passed: dict[int, RecordedInput] = {}  # overtaken or deferred messages, which may return
-        self._box: deque[RecordedInput] = deque()  # the recorded head of the mailbox
-        self._dropped: set[int] = set()
-        self._offered: Turn | None = None
+        self._mailbox = RecordedMailbox(_fed, _lost)
         self._open: Turn | None = None
         self.doubts: list[Damage] = []
         """The damaged records that may concern this actor."""
         self._read(recording)
-        self._deal()
 
     def _read(self, recording: Recording) -> None:
         damaged = {place.first + step: place for place in recording.doubtful for step in range(max(1, place.entries))}
@@ -187,7 +185,7 @@ class ActorExtract:
         self.doubts.append(Damage(turn, turn if is_known else turn + 1, offset))
 
     def _take(self, record: list[Any]) -> None:
-        kind = record[0]
+        kind = record[KIND]
         if kind == RECEIVED:
             self._received(*record[2:])
         elif kind == SENT:
@@ -198,19 +196,18 @@ class ActorExtract:
             self._settled(*record[1:])
         elif kind == INPUT:
             self._input(*record[1:])
-        elif kind == TAKEN and record[1] == self.name and self._offered is not None:
-            self._offered.taken = record[2]
+        elif kind == TAKEN and record[ACTOR] == self.name:
+            self._mailbox.take_only(record[TAKEN_COUNT])
         elif kind == OUTPUTS:
             self.outputs += [(what, digest) for name, what, digest in record[1] if name == self.name]
         elif kind == DROPPED:
-            name, count = record[2:] or (self.name, 1)
-            if name == self.name and not count:  # the message was withdrawn between two turns
-                self._deal()
-                self._passed |= {fed.id: fed for fed in self._box if fed.id == record[1]}
-                self._box = deque(fed for fed in self._box if fed.id != record[1])
+            _, first, *more = record
+            name, count = more or (self.name, 1)  # older recordings have only the id
+            if name == self.name and count == 0:
+                self._mailbox.withdraw(first)
             elif name == self.name:
-                self._dropped.update(range(record[1], record[1] + min(count, FRAME_LETTERS)))
-        elif kind == CHECKPOINT and record[1] == self.name:
+                self._mailbox.drop(first, count)
+        elif kind == CHECKPOINT and record[ACTOR] == self.name:
             self._checkpoint(*record[2:])
         elif kind not in (HEAD, TAKEN, CHECKPOINT, ENDED):
             raise ValueError(f"of kind {kind}")
@@ -227,8 +224,7 @@ class ActorExtract:
         variables: dict[str, Any] | None = None,
     ) -> None:
         self.seen = True
-        self._deal()
-        self._box = deque(_fed(row) for row in rows)
+        self._mailbox.replace([_fed(row) for row in rows])
         if self.overwritten:  # otherwise the replay begins earlier, and needs no checkpoint
             self._begin_here()
             self.start = Start(module, kind, generation, spawned, state, rng_state, variables or {})
@@ -238,74 +234,41 @@ class ActorExtract:
         self.turns = []
         self.outputs = []
         self.doubts = []
-        self._offered = self._open = None
+        self._open = None
 
-    def _turn(self, name: str, when: list[int] | None, nested: bool) -> Turn | None:
+    def _turn(self, name: str, when: list[int] | None, *, nested: bool) -> Turn | None:
         """Return the turn to which an entry of the recording belongs; None for another actor. `when` begins a turn."""
         if when is not None and self._open is not None and not nested:
-            self._open.ends = when[0]
+            sequence, *_ = when
+            self._open.ends = sequence
             self._open = None
             self.is_cut = False
         if name != self.name:
             return None
         self.seen = True
         if when is not None:
-            self._deal()
-            self.turns.append(Turn((when[0], when[1], when[2], when[3])))
+            sequence, token, stamp, now_ns = when
+            self.turns.append(Turn((sequence, token, stamp, now_ns)))
             self._open = self.turns[-1]
             self.is_cut = True
         return self.turns[-1] if self.turns else None
 
-    def _deal(self) -> None:
-        """Move the messages that the previous turn took from the mailbox to that turn. Only now is their number
-        known.
-        """
-        turn, self._offered = self._offered, None
-        if turn is not None:
-            for _ in range(min(turn.offered if turn.taken is None else turn.taken, len(self._box))):
-                turn.mail.append(self._box.popleft())
-
     def _mail(self, name: str, when: list[int] | None, offered: int, rows: Any) -> None:
-        turn = self._turn(name, when, False)
+        turn = self._turn(name, when, nested=False)
         if turn is None:
             self._theirs(name, rows)
-            return
-        turn.offered = offered
-        self._offered = turn
-        if not rows:
-            return
-        if rows.__class__ is dict:
-            for first, count in rows.items():
-                self._box.append(self._from_frames(first))
-                self._box.extend(self._next_from_frames() for _ in range(min(count - 1, len(self._frames) + 1)))
-            return
-        self._box.extend(self._from_frames(row) if row.__class__ is int else _fed(row) for row in each_row(rows))
-
-    def _from_frames(self, number: int) -> RecordedInput:
-        if number not in self._frames:
-            return self._passed.pop(number, None) or _lost(number)
-        while True:
-            found, fed = self._frames.popitem(last=False)
-            if found == number:
-                return fed
-            self._passed[found] = fed
-
-    def _next_from_frames(self) -> RecordedInput:
-        while self._frames:
-            number, fed = self._frames.popitem(last=False)
-            if number not in self._dropped:
-                return fed
-        return _lost(0)
+        else:
+            turn.mail = self._mailbox.offer(offered, rows)  # a `TAKEN` entry may still shorten this list
 
     def _theirs(self, name: str, rows: Any) -> None:
         """Collect the messages that the extracted actor sent, from the recorded inputs of another actor, `name`."""
         for row in each_row(rows or (), self.name):  # a row that is no list is the id of a message in a frame
-            if row.__class__ is list and row[3] == self.name and not _is_attempt(row):
+            if row.__class__ is list and row[_ROW_SENDER] == self.name and not _is_attempt(row):
                 fed = _fed(row)
                 wire = fed.wire
                 body = fed.body
                 if wire == Opaque.wire and not isinstance(body, LostValue):
-                    wire, content = row[5]
+                    wire, content = row[_ROW_BODY]
                     body = body_of(content)
                 self.sent[fed.id] = RecordedOutput(name, wire, body, fed.blobs, fed.cause, fed.root)
 
@@ -318,35 +281,24 @@ class ActorExtract:
             if sender == self.name:
                 self.routed[number] = sequence, token
             return
-        turn = self._turn(name, when, kind in NESTED)
+        turn = self._turn(name, when, nested=kind in NESTED)
         if turn is None:
             return
         if kind == "boot":
             self._boot(turn, values)
-        elif kind == "deferred":
-            self._deferred(set(values))
         turn.inputs.append((kind, values))
-
-    def _deferred(self, numbers: set[int]) -> None:
-        """Remember the messages that have left the queues of handlers, because the actor will get them again."""
-        for turn in reversed(self.turns):
-            found = {fed.id: fed for fed in turn.mail if fed.id in numbers}
-            self._passed |= found
-            numbers -= found.keys()
-            if not numbers:
-                return
 
     def _boot(self, turn: Turn, values: list[Any]) -> None:
         *self.given, rng_state, rows = values
         if rows is not None:
-            self._box = deque(_fed(row) for row in rows)
+            self._mailbox.replace([_fed(row) for row in rows])
             if self.overwritten:
                 self._begin_here()
                 self.turns.append(turn)
                 self.rng_state = rng_state
 
     def _settled(self, name: str, when: list[int] | None, rows: list[Any]) -> None:
-        turn = self._turn(name, when, False)
+        turn = self._turn(name, when, nested=False)
         for row in rows:
             if row.__class__ is list and len(row) == 2:
                 row.insert(1, "value")
@@ -386,9 +338,7 @@ class ActorExtract:
             if kind.startswith("$reply"):
                 self.replies[letter.id] = (letter, kind.removeprefix("$reply"), pieces)
             elif self.name in targets_of(frame.names[letter.target]) and not kind.startswith("$"):
-                self._dropped.discard(letter.id)  # a kept message comes again for a subscriber that starts again
-                self._frames.pop(letter.id, None)
-                self._frames[letter.id] = _fed_by(frame, letter, heard_ns, pieces)
+                self._mailbox.arrive(_fed_by(frame, letter, heard_ns, pieces))
 
     def _sent(self, blobs: list[bytes], _when_ns: int, data: bytes | None) -> None:
         if data is None:
@@ -426,42 +376,35 @@ def body_of(value: Any) -> Any:
 
 def _names(recording: Recording, damaged: Container[int]) -> set[str]:
     """Return the names of the actors that have an undamaged entry."""
-    return {
-        record[1]
-        for index, (_, record) in enumerate(recording.records)
-        if record[0] in OF_ONE and index not in damaged and len(record) > 1 and record[1].__class__ is str
-    }
+    names = set()
+    for index, (_, record) in enumerate(recording.records):
+        has_actor = record[KIND] in OF_ONE and len(record) > ACTOR
+        if has_actor and index not in damaged and record[ACTOR].__class__ is str:
+            names.add(record[ACTOR])
+    return names
 
 
 def _is_of_others(record: list[Any], others: Container[str]) -> bool:
     """Return whether a damaged but readable entry of a recording concerns only the actors in `others`."""
-    kind = record[0]
+    kind = record[KIND]
     if kind == OUTPUTS:
         names = [name for name, _, _ in record[1]]
+    elif kind in OF_ONE:
+        names = [record[ACTOR]]
     else:
-        names = [record[1]] if kind in OF_ONE else [None]
-        if kind == MAIL and record[4].__class__ is list:
-            names += [row[3] for row in record[4] if row.__class__ is list]
+        return False
+    if kind == MAIL and record[MAIL_ROWS].__class__ is list:
+        names += [row[_ROW_SENDER] for row in record[MAIL_ROWS] if row.__class__ is list]
     return all(name.__class__ is str and name in others for name in names)
-
-
-def each_row(rows: Iterable[Any], sender: str | None = None) -> Iterator[Any]:
-    """Yield the rows of a recording's `MAIL` entry, one for each message.
-
-    A run, which packs several tells into one row, is unpacked; with `sender`, others' runs are skipped.
-    """
-    for row in rows:
-        if row.__class__ is not list or len(row) != RUN_FIELDS:
-            yield row
-        elif sender in (None, row[3]):
-            first, cause, root, name, wire, messages, _ = row
-            for index, message in enumerate(messages):
-                yield [first + index, cause, root, name, wire, message]
 
 
 def _is_attempt(row: list[Any]) -> bool:
     """Return whether a recorded row is an attempt to deliver a message to a shard, and not the original message."""
-    return len(row) > 6 and row[6] is not None and place_in(row[6][1]) is not None
+    ask = row[_ROW_ASK] if len(row) > _ROW_ASK else None
+    if ask is None:
+        return False
+    _deadline_ns, chain, *_ = ask
+    return place_in(chain) is not None
 
 
 def _lost(number: int) -> RecordedInput:
@@ -479,7 +422,7 @@ def _fed(row: list[Any]) -> RecordedInput:
         deadline_ns, chain, *options = ask  # short rows and older recordings leave out the last options
         fed.ask = deadline_ns, tuple((name, link) for name, link in chain)
         fed.is_idempotent = options[0:1] == [True]
-        fed.flags = sum(options[1:2])
+        fed.flags = options[1] if options[1:] else 0
         fed.is_stream = options[2:3] == [True]
     return fed
 

@@ -75,7 +75,10 @@ HEAD_ABOUT = 4
 HEAD_VERSION = 5
 FRAME_PIECES = 2
 FRAME = 4
+MAIL_COUNT = 3
 MAIL_ROWS = 4
+TAKEN_COUNT = 2
+CHECKPOINT_ROWS = 8
 SETTLED_ROWS = 3
 INPUT_TAG = 3
 INPUT_VALUES = 4
@@ -652,6 +655,15 @@ class EntrySearch:
         for following in range(number, len(self._segments)):
             for each in range(index if following == number else 0, len(self._records_of(following))):
                 yield from self._read(following, each)
+
+    def before(self, place: tuple[int, int], count: int) -> tuple[int, int]:
+        """Return the place of the record that lies `count` records before `place`, or else of the first record."""
+        number, index = place
+        index -= count
+        while index < 0 and number > 0:
+            number -= 1
+            index += len(self._records_of(number))
+        return number, max(index, 0)
 
     def _records_of(self, number: int) -> list[int]:
         """Return the offsets of a segment's records."""

@@ -12,9 +12,8 @@ import functools
 import os
 import struct
 from array import array
-from collections import defaultdict, deque
 from collections.abc import Iterator
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -24,10 +23,25 @@ from zactor.errors import UserError
 from zactor.kernel.formats.wire import decode_frame, targets_of, unbundled, unfolded
 from zactor.message import UNDECODABLE, Opaque
 from zactor.recording.compile import compiled_path
-from zactor.recording.extract import each_row
-from zactor.recording.file import CHECKPOINT, DROPPED, HEAD, INPUT, MAIL, RECEIVED, SENT, SETTLED, TAKEN, segments_of
+from zactor.recording.file import (
+    ACTOR,
+    CHECKPOINT,
+    CHECKPOINT_ROWS,
+    DROPPED,
+    HEAD,
+    INPUT,
+    MAIL,
+    RECEIVED,
+    SENT,
+    SETTLED,
+    SETTLED_ROWS,
+    TAKEN,
+    segments_of,
+)
+from zactor.recording.file import TURN as BEGUN_TURN
 from zactor.recording.handlers import Code
 from zactor.recording.machines import MachineShapes
+from zactor.recording.mailbox import RecordedMailbox
 from zactor.recording.tape import HEADER, load
 from zactor.system.checksum import crc32c
 
@@ -48,9 +62,6 @@ TURN = struct.Struct("=3Q")
 
 SIZE_BITS = 24
 """A body's place is one number: so many low bits are the size, and the other bits are the offset."""
-
-DROPS_BACK = 256
-"""How far back a dropped message is searched among the arrived messages. A frame has fewer letters."""
 
 
 class MessageRow(msgspec.Struct, gc=False):
@@ -158,15 +169,6 @@ def compiled() -> Any:
     return None
 
 
-class _Mailbox:
-    """The scanner's model of an actor's mailbox. None stands for a message whose frame is not in the recording."""
-
-    def __init__(self) -> None:
-        self.frames: deque[Any] = deque()  # arrived in frames, and not yet recorded as mail
-        self.box: deque[MessageRow | None] = deque()  # recorded as mail, and not yet offered
-        self.offered: list[MessageRow | None] = []  # offered to the last turn
-
-
 class Scanner:
     """Scans a recording into tables of messages, answers and turns, in Python; `_scan.c` does the same faster.
 
@@ -178,7 +180,7 @@ class Scanner:
         self.bodies = bytearray()
         self._rows: list[MessageRow] = []
         self._names: dict[str, int] = {}
-        self._boxes: defaultdict[str, _Mailbox] = defaultdict(_Mailbox)
+        self._mailboxes: dict[str, RecordedMailbox[MessageRow]] = {}
         self._now = self._head = 0
 
     def scan(self, content: bytes, segments: list[tuple[int, int, int]]) -> tuple[int, int]:
@@ -198,39 +200,46 @@ class Scanner:
         return self._head, damaged
 
     def _entry(self, entry: list[Any]) -> None:
-        kind = entry[0]
-        if kind in (MAIL, SETTLED, INPUT) and entry[2] is not None:
-            sequence, _, stamp, self._now = entry[2]
+        kind, *fields = entry
+        if kind in (MAIL, SETTLED, INPUT) and entry[BEGUN_TURN] is not None:
+            sequence, _, stamp, self._now = entry[BEGUN_TURN]
             self._turns += TURN.pack(sequence, stamp, self._now)
-        if kind in (RECEIVED, SENT) and entry[4]:
-            self._frame(entry[4], entry[3], came=kind == RECEIVED)
+        if kind in (RECEIVED, SENT):
+            _process, _blobs, heard_ns, content = fields
+            if content:
+                self._frame(content, heard_ns, came=kind == RECEIVED)
         elif kind == MAIL:
-            self._mail(entry[1], entry[3], entry[4])
-        elif kind == SETTLED:
-            self._settled(entry[3])
-        elif kind == INPUT and len(entry[4]) >= 6:
-            self._input(entry[1], entry[3], entry[4])
-        elif kind == CHECKPOINT:
-            self._mailbox(entry[1], entry[8])
+            actor, _turn, count, rows = fields
+            for row in self._mailbox(actor).offer(count, rows):
+                row.handled = self._now
+                row.flags &= ~LOST  # a withdrawn message was only deferred
         elif kind == TAKEN:
-            actor = self._boxes[entry[1]]
-            while len(actor.offered) > entry[2]:
-                actor.box.appendleft(_handled(actor.offered.pop(), 0))
-        elif kind == DROPPED and entry[3:] == [0]:
-            self._withdraw(self._boxes[entry[2]], entry[1])
-        elif kind == DROPPED and entry[3:]:
-            for row in islice(reversed(self._boxes[entry[2]].frames), DROPS_BACK):
-                if entry[1] <= row.id < entry[1] + entry[3]:
-                    row.flags |= LOST
+            actor, count = fields
+            for row in self._mailbox(actor).take_only(count):
+                row.handled = 0
+        elif kind == SETTLED:
+            self._settled(entry[SETTLED_ROWS])
+        elif kind == INPUT:
+            actor, _turn, tag, values = fields
+            self._input(actor, tag, values)
+        elif kind == CHECKPOINT:
+            self._replace_mailbox(entry[ACTOR], entry[CHECKPOINT_ROWS])
+        elif kind == DROPPED and len(fields) == 3:  # older recordings do not name the actor
+            self._dropped(*fields)
         elif kind == HEAD:
             self._head = self._body(entry)
 
-    def _withdraw(self, actor: _Mailbox, number: int) -> None:
-        for place, row in enumerate(actor.box):
-            if row is not None and row.id == number:
+    def _mailbox(self, actor: str) -> RecordedMailbox[MessageRow]:
+        if actor not in self._mailboxes:
+            self._mailboxes[actor] = RecordedMailbox(functools.partial(self._row, actor), _placeholder)
+        return self._mailboxes[actor]
+
+    def _dropped(self, first: int, actor: str, count: int) -> None:
+        if count > 0:
+            for row in self._mailbox(actor).drop(first, count):
                 row.flags |= LOST
-                del actor.box[place]
-                return
+        elif withdrawn := self._mailbox(actor).withdraw(first):
+            withdrawn.flags |= LOST
 
     def _frame(self, content: bytes, heard_ns: int, *, came: bool) -> None:
         frame = decode_frame(content)
@@ -249,23 +258,9 @@ class Scanner:
                 for each in unfolded([letter]):
                     fields = (each.id, each.cause, each.hlc, heard_ns, 0, self._body(each.body), *names, flags)
                     if came:
-                        self._boxes[target].frames.append(self._add(*fields))
+                        self._mailbox(target).arrive(self._add(*fields))
                     else:
                         self._left += MESSAGE.pack(*fields)
-
-    def _mail(self, name: str, offered: int, rows: Any) -> None:
-        actor = self._boxes[name]
-        for row in each_row(rows or ()):
-            if row.__class__ is list:
-                actor.box.append(self._row(name, row))
-                continue
-            actor.box.append(_pop_until(actor.frames, row))
-            count = rows[row] if rows.__class__ is dict and actor.box[-1] is not None else 1
-            while count > 1 and actor.frames:
-                if not (following := actor.frames.popleft()).flags & LOST:
-                    actor.box.append(following)
-                    count -= 1
-        actor.offered = [_handled(actor.box.popleft(), self._now) for _ in range(min(offered, len(actor.box)))]
 
     def _row(self, target: str, row: list[Any]) -> MessageRow:
         number, cause, _, sender, wire, body, *more = row
@@ -274,20 +269,18 @@ class Scanner:
         names = self._name(sender or ""), self._name(target), self._name(wire)
         return self._add(number, cause, 0, 0, 0, self._body(body), *names, ASK if more and more[0] else 0)
 
-    def _mailbox(self, name: str, rows: list[Any] | None) -> None:
+    def _replace_mailbox(self, actor: str, rows: list[Any] | None) -> None:
         """Replace an actor's mailbox by the rows of a start or a checkpoint. Messages that are known keep their row."""
         if rows is not None:
-            actor = self._boxes[name]
-            before = actor.box
-            actor.box = deque()
-            actor.offered = []
-            for row in rows:
-                actor.box.append(_pop_until(before, row[0]) or _pop_until(actor.frames, row[0]) or self._row(name, row))
+            mailbox = self._mailbox(actor)
+            mailbox.replace([mailbox.waiting(row[0]) or self._row(actor, row) for row in rows])
 
-    def _input(self, name: str, kind: str, values: list[Any]) -> None:
-        if kind == "boot":
-            self._mailbox(name, values[5])
-        elif kind == "timer":
+    def _input(self, name: str, tag: str, values: list[Any]) -> None:
+        if len(values) < 6:  # the values of a start or a timer could not be recorded
+            return
+        if tag == "boot":
+            self._replace_mailbox(name, values[5])
+        elif tag == "timer":
             cause, _, _, wire, body, number = values[:6]
             actor = self._name(name)
             self._add(number, cause, 0, 0, self._now, self._body(body), actor, actor, self._name(wire), TIMER)
@@ -316,6 +309,11 @@ class Scanner:
         return 0 if len(content) >> SIZE_BITS else offset << SIZE_BITS | len(content)
 
 
+def _placeholder(_number: int) -> MessageRow:
+    """Return a row that is in no table, for a message whose frame is not in the recording."""
+    return MessageRow(0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+
+
 def _records(content: bytes, segments: list[tuple[int, int, int]]) -> Iterator[bytes]:
     """Yield the payload of each record. The payload is empty if the record does not match its checksum."""
     for ordinal, start, end in segments:
@@ -327,19 +325,3 @@ def _records(content: bytes, segments: list[tuple[int, int, int]]) -> Iterator[b
             at += HEADER.size + size
             payload = content[at - size : at] if at <= end else b""
             yield payload if crc32c(payload, ordinal) == checksum else b""
-
-
-def _pop_until(queue: deque[MessageRow | None], number: int) -> MessageRow | None:
-    """Pop the message with the id `number`, and discard all before it. If the id is absent, change nothing."""
-    for index, row in enumerate(queue):
-        if row is not None and row.id == number and not row.flags & LOST:
-            for _ in range(index + 1):
-                queue.popleft()
-            return row
-    return None
-
-
-def _handled(row: MessageRow | None, at_ns: int) -> MessageRow | None:
-    if row is not None:
-        row.handled = at_ns
-    return row
