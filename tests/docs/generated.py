@@ -18,11 +18,11 @@ from typing import Any
 import msgspec
 import typer
 
+from tests.docs.api_pages import module_page
 from tests.docs.keys import DURABLE_KEYS, FAULT_EFFECTS, KEYS, WORDS
 from tests.docs.pages import DOCS, page_of
 from zactor.cli import common
 from zactor.cli.api import PUBLIC_MODULES
-from zactor.cli.api_markdown import module_page
 from zactor.cli.main import app
 from zactor.cli.markdown import slug
 from zactor.topology import model, schema, trials

@@ -10,10 +10,11 @@ import sys
 
 import pytest
 
+from tests.docs import api_source
+from tests.docs.api_pages import _blocks, module_page
 from tests.docs.generated import API
 from tests.docs.pages import DOCS, links
 from zactor.cli import api
-from zactor.cli.api_markdown import entry_text
 from zactor.cli.commands.help import FORMER_NAMES, SYNONYMS, found
 from zactor.errors import UserError
 
@@ -39,9 +40,9 @@ def test_the_pages_are_current_word_for_word(golden):
 
 
 def test_every_name_and_method_has_a_docstring():
-    methods = [each for entry in api.entries() for each in entry.members if each.form != "value"]
+    methods = [each for entry in api_source.entries() for each in entry.members if each.form != "value"]
 
-    assert [each.name for each in (*api.entries(), *methods) if len(each.doc.split()) < 2] == []
+    assert [each.name for each in (*api_source.entries(), *methods) if len(each.doc.split()) < 2] == []
 
 
 def test_the_source_gives_the_names_and_methods_that_an_import_gives():
@@ -59,7 +60,7 @@ def test_the_source_gives_the_names_and_methods_that_an_import_gives():
 
 def test_an_argument_in_a_docstring_is_one_of_the_signature():
     wrong = []
-    for entry in (each for top in api.entries() for each in (top, *top.members)):
+    for entry in (each for top in api_source.entries() for each in (top, *top.members)):
         part = re.search(r"^Args:\n((?:    .*\n?)+)", entry.doc, re.MULTILINE)
         known = " ".join([entry.signature, *(each.last for each in entry.members)])
         names = re.findall(r"^    (\w+):", part[1], re.MULTILINE) if part else []
@@ -72,7 +73,7 @@ def test_a_docstring_becomes_paragraphs_examples_and_lists():
     doc = "Add.\n\n    if a:\n        b()\n\n    c()\n\nMore.\n\n"
     doc += "Args:\n    x: One\n        two.\n    y: 3.\n\nReturns:\n    It."
 
-    assert entry_text(api.ApiEntry("A.add", "zactor", "function", "def add()", doc)).split("\n\n")[2:] == [
+    assert "\n\n".join(_blocks(doc)).split("\n\n") == [
         "Add.",
         "```python\nif a:\n    b()",
         "c()\n```",
@@ -81,6 +82,26 @@ def test_a_docstring_becomes_paragraphs_examples_and_lists():
         "- `x`: One two.\n- `y`: 3.",
         "Returns: It.",
     ]
+
+
+def test_an_example_is_a_block_of_code_without_its_title():
+    assert list(_blocks("Adds.\n\nExample:\n    add(1)")) == ["Adds.", "```python\nadd(1)\n```"]
+
+
+def test_help_reads_all_of_the_source_from_the_pages(monkeypatch):
+    def facts(entry, members):
+        return entry.name, entry.signature, {name: (each.name, each.signature) for name, each in members.items()}
+
+    read = [each for module in api.PUBLIC_MODULES for each in api.entries_in(module_page(module), module)]
+    monkeypatch.setattr(api, "entries", lambda: read)
+
+    for source, entry in zip(api_source.entries(), read, strict=True):
+        members = api_source.members_of(source)
+        members |= {former: members[present] for former, present in source.aliases.items() if present in members}
+        found = api.members_of(entry) if entry.is_class else {}
+        inherited_former_names = {name for name, each in found.items() if each.last != name} - members.keys()
+        own = {name: each for name, each in found.items() if name not in inherited_former_names}
+        assert facts(entry, own) == facts(source, members)
 
 
 @pytest.mark.parametrize(

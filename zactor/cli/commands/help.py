@@ -18,7 +18,7 @@ import typer
 
 import zactor
 from zactor.cli import api
-from zactor.cli.api_markdown import entry_text, summaries
+from zactor.cli.api import entry_text, summaries
 from zactor.cli.common import say
 from zactor.cli.markdown import Section, parted, plain, sections_of, slug, unlinked
 from zactor.errors import UserError

@@ -1,13 +1,14 @@
-"""Entries of the public API as Markdown, for `zactor help` and for the pages in `zactor/docs/api`."""
+"""Entries of the public API as Markdown, for the pages in `zactor/docs/api`. `zactor.cli.api` reads them."""
 
 from __future__ import annotations
 
 import itertools
 import re
 import textwrap
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
-from zactor.cli.api import ApiEntry, entries, members_of
+from tests.docs.api_source import SourceEntry, entries, members_of
+from zactor.cli.api import FIELDS, FORMER_NAMES, summary
 from zactor.cli.markdown import slug
 
 _LISTS = {"Args:": "Arguments:", "Raises:": "Raises:", "Attributes:": "Attributes:"}
@@ -21,17 +22,10 @@ _ORIGINS = {
 }
 
 
-def entry_text(entry: ApiEntry) -> str:
-    """Return the Markdown of one entry for `zactor help`, with a table of its methods or of its type's methods."""
-    members = entry.members if entry.form in ("class", "result") else members_of(entry).values()
-    methods = list({each.name: each for each in members if each.form != "value"}.values())
-    return "\n\n".join([*_head(entry, "#"), *([summaries(methods)] if methods else [])])
-
-
 def module_page(module: str) -> str:
     """Return the page of a module: a table of its names, and then all entries in full."""
     own = [each for each in entries() if each.module == module]
-    rows = [f"| [`{each.name}`](#{slug(each.name)}) | {_cell(each)} |" for each in own]
+    rows = [f"| [`{each.name}`](#{slug(each.name)}) | {summary(each.doc, each.signature)} |" for each in own]
     parts = [
         f"# API of `{module}`",
         "This page of the [API reference](../api.md) is generated from docstrings: `python -m tests.docs.generated`.",
@@ -39,33 +33,25 @@ def module_page(module: str) -> str:
     ]
     for entry in own:
         parts += _head(entry, "##")
-        parts += [part for each in entry.members if each.form != "value" for part in _head(each, "###", is_alone=False)]
+        parts += [part for each in entry.members if each.form != "value" for part in _head(each, "###")]
     return "\n\n".join(parts) + "\n"
 
 
-def summaries(found: Iterable[ApiEntry]) -> str:
-    """Return a table of entries, each with its first sentence."""
-    return "\n".join(["| name | about |", "| --- | --- |", *(f"| {each.name} | {_cell(each)} |" for each in found)])
-
-
-def _cell(entry: ApiEntry) -> str:
-    paragraph = " ".join(entry.doc.partition("\n\n")[0].split())
-    sentence = re.split(r"(?<=\.) (?=[A-Z`])", paragraph, maxsplit=1)[0]
-    return (sentence or f"`{entry.signature}`").replace("|", "\\|")
-
-
-def _head(entry: ApiEntry, level: str, *, is_alone: bool = True) -> Iterator[str]:
+def _head(entry: SourceEntry, level: str) -> Iterator[str]:
     yield f"{level} {entry.name}"
     yield f"```python\n{entry.signature}\n```"
     yield from _blocks(entry.doc)
     if fields := [each for each in entry.members if each.form == "value"]:
-        yield "Fields and attributes:"
+        yield FIELDS
         yield "\n".join(_item(each.signature, each.doc) for each in fields)
     own = {each.name for each in entry.members}
     inherited = [each for each in members_of(entry).values() if entry.bases and each.name not in own]
     if owners := dict.fromkeys(f"`{each.name.partition('.')[0]}`" for each in inherited if each.last != "from_wire"):
         yield f"It also has the members of {', '.join(owners)}."
-    if is_alone and "." not in entry.name:
+    known = members_of(entry)
+    if former := [f"`{old}` of `{new}`" for old, new in entry.aliases.items() if new in known]:
+        yield f"{FORMER_NAMES} {', '.join(former)}."
+    if "." not in entry.name:
         origin = _ORIGINS.get(entry.form, "`from {module} import {name}`")
         yield origin.format(module=entry.module, name=entry.name)
 
