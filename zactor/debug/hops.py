@@ -184,8 +184,8 @@ def gather(
                 hop.process = process
                 if entry[KIND] == MAIL:
                     hop.handled_ns = turn_time(entry)
-                is_taken = entry[KIND] == MAIL and entry[MAIL_COUNT] == 1  # a turn may take fewer of several
-                if not is_taken:
+                # A turn that is offered several messages may take fewer.
+                if entry[KIND] != MAIL or entry[MAIL_COUNT] > 1 or hop.handled_ns is None:
                     came.append(hop.id)
     return came
 

@@ -75,7 +75,7 @@ class _Reading:
         self.followed: dict[tuple[str, int], Hop] = {}
         """The traced messages that no turn has surely taken, by actor and id."""
         self.began_too_late = False
-        """Whether a traced message may have been in a batch that began before the first record."""
+        """Whether the batch or the turn of a traced message may have begun before the first record."""
 
     def read(self, file: EntrySearch, first: tuple[int, int], start: tuple[int, int]) -> tuple[tuple[int, int], bool]:
         """Read the records from `first` to `start`, and further records while a traced message waits.
@@ -158,6 +158,8 @@ class _Reading:
             if hop := self.followed.get((actor, mail.id)):
                 hop.handled_ns = self._turn_ns.get(actor)
                 self._in_doubt.append((actor, mail.id))
+                if hop.handled_ns is None:  # an earlier entry has begun this turn, and has its time
+                    self.began_too_late = True
         if len(offered) == 1:  # a turn takes at least one message
             self._end_doubt()
 
