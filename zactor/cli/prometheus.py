@@ -16,10 +16,11 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from zactor.cli.client import TopologyClient
-from zactor.clients.node_states import states
+from zactor.clients.node_states import NodeRow, ProcessAnswer, reports_in, states
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home
 from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
+from zactor.kernel.reports import ActorReport, HistogramReport, LimitCounts, ProcessInspection
 from zactor.launchers.backup.ages import save_age_s
 from zactor.live import http as status
 
@@ -38,15 +39,15 @@ class Metric(NamedTuple):
 
 
 def exposition(
-    topology: str, rows: Iterable[Mapping[str, Any]], answers: Iterable[Mapping[str, Any]], save_age_s: float = math.inf
+    topology: str, rows: Iterable[NodeRow], answers: Iterable[ProcessAnswer], save_age_s: float = math.inf
 ) -> str:
     """Return the text of all metrics. `rows` and `answers` come from `zactor.clients.node_states.states`."""
     lines = []
     rows = list(rows)
-    answers = list(answers)
+    reports = reports_in(answers)
     about_age = "The age of the last whole save; +Inf if none is known."
     age = Metric("zactor_save_age_seconds", "gauge", about_age, [({}, save_age_s)])
-    for metric in (*_metrics(rows, answers), *_for_alerts(rows, answers), age, *_own(answers)):
+    for metric in (*_metrics(rows, reports), *_for_alerts(rows, reports), age, *_own(reports)):
         if metric.type:  # else these are further series of the histogram before
             lines.append(f"# HELP {metric.name} {metric.help}")
             lines.append(f"# TYPE {metric.name} {metric.type}")
@@ -56,9 +57,7 @@ def exposition(
     return "\n".join(lines) + "\n"
 
 
-Value = Callable[[Mapping[str, Any]], float]
-
-OF_NODES: tuple[tuple[str, str, str, Value], ...] = (
+OF_NODES: tuple[tuple[str, str, str, Callable[[ActorReport], float]], ...] = (
     (
         "zactor_messages_handled_total",
         "counter",
@@ -76,7 +75,7 @@ OF_NODES: tuple[tuple[str, str, str, Value], ...] = (
 )
 """Name, type and help of each metric of a node, and the function that reads its value from the node's inspection."""
 
-OF_PROCESSES: tuple[tuple[str, str, str, Value], ...] = (
+OF_PROCESSES: tuple[tuple[str, str, str, Callable[[ProcessInspection], float]], ...] = (
     ("zactor_messages_sent_total", "counter", "Messages sent by a process.", lambda about: about["books"]["sent"]),
     (
         "zactor_messages_received_total",
@@ -100,7 +99,7 @@ OF_PROCESSES: tuple[tuple[str, str, str, Value], ...] = (
 )
 """The metrics of a process, in the form of `OF_NODES`."""
 
-OF_SHARDS: tuple[tuple[str, str, Value], ...] = (
+OF_SHARDS: tuple[tuple[str, str, Callable[[NodeRow], float]], ...] = (
     ("zactor_shards_led", "Shards that a process of a node leads.", lambda row: row["entities"]["shards"]),
     ("zactor_entities_active", "Entities in the memory of a process.", lambda row: row["entities"]["active"]),
     ("zactor_entities_stored", "Entities in the shards that a process leads.", lambda row: row["entities"]["stored"]),
@@ -109,15 +108,15 @@ OF_SHARDS: tuple[tuple[str, str, Value], ...] = (
 )
 """The gauges of each process of a node with keys or copies. No metric has the key of an entity."""
 
-OF_LIMITS = {
-    "permits": "Permits of a limit that attempts have.",
-    "waiting": "Steps that wait for a permit of a limit.",
-    "keys": "Keys that a limit remembers.",
-}
+OF_LIMITS: tuple[tuple[str, str, Callable[[LimitCounts], float]], ...] = (
+    ("zactor_limit_permits", "Permits of a limit that attempts have.", lambda counts: counts["permits"]),
+    ("zactor_limit_waiting", "Steps that wait for a permit of a limit.", lambda counts: counts["waiting"]),
+    ("zactor_limit_keys", "Keys that a limit remembers.", lambda counts: counts["keys"]),
+)
 
 
-def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) -> Iterator[Metric]:
-    processes = [({"process": about["process"]}, about) for about in answers if "process" in about]
+def _metrics(rows: list[NodeRow], reports: list[ProcessInspection]) -> Iterator[Metric]:
+    processes = [({"process": about["process"]}, about) for about in reports]
     found = {actor["name"]: actor for _, about in processes for actor in about["actors"]}
     nodes = [({"node": row["node"], "process": row["process"]}, row) for row in rows]
     ready = [(labels, int(row["state"] == "ready")) for labels, row in nodes]
@@ -126,16 +125,16 @@ def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) ->
         known = [(labels, found[row["node"]]) for labels, row in nodes if row["node"] in found]
         yield Metric(name, kind, about_it, [(labels, value(actor)) for labels, actor in known])
     sharded = [(labels, row) for labels, row in nodes if "entities" in row]
-    for name, about_it, value in OF_SHARDS:
-        yield Metric(name, "gauge", about_it, [(labels, value(row)) for labels, row in sharded])
+    for name, about_it, of_row in OF_SHARDS:
+        yield Metric(name, "gauge", about_it, [(labels, of_row(row)) for labels, row in sharded])
     limits = [(labels, row["limit"]) for labels, row in nodes if "limit" in row]
-    for name, about_it in OF_LIMITS.items():
-        yield Metric(f"zactor_limit_{name}", "gauge", about_it, [(labels, counts[name]) for labels, counts in limits])
+    for name, about_it, of_limit in OF_LIMITS:
+        yield Metric(name, "gauge", about_it, [(labels, of_limit(counts)) for labels, counts in limits])
     again = {row["process"]: row["process_restarts"] for row in rows}
     starts = [({"process": process}, count) for process, count in again.items()]
     yield Metric("zactor_process_restarts_total", "counter", "Times that a process was started again.", starts)
-    for name, kind, about_it, value in OF_PROCESSES:
-        yield Metric(name, kind, about_it, [(labels, value(about)) for labels, about in processes])
+    for name, kind, about_it, of_process in OF_PROCESSES:
+        yield Metric(name, kind, about_it, [(labels, of_process(about)) for labels, about in processes])
     dead = [
         (labels | {"reason": reason}, count)
         for labels, about in processes
@@ -144,12 +143,12 @@ def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) ->
     yield Metric("zactor_dead_letters_total", "counter", "Messages that nobody handled, by reason.", dead)
 
 
-def _own(answers: Iterable[Mapping[str, Any]]) -> Iterator[Metric]:
+def _own(reports: list[ProcessInspection]) -> Iterator[Metric]:
     """Yield the warnings, counters and histograms of nodes."""
     warnings = []
     counts = []
     observed = []
-    for labels, actor in _actors(answers):
+    for labels, actor in _actors(reports):
         measures = actor.get("measures", {})
         warnings += [(labels | {"warning": name}, 1) for name in actor.get("warnings", ())]
         counts += [(labels | {"name": name}, total) for name, total in measures.get("counts", {}).items()]
@@ -163,7 +162,7 @@ RUN_OUTCOMES = ("done", "refused", "cancelled", "parked")
 """A node of workflows counts each as `runs_OUTCOME`."""
 
 
-def _for_alerts(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) -> Iterator[Metric]:
+def _for_alerts(rows: list[NodeRow], reports: list[ProcessInspection]) -> Iterator[Metric]:
     """Yield failures, durations, requests, outcomes of runs, and the wait of steps."""
     failures = []
     durations = []
@@ -171,7 +170,7 @@ def _for_alerts(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]])
     runs = []
     waits = []
     nodes = {row["node"] for row in rows}
-    for labels, actor in _actors(answers):
+    for labels, actor in _actors(reports):
         if actor["name"] not in nodes:
             continue
         measures = actor.get("measures", {})
@@ -191,10 +190,10 @@ def _for_alerts(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]])
     yield Metric("zactor_runs_total", "counter", "Runs of workflows that ended or were parked, by outcome.", runs)
     yield Metric("zactor_oldest_waiting_step_seconds", "gauge", "How long the oldest step has waited to begin.", waits)
     about_lags = "Committed entries that a copy lacks, as the leader knows; of several shards the most."
-    yield Metric("zactor_copy_behind_entries", "gauge", about_lags, _lags(nodes, answers))
+    yield Metric("zactor_copy_behind_entries", "gauge", about_lags, _lags(nodes, reports))
 
 
-def _lags(nodes: Container[str], answers: list[Mapping[str, Any]]) -> list[tuple[dict[str, str], float]]:
+def _lags(nodes: Container[str], reports: list[ProcessInspection]) -> list[tuple[dict[str, str], float]]:
     """Return the largest lag of each node behind each leader. The copy of a shard counts for its node."""
 
     def node_of(actor: str) -> str:
@@ -203,7 +202,7 @@ def _lags(nodes: Container[str], answers: list[Mapping[str, Any]]) -> list[tuple
         return actor
 
     most: dict[tuple[str, str, str], int] = {}
-    for labels, actor in _actors(answers):
+    for labels, actor in _actors(reports):
         for copy, lag in actor.get("lags", {}).items():
             if node_of(copy):  # else it has left the topology
                 key = (node_of(actor["name"]), labels["process"], node_of(copy))
@@ -211,15 +210,15 @@ def _lags(nodes: Container[str], answers: list[Mapping[str, Any]]) -> list[tuple
     return [({"node": node, "process": process, "copy": copy}, lag) for (node, process, copy), lag in most.items()]
 
 
-def _actors(answers: Iterable[Mapping[str, Any]]) -> Iterator[tuple[dict[str, str], Mapping[str, Any]]]:
+def _actors(reports: list[ProcessInspection]) -> Iterator[tuple[dict[str, str], ActorReport]]:
     """Yield the labels and the report of each actor."""
-    for about in answers:
+    for about in reports:
         for actor in about.get("actors", ()):
             yield {"node": actor["name"], "process": about["process"]}, actor
 
 
 def _histogram(
-    name: str, about_it: str, bounds: Sequence[float], observed: Iterable[tuple[dict[str, str], Mapping[str, Any]]]
+    name: str, about_it: str, bounds: Sequence[float], observed: Iterable[tuple[dict[str, str], HistogramReport]]
 ) -> Iterator[Metric]:
     yield Metric(name, "histogram", about_it, [])
     written = [*map(str, bounds[:-1]), "+Inf"]

@@ -4,37 +4,87 @@ from __future__ import annotations
 
 import asyncio
 import os
-from typing import Any
+from collections.abc import Iterable
+from typing import NotRequired, TypeAlias, TypedDict, cast, final
 
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import AskTimeout, Failure
+from zactor.kernel.reports import ActorReport, DurableReport, ProcessInspection
 
 ANSWER_S = 1.0
 """Seconds for a process to answer. Its kernel answers between two turns, even if its mailboxes are full."""
 
+SILENT = ("hung", "no answer")
+"""The states of a process that should run, and has not answered."""
 
-async def states(client: TopologyClient) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """Return the rows of `ps --json`, one for each node, and the reports of all processes."""
-    found: dict[str, dict[str, Any]] = {}
+
+@final
+class MissingAnswer(TypedDict):
+    """Stands for the report of a process that has not answered. `state` is such a word as `hung` or `gone`."""
+
+    state: str
+    because: str | None
+
+
+ProcessAnswer: TypeAlias = ProcessInspection | MissingAnswer
+
+
+class NodeRow(DurableReport):
+    """A node's row of `ps --json`. A value is None if the node does not run, or its process has not answered."""
+
+    node: str
+    process: str
+    pid: int | None
+    host: str | None
+    state: str
+    mailbox: int | None
+    handled: int | None
+    restarts: int | None
+    waits_for: str | None
+    last_error: str | None
+    process_restarts: int
+    late_ms: float | None
+    silent_ms: float | None
+    version: str | None
+    awaits: str | None
+    restarts_in_all: int
+    warnings: NotRequired[dict[str, str]]
+
+
+async def states(client: TopologyClient) -> tuple[list[NodeRow], list[ProcessAnswer]]:
+    """Return the rows of `ps --json`, one for each node, and the answers of all processes."""
+    found: dict[str, ProcessAnswer] = {}
     # Another command may add or remove processes while these answer.
     while unasked := [process for process in client.book.processes if process not in found]:
-        reports = await asyncio.gather(*(_inspect(client, process) for process in unasked))
-        found.update(zip(unasked, reports, strict=True))
+        new_answers = await asyncio.gather(*(_answer_of(client, process) for process in unasked))
+        found.update(zip(unasked, new_answers, strict=True))
     answers = [found[process] for process in client.book.processes]
-    silent = _silences(answers)
-    for report in answers:
+    reports = reports_in(answers)
+    for report in reports:  # a peer may know what holds a silent process up
         for process, cause in report.get("busy_peers", {}).items():
-            if found.get(process, {}).get("state") in ("hung", "no answer"):
+            if process in found and found[process].get("state") in SILENT:
                 found[process] = {"state": "hung", "because": cause}
-    rows = [
-        _row(client, name, process, found[process] | {"silent_ms": silent.get(process)})
-        for name, process in client.book.nodes.items()
-    ]
-    return rows, answers
+    silences = _silences(reports)
+    nodes = client.book.nodes.items()
+    return [_row(client, node, process, found[process], silences.get(process)) for node, process in nodes], answers
 
 
-async def _inspect(client: TopologyClient, process: str) -> dict[str, Any]:
-    """Return the report of a process. If the process does not answer, return its `state` and the reason."""
+def reports_in(answers: Iterable[ProcessAnswer]) -> list[ProcessInspection]:
+    """Return the reports of the processes that have answered."""
+    return [each for each in answers if "state" not in each]
+
+
+def actor_in(report: ProcessInspection, name: str) -> ActorReport | None:
+    """Return a process's report on one of its actors."""
+    return next((each for each in report.get("actors", ()) if each["name"] == name), None)
+
+
+async def report_of(client: TopologyClient, process: str, timeout_s: float) -> ProcessInspection:
+    """Return the result of `client.inspect`, with its type."""
+    return cast("ProcessInspection", await client.inspect(process, timeout_s))
+
+
+async def _answer_of(client: TopologyClient, process: str) -> ProcessAnswer:
     entry = client.book.processes.get(process)
     if entry is None:
         return {"state": "gone", "because": "it was removed from the topology"}
@@ -44,7 +94,7 @@ async def _inspect(client: TopologyClient, process: str) -> dict[str, Any]:
     if entry.endpoint is None:
         return {"state": "gone" if entry.gone else "restarting", "because": entry.gone}
     try:
-        return await client.inspect(process, ANSWER_S)
+        return await report_of(client, process, ANSWER_S)
     except AskTimeout as problem:
         if entry.pid is not None and not entry.host and _is_alive(entry.pid):
             return {"state": "hung", "because": f"no answer for {ANSWER_S:g} s"}
@@ -63,43 +113,65 @@ def _is_alive(pid: int) -> bool:
     return True
 
 
-def _silences(answers: list[dict[str, Any]]) -> dict[str, float]:
+def _silences(reports: list[ProcessInspection]) -> dict[str, float]:
     """Return how long each process has been silent, as seen by the process that heard from it last."""
     silent: dict[str, float] = {}
-    for about in answers:
-        for peer in about.get("peers", ()):
+    for report in reports:
+        for peer in report.get("peers", ()):
             silent_ms = peer.get("silent_ms")
             if silent_ms is not None:
                 silent[peer["process"]] = min(silent_ms, silent.get(peer["process"], silent_ms))
     return silent
 
 
-def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any]) -> dict[str, Any]:
-    """Return the row of a node for `ps --json`. `about` is the report of its process."""
+def _row(client: TopologyClient, node: str, process: str, answer: ProcessAnswer, silent_ms: float | None) -> NodeRow:
+    """Return the row of a node: what the address book knows, and then what the node's process has answered."""
     entry = client.book.processes[process]
-    stopped = client.book.stopped.get(node)
-    actor: dict[str, Any] = next((each for each in about.get("actors", ()) if each["name"] == node), {})
-    fallback_state = "stopped" if stopped is not None else about.get("state", "stopped")
-    warnings = dict(actor.get("warnings", {}))
-    if actor and about.get("undeployed"):
-        warnings["undeployed_code"] = about["undeployed"]
-    return {
+    why_stopped = client.book.stopped.get(node)
+    because = answer["because"] if "state" in answer else None
+    row: NodeRow = {
         "node": node,
         "process": process,
         "pid": entry.pid,
         "host": entry.host or None,
-        "state": actor.get("state") or fallback_state,
-        "mailbox": actor.get("mailbox"),
-        "handled": actor.get("handled"),
-        "restarts": actor.get("restarts"),
-        "waits_for": actor.get("waits_for"),
-        "last_error": actor.get("last_error") or stopped or about.get("because") or client.book.errors.get(node),
+        "state": "stopped",
+        "mailbox": None,
+        "handled": None,
+        "restarts": None,
+        "waits_for": None,
+        "last_error": why_stopped or because or client.book.errors.get(node),
         "process_restarts": entry.incarnation - 1,
-        "late_ms": about.get("late_ms"),
-        "silent_ms": about["silent_ms"],
-        "version": about.get("version"),
-        "awaits": actor.get("awaits"),
-        "restarts_in_all": (actor.get("restarts") or 0) + entry.incarnation - 1,
-        **actor.get("durable", {}),
-        **({"warnings": warnings} if warnings else {}),
+        "late_ms": None,
+        "silent_ms": silent_ms,
+        "version": None,
+        "awaits": None,
+        "restarts_in_all": entry.incarnation - 1,
     }
+    if "state" in answer:
+        if why_stopped is None:
+            row["state"] = answer["state"]
+        return row
+    row["late_ms"] = answer.get("late_ms")
+    row["version"] = answer.get("version")
+    actor = actor_in(answer, node)
+    return row if actor is None else _with_actor(row, actor, answer.get("undeployed", ""))
+
+
+def _with_actor(row: NodeRow, actor: ActorReport, undeployed: str) -> NodeRow:
+    """Add the report on a running node to its row. `undeployed` is the warning of its process about new code."""
+    row["state"] = actor["state"]
+    row["mailbox"] = actor["mailbox"]
+    row["handled"] = actor["handled"]
+    row["restarts"] = actor["restarts"]
+    row["restarts_in_all"] += actor["restarts"]
+    row["waits_for"] = actor["waits_for"]
+    row["awaits"] = actor.get("awaits")
+    row["last_error"] = actor["last_error"] or row["last_error"]
+    if "durable" in actor:
+        row = {**row, **actor["durable"]}
+    warnings = dict(actor.get("warnings", {}))
+    if undeployed:
+        warnings["undeployed_code"] = undeployed
+    if warnings:
+        row["warnings"] = warnings
+    return row

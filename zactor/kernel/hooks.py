@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from zactor.kernel.reports import CodeReport
+
 if TYPE_CHECKING:
     from zactor.errors import Failure
     from zactor.kernel.connections.loans import SharedMemory
@@ -51,7 +53,7 @@ class OwnerHooks:
     """Whether failures may go to the logger `zactor.failures`."""
 
     # --- for reports
-    loaded_code: Callable[[], Mapping[str, object]] = dict
+    loaded_code: Callable[[], CodeReport] = CodeReport
     """Describes the users' code, for `ps`."""
     warnings_of: Callable[[str], Mapping[str, str]] = lambda _node: {}
     """Returns the early warnings of a node that have lasted, for `ps`."""

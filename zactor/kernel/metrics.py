@@ -11,6 +11,8 @@ import math
 import re
 from collections.abc import Collection, Sequence
 
+from zactor.kernel.reports import HistogramReport, MeasuresReport
+
 NAMES_MAX = 100
 """Most counters of a node, and most histograms. Each is a series in Prometheus, and a line in `top`."""
 
@@ -95,18 +97,20 @@ class Measures:
             self._counts[BEYOND] = self._counts.get(BEYOND, 0.0) + 1
         return count < NAMES_MAX
 
-    def about(self) -> dict[str, object]:
-        """Return all counters and histograms as plain values."""
-        observed = {name: {"sum": self._sums[name], "buckets": list(each)} for name, each in self._buckets.items()}
-        durations = {
-            message: {"sum": self._duration_sums[message], "buckets": list(each)}
-            for message, each in self._duration_buckets.items()
-        }
-        requests = {route: dict(statuses) for route, statuses in self._requests.items()}
-        for_alerts = {"failures": dict(self._failures), "durations": durations, "requests": requests}
-        return {"counts": dict(self._counts), "observed": observed} | {
-            name: found for name, found in for_alerts.items() if found
-        }
+    def about(self) -> MeasuresReport:
+        """Return all counters and histograms as plain values. Those for alerts are left out while they are empty."""
+        report: MeasuresReport = {"counts": dict(self._counts), "observed": _histograms(self._sums, self._buckets)}
+        if self._failures:
+            report["failures"] = dict(self._failures)
+        if self._duration_buckets:
+            report["durations"] = _histograms(self._duration_sums, self._duration_buckets)
+        if self._requests:
+            report["requests"] = {route: dict(statuses) for route, statuses in self._requests.items()}
+        return report
+
+
+def _histograms(sums: dict[str, float], buckets: dict[str, list[int]]) -> dict[str, HistogramReport]:
+    return {name: {"sum": sums[name], "buckets": list(counts)} for name, counts in buckets.items()}
 
 
 def _bounded(label: str, known: Collection[str], count_max: int) -> str:

@@ -11,6 +11,8 @@ from collections.abc import Coroutine, Mapping
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Protocol
 
+from zactor.kernel.reports import DurableReport
+
 if TYPE_CHECKING:
     from zactor.actor import Actor, Handler
     from zactor.context import Later
@@ -104,7 +106,7 @@ class DurableRuntime(Protocol):
     def warnings(self) -> Mapping[str, str]:
         """Return the early warnings of shell and store."""
 
-    def about(self) -> dict[str, object]:
+    def about(self) -> DurableReport:
         """Return the number of parked messages, and what holds the node up."""
 
     def checkpoint(self) -> object:

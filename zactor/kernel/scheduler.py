@@ -72,6 +72,7 @@ from zactor.kernel.delivery.sharing import Sharing
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.metrics import Measures
 from zactor.kernel.queries.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
+from zactor.kernel.reports import MessageBooks, ProcessInspection
 from zactor.kernel.streaming.streams import Streams
 from zactor.kernel.tap import Tap, digest_of
 from zactor.kernel.topics.publishing import Publishing
@@ -735,8 +736,8 @@ class Kernel:
         """The number of messages that the actors of this process have sent."""
         return self.sequence - self._first_sequence - self.unsent
 
-    def books(self) -> dict[str, int]:
-        """Return where all messages are: sent + received = handled + dead + queued + outbox + shipped."""
+    def books(self) -> MessageBooks:
+        """Return where all messages of this process are."""
         queued = sum(cell.waiting_count() + len(cell.waiters or ()) for cell in self.cells.values())
         return {
             "sent": self.sent,
@@ -748,6 +749,6 @@ class Kernel:
             "shipped": self.shipped,
         }
 
-    def inspect(self, rights: Rights | None = None) -> dict[str, object]:
+    def inspect(self, rights: Rights | None = None) -> ProcessInspection:
         """Return the state of this process, for `ps`: counts, other processes, actors; or what a client may see."""
         return inspect(self) if rights is None else inspect_for(self, rights)

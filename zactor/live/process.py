@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -22,6 +21,7 @@ import zactor.live.ports  # noqa: F401 - `world.py` takes these when it needs th
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.kernel.actors.stopping import UNFINISHED
+from zactor.kernel.reports import CodeReport
 from zactor.kernel.versions import layouts_of
 from zactor.live import masking, telemetry, tells
 from zactor.live.assignment import Assignment as Assignment
@@ -180,7 +180,7 @@ class NodeProcess:
             self._kinds[key] = kind
         return self._kinds[key]
 
-    def _about_code(self, started_ns: int) -> dict[str, Any]:
+    def _about_code(self, started_ns: int) -> CodeReport:
         """Describe the loaded code, which `up` and `restart` compare with the source: see `zactor.upgrades`."""
         return {
             "code": dict(checksums),

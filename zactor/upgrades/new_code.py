@@ -8,14 +8,15 @@ import importlib.util
 import os
 import warnings
 from collections.abc import Collection, Iterator
-from typing import Any
 
 import msgspec
 
-from zactor.clients.node_states import states
+from zactor.clients.node_states import SILENT as SILENT
+from zactor.clients.node_states import report_of, states
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
 from zactor.home.folders import Home, command_name
+from zactor.kernel.reports import CodeReport
 from zactor.launchers.changes import NodeChange, listing
 from zactor.plugins import kept_code
 from zactor.plugins.apart import apart
@@ -29,13 +30,11 @@ from zactor.upgrades.reported_files import changed_files_of, files_here
 PATIENCE_S = 2.0
 """Extra seconds for a busy process to answer. A process that hangs must not delay the command that repairs it."""
 
-SILENT = ("hung", "no answer")
-
 
 class CodeSurvey(msgspec.Struct):
     """What the processes of a running topology report about their code, by process name."""
 
-    reports: dict[str, dict[str, Any]]
+    reports: dict[str, CodeReport]
     """The reports of the processes that answer."""
     unknown: dict[str, str]
     """The states of the other processes, such as `hung` or `gone`."""
@@ -59,10 +58,10 @@ def survey_code(home: Home, patience_s: float = PATIENCE_S) -> CodeSurvey:
 
             async def ask_again(process: str) -> None:
                 with contextlib.suppress(Failure):  # the process keeps its silent state
-                    answers[process] = await client.inspect(process, patience_s)
+                    answers[process] = await report_of(client, process, patience_s)
 
             await asyncio.gather(*(ask_again(name) for name in answers if answers[name].get("state") in SILENT))
-            reports = {name: each for name, each in answers.items() if "state" not in each}
+            reports: dict[str, CodeReport] = {name: each for name, each in answers.items() if "state" not in each}
             unknown = {name: each["state"] for name, each in answers.items() if "state" in each}
             return CodeSurvey(reports, unknown, set(client.book.stopped))
 

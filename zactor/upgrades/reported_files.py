@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from zactor.kernel.reports import CodeReport
 from zactor.plugins.loaded_code import checksum_of
 from zactor.plugins.searches import module_files
 
@@ -13,7 +14,7 @@ if TYPE_CHECKING:
     from zactor.topology.model import Process
 
 
-def changed_files_of(processes: Iterable[Process], reports: Mapping[str, dict[str, Any]]) -> dict[str, set[str]]:
+def changed_files_of(processes: Iterable[Process], reports: Mapping[str, CodeReport]) -> dict[str, set[str]]:
     """Return the names of the changed files of each process. Nothing is imported."""
     changed: dict[str, set[str]] = {}
     checksums: dict[str, int | None] = {}
@@ -28,7 +29,7 @@ def changed_files_of(processes: Iterable[Process], reports: Mapping[str, dict[st
     return changed
 
 
-def files_here(process: Process, report: dict[str, Any]) -> dict[str, int | None]:
+def files_here(process: Process, report: CodeReport) -> dict[str, int | None]:
     """Return the checksums of the files that a process has imported, by the paths that they have on this computer.
 
     None stands for a file that the process would have imported, had the file been there.
@@ -40,7 +41,7 @@ def files_here(process: Process, report: dict[str, Any]) -> dict[str, int | None
     return files
 
 
-def _by_paths_here(process: Process, report: dict[str, Any], by_paths: dict[str, Any]) -> dict[str, Any]:
+def _by_paths_here(process: Process, report: CodeReport, by_paths: dict[str, Any]) -> dict[str, Any]:
     if not process.host:
         return dict(by_paths)
     folders = report.get("folders", {})

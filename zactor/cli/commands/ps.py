@@ -6,7 +6,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any
+from typing import Annotated, Literal
 
 import typer
 
@@ -24,11 +24,13 @@ from zactor.cli.common import (
 )
 from zactor.cli.node_reports import SHARD_REPORTS
 from zactor.clients.addresses import node_of
-from zactor.clients.node_states import states
+from zactor.clients.node_states import NodeRow, reports_in, states
 from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.kernel.addresses import parse_address, shard_of
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.kernel.reports import LimitCounts, MessageBooks, PauseReport, ProcessInspection
+from zactor.values.phrases import shortened
 from zactor.values.text import harmless, one_line
 
 app = typer.Typer()
@@ -38,6 +40,8 @@ CELL_LENGTH_MAX = 60
 
 BUSY_MS = 100
 """Milliseconds by which a loop must be late for its process to count as busy."""
+
+_Column = Literal["node", "state", "host", "pid", "mailbox", "handled", "restarts", "waits_for", "last_error"]
 
 
 @app.command()
@@ -91,39 +95,51 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     for row in rows:
         for_people(row)
     rows.sort(key=lambda row: terminal.urgency(row["state"]))
-    columns = ["node", "state", "pid", "mailbox", "handled", "restarts", "waits_for", "last_error"]
-    if any(row["host"] for row in rows):
-        columns.insert(2, "host")
-    shown = [["-" if row[column] is None else _cell(row[column]) for column in columns] for row in rows]
-    print_table([column.upper().replace("_", " ") for column in columns], shown)
+    _print_nodes(rows)
     _print_entities([row for row in rows if "entities" in row])
     _print_limits([row for row in rows if "limit" in row])
     _print_schedules(rows)
-    books = [about["books"] for about in answers if "books" in about]
-    dead = [about["dead_letters"] for about in answers if "dead_letters" in about] + [client.book.dead_letters]
-    if client.book.rights is None:  # a client with a key does not get the totals of processes
-        sys.stdout.write(_books_line(books, dead) + "\n")
-    for process, count in sorted(_lost([*answers, {"lost": client.book.lost}]).items()):
-        is_sharded = process.partition("/")[0] in client.book.sharded
-        again = "; those for entities and copies are sent again" if is_sharded else ""
-        sys.stdout.write(f"{lost_line(process, count)}{again}\n")
-    sys.stdout.writelines(f"{line}\n" for line in _outboxes(answers))
+    reports = reports_in(answers)
+    _print_messages(client, reports)
     show_troubles(rows)
-    _print_release(client, answers)
+    _print_release(client, reports)
     if len(versions := _versions(every_row)) > 1:
         sys.stdout.write(f"several versions of zactor: {'; '.join(versions)}\n")
 
 
-def _print_release(client: TopologyClient, answers: list[dict[str, Any]]) -> None:
+def _print_nodes(rows: list[NodeRow]) -> None:
+    columns: list[_Column] = ["node", "state", "pid", "mailbox", "handled", "restarts", "waits_for", "last_error"]
+    if any(row["host"] for row in rows):
+        columns.insert(2, "host")
+    cells = [[_cell(row[column]) for column in columns] for row in rows]
+    print_table([column.upper().replace("_", " ") for column in columns], cells)
+
+
+def _print_messages(client: TopologyClient, reports: list[ProcessInspection]) -> None:
+    """Print the totals of messages, the losses, and the outboxes that wait."""
+    if client.book.rights is None:  # a client with a key does not get the totals of processes
+        books = [report["books"] for report in reports if "books" in report]
+        dead = _added(*(report.get("dead_letters", {}) for report in reports), client.book.dead_letters)
+        sys.stdout.write(_books_line(books, dead) + "\n")
+    # The most messages that may have been lost with each process that died, by the reports of all others.
+    lost = _added(*(report.get("lost", {}) for report in reports), client.book.lost)
+    for process, count in sorted(lost.items()):
+        is_sharded = process.partition("/")[0] in client.book.sharded
+        again = "; those for entities and copies are sent again" if is_sharded else ""
+        sys.stdout.write(f"{lost_line(process, count)}{again}\n")
+    sys.stdout.writelines(f"{line}\n" for line in _outboxes(reports))
+
+
+def _print_release(client: TopologyClient, reports: list[ProcessInspection]) -> None:
     """Say if a deploy has stopped halfway, or if the files differ from what runs. Only the launcher's home knows."""
     if client.book.rights is None and (client.home.folder / "releases").is_dir():
         from zactor.cli.deploys.listing import release_lines
 
-        reports = {each["process"]: each for each in answers if "process" in each}
-        sys.stdout.writelines(f"{harmless(line)}\n" for line in release_lines(client.home, client.topology, reports))
+        lines = release_lines(client.home, client.topology, {each["process"]: each for each in reports})
+        sys.stdout.writelines(f"{harmless(line)}\n" for line in lines)
 
 
-def _print_entities(rows: list[dict[str, Any]]) -> None:
+def _print_entities(rows: list[NodeRow]) -> None:
     """Print a row for each process of a node with keys or copies."""
     names = list({name: None for row in rows for name in row["entities"]})
     cells = [[row["node"], *(f"{row['entities'].get(name, 0):,}" for name in names)] for row in rows]
@@ -131,16 +147,19 @@ def _print_entities(rows: list[dict[str, Any]]) -> None:
         print_table(["NODE", *("SHARDS LED" if name == "shards" else name.upper() for name in names)], cells)
 
 
-def _print_limits(rows: list[dict[str, Any]]) -> None:
+def _print_limits(rows: list[NodeRow]) -> None:
     """Print the permits and the waiters of each limit."""
-    names = ("permits", "waiting", "keys")
-    if cells := [[row["node"], *(f"{row['limit'][name]:,}" for name in names)] for row in rows]:
-        print_table(["LIMIT", *map(str.upper, names)], cells)
+    if cells := [_limit_cells(row["node"], row["limit"]) for row in rows]:
+        print_table(["LIMIT", "PERMITS", "WAITING", "KEYS"], cells)
     if cells := [_pause_cells(row["node"], each) for row in rows for each in row.get("pauses", ())]:
         print_table(["PAUSED", "WAITING", "UNTIL"], cells)
 
 
-def _pause_cells(instance: str, pause: dict[str, Any]) -> list[str]:
+def _limit_cells(instance: str, counts: LimitCounts) -> list[str]:
+    return [instance, f"{counts['permits']:,}", f"{counts['waiting']:,}", f"{counts['keys']:,}"]
+
+
+def _pause_cells(instance: str, pause: PauseReport) -> list[str]:
     """Return the row for the pause of a limit, or of one of its keys."""
     node, _, _ = instance.partition("/")
     until_ns = pause["until_ns"]
@@ -148,19 +167,19 @@ def _pause_cells(instance: str, pause: dict[str, Any]) -> list[str]:
     return [node if pause["key"] is None else one_line(f"{node}:{pause['key']}"), f"{pause['waiting']:,}", until]
 
 
-def _print_schedules(rows: list[dict[str, Any]]) -> None:
+def _print_schedules(rows: list[NodeRow]) -> None:
     """Print the next time of each schedule."""
     found = ((row["node"].partition("/")[0], each) for row in rows for each in row.get("schedules", ()))
     if cells := sorted([node, each["name"], f"{each['line']} {each['zone']}", each["next"]] for node, each in found):
         print_table(["NODE", "SCHEDULE", "CRON", "NEXT"], cells)
 
 
-def show_troubles(rows: list[dict[str, Any]]) -> None:
+def show_troubles(rows: list[NodeRow]) -> None:
     """Print the parked messages, troubles and warnings of the nodes in these rows."""
     sys.stdout.writelines(f"{harmless(line)}\n" for line in _troubles(rows))
 
 
-def _troubles(rows: list[dict[str, Any]]) -> Iterator[str]:
+def _troubles(rows: list[NodeRow]) -> Iterator[str]:
     for row in rows:
         if count := row.get("set_aside"):
             yield f"{row['node']}: {count} parked; see: {command_name()} lost"
@@ -168,17 +187,17 @@ def _troubles(rows: list[dict[str, Any]]) -> Iterator[str]:
         yield from (f"{row['node']}: WARNING {name}: {text}" for name, text in row.get("warnings", {}).items())
 
 
-def for_people(row: dict[str, Any]) -> None:
+def for_people(row: NodeRow) -> None:
     """Change a row of `--json` in place for the table. A node whose process is late gets the state `busy`."""
     row["restarts"] = row["restarts_in_all"]
     row["waits_for"] = row["awaits"] or row["waits_for"]
     if row["state"] == "hung" and row["silent_ms"] is not None:
-        row["last_error"] += f", silent for {row['silent_ms'] / 1000:.1f} s"
+        row["last_error"] = f"{row['last_error']}, silent for {row['silent_ms'] / 1000:.1f} s"
     if (row["late_ms"] or 0) > BUSY_MS and row["mailbox"] is not None:
         row["state"] = "busy"
 
 
-def _versions(rows: list[dict[str, Any]]) -> list[str]:
+def _versions(rows: list[NodeRow]) -> list[str]:
     """Return the running versions of zactor, each with its nodes."""
     nodes: dict[str, list[str]] = {}
     for row in rows:
@@ -189,33 +208,32 @@ def _versions(rows: list[dict[str, Any]]) -> list[str]:
 
 def _cell(value: object) -> str:
     """Shorten a value to one line of a table's cell. `--json` has the whole value."""
-    text = str(value).partition("\n")[0]
-    return text if len(text) <= CELL_LENGTH_MAX else text[: CELL_LENGTH_MAX - 3] + "..."
+    if value is None:
+        return "-"
+    first_line, _, _ = str(value).partition("\n")
+    return shortened(first_line, CELL_LENGTH_MAX)
 
 
-def _books_line(books: list[dict[str, int]], dead: list[dict[str, int]]) -> str:
-    total = {key: sum(book[key] for book in books) for key in ("sent", "received", "handled", "queued", "outbox")}
-    reasons: Counter[str] = Counter()
-    for each in dead:
-        reasons.update(each)
-    del reasons[TAKEN_BACK]  # the normal work of a balancer: nothing is lost
-    lost = ", ".join(f"{count} {reason}" for reason, count in sorted(reasons.items())) or "none"
-    waiting = total["queued"] + total["outbox"]
-    return f"messages: {total['sent']} sent, {total['handled']} handled, {waiting} waiting; dead letters: {lost}"
+def _books_line(books: list[MessageBooks], dead: Counter[str]) -> str:
+    sent = sum(each["sent"] for each in books)
+    handled = sum(each["handled"] for each in books)
+    waiting = sum(each["queued"] + each["outbox"] for each in books)
+    # To take an ask back is the normal work of a balancer: nothing is lost.
+    reasons = [f"{count} {reason}" for reason, count in sorted(dead.items()) if reason != TAKEN_BACK]
+    return f"messages: {sent} sent, {handled} handled, {waiting} waiting; dead letters: {', '.join(reasons) or 'none'}"
 
 
-def _outboxes(answers: list[dict[str, Any]]) -> Iterator[str]:
+def _outboxes(reports: list[ProcessInspection]) -> Iterator[str]:
     """Yield a line for each outbox that waits for a process which cannot be reached."""
-    for about in answers:
-        for peer in about.get("peers", ()):
+    for report in reports:
+        for peer in report.get("peers", ()):
             count = sum(lane["outbox"] for lane in peer.get("lanes", {}).values())
             if count and peer["state"] != "open":
-                yield f"{count} waiting in the outbox of {about['process']} for {peer['process']}"
+                yield f"{count} waiting in the outbox of {report['process']} for {peer['process']}"
 
 
-def _lost(answers: list[dict[str, Any]]) -> Mapping[str, int]:
-    """Return the most messages that may have been lost with each process that died, by the reports of all others."""
-    lost: Counter[str] = Counter()
-    for about in answers:
-        lost.update(about.get("lost", {}))
-    return lost
+def _added(*counts: Mapping[str, int]) -> Counter[str]:
+    total: Counter[str] = Counter()
+    for each in counts:
+        total.update(each)
+    return total

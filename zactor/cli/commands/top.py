@@ -15,8 +15,8 @@ import sys
 import termios
 import time
 import tty
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Any
 
 import msgspec
@@ -34,10 +34,11 @@ from zactor.cli.common import (
     print_table,
     seconds,
 )
-from zactor.clients.node_states import states
+from zactor.clients.node_states import NodeRow, actor_in, reports_in, states
 from zactor.errors import UserError
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.metrics import quantile
+from zactor.kernel.reports import ActorReport, HistogramReport, MeasuresReport, ProcessInspection
 from zactor.values.text import harmless
 
 app = typer.Typer()
@@ -98,14 +99,13 @@ def top(
 class RunSample(msgspec.Struct):
     """The state of a run at one moment: the rows of `ps --json`, and the report of each process."""
 
-    rows: list[dict[str, Any]]
-    processes: dict[str, dict[str, Any]]
+    rows: list[NodeRow]
+    processes: dict[str, ProcessInspection]
 
-    def actor(self, row: Mapping[str, Any]) -> dict[str, Any]:
-        """Return a process's report about the node of a row, or {} if the process did not answer."""
-        actors = self.processes.get(row["process"], {}).get("actors", ())
-        found: dict[str, Any] = next((each for each in actors if each["name"] == row["node"]), {})
-        return found
+    def actor(self, row: NodeRow) -> ActorReport | None:
+        """Return a process's report about the node of a row, or None if the process did not answer."""
+        report = self.processes.get(row["process"])
+        return None if report is None else actor_in(report, row["node"])
 
 
 class TopRow(msgspec.Struct, frozen=True):
@@ -138,7 +138,7 @@ class Picture(msgspec.Struct, frozen=True):
 async def look(client: TopologyClient) -> RunSample:
     """Take a sample of the run, by asking every process."""
     rows, answers = await states(client)
-    return RunSample(rows, {about["process"]: about for about in answers if "process" in about})
+    return RunSample(rows, {report["process"]: report for report in reports_in(answers)})
 
 
 def between(before: RunSample, after: RunSample, pattern: str | None = None) -> Picture:
@@ -150,7 +150,7 @@ def between(before: RunSample, after: RunSample, pattern: str | None = None) -> 
     return Picture([_row(before, after, row) for row in rows], _sums(before, after))
 
 
-def _row(before: RunSample, after: RunSample, row: Mapping[str, Any]) -> TopRow:
+def _row(before: RunSample, after: RunSample, row: NodeRow) -> TopRow:
     was = before.actor(row)
     now = after.actor(row)
     span_ns = _span_ns(before, after, row["process"])
@@ -158,6 +158,7 @@ def _row(before: RunSample, after: RunSample, row: Mapping[str, Any]) -> TopRow:
     if span_ns and was and now and now["handled"] >= was["handled"]:
         handled = round((now["handled"] - was["handled"]) * 1e9 / span_ns, 1)
         busy = round((now["busy_ns"] - was["busy_ns"]) / span_ns, 4)
+    status = now.get("status") if now else ""
     last_error = "" if row["state"] == "ready" else row["last_error"]
     return TopRow(
         node=row["node"],
@@ -167,21 +168,28 @@ def _row(before: RunSample, after: RunSample, row: Mapping[str, Any]) -> TopRow:
         mailbox=row["mailbox"],
         busy=busy,
         restarts=(row["restarts"] or 0) + row["process_restarts"],
-        status=now.get("status") or last_error or "",
-        warnings=now.get("warnings", {}),
-        counts=_counts(was.get("measures", {}).get("counts", {}), now.get("measures", {}).get("counts", {}), span_ns),
-        observed={name: _summary(each) for name, each in now.get("measures", {}).get("observed", {}).items()},
+        status=status or last_error or "",
+        warnings=now.get("warnings", {}) if now else {},
+        counts=_counts(_measures(was), _measures(now), span_ns),
+        observed={name: _summary(each) for name, each in _measures(now).get("observed", {}).items()},
     )
 
 
-def _counts(was: Mapping[str, float], now: Mapping[str, float], span_ns: int) -> dict[str, dict[str, float]]:
-    return {
-        name: {"total": total} | ({"per_s": round((total - was.get(name, 0)) * 1e9 / span_ns, 1)} if span_ns else {})
-        for name, total in now.items()
-    }
+def _measures(actor: ActorReport | None) -> MeasuresReport:
+    return {} if actor is None else actor.get("measures", {})
 
 
-def _summary(histogram: Mapping[str, Any]) -> dict[str, float]:
+def _counts(was: MeasuresReport, now: MeasuresReport, span_ns: int) -> dict[str, dict[str, float]]:
+    counts = {}
+    for name, total in now.get("counts", {}).items():
+        counts[name] = {"total": total}
+        if span_ns:
+            growth = total - was.get("counts", {}).get(name, 0)
+            counts[name]["per_s"] = round(growth * 1e9 / span_ns, 1)
+    return counts
+
+
+def _summary(histogram: HistogramReport) -> dict[str, float]:
     buckets = histogram["buckets"]
     count = sum(buckets)
     return {
@@ -198,21 +206,20 @@ def _span_ns(before: RunSample, after: RunSample, process: str) -> int:
     now = after.processes.get(process)
     if was is None or now is None or was["incarnation"] != now["incarnation"]:
         return 0
-    span_ns: int = now["now_ns"] - was["now_ns"]
-    return span_ns
+    return now["now_ns"] - was["now_ns"]
 
 
 def _sums(before: RunSample, after: RunSample) -> str:
     if any("books" not in now for now in after.processes.values()):
         return "a client with a key does not get the totals of processes"
-    rates: Counter[str] = Counter()
+    rates: defaultdict[str, float] = defaultdict(float)
     for process, now in after.processes.items():
         if span_ns := _span_ns(before, after, process):
             was = before.processes[process]
-            for count in ("sent", "handled", "dead"):
-                rates[count] += (now["books"][count] - was["books"][count]) * 1e9 / span_ns
-            for count in ("bytes_received", "busy_ns"):
-                rates[count] += (now[count] - was[count]) * 1e9 / span_ns
+            rates["sent"] += (now["books"]["sent"] - was["books"]["sent"]) * 1e9 / span_ns
+            rates["handled"] += (now["books"]["handled"] - was["books"]["handled"]) * 1e9 / span_ns
+            rates["bytes_received"] += (now["bytes_received"] - was["bytes_received"]) * 1e9 / span_ns
+            rates["busy_ns"] += (now["busy_ns"] - was["busy_ns"]) * 1e9 / span_ns
     waiting = sum(now["books"]["queued"] + now["books"]["outbox"] for now in after.processes.values())
     # An ask that was taken back in time is no loss.
     dead = sum(now["books"]["dead"] - now["dead_letters"].get(TAKEN_BACK, 0) for now in after.processes.values())

@@ -173,4 +173,4 @@ class _ViewedRun:
             self._before = now
         for row in now.rows:
             for_people(row)
-        return [msgspec.structs.asdict(top) | row for top, row in zip(rows, now.rows, strict=True)]
+        return [{**msgspec.structs.asdict(top), **row} for top, row in zip(rows, now.rows, strict=True)]

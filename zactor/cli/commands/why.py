@@ -8,7 +8,7 @@ import sys
 from collections import deque
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 import typer
@@ -21,7 +21,7 @@ from zactor.cli.gaps import LogGaps
 from zactor.cli.loglines import show_event
 from zactor.cli.node_reports import SHARD_REPORTS, ShardSummary
 from zactor.clients.addresses import is_routed, node_of
-from zactor.clients.node_states import states
+from zactor.clients.node_states import NodeRow, states
 from zactor.debug.crashes import Reports
 from zactor.debug.runlog import Event, RunLog, stamp_of, time_ns
 from zactor.errors import Failure, UserError
@@ -58,6 +58,13 @@ class NodeHistory(msgspec.Struct):
     printed: list[Event] = []
 
 
+class WaitingRow(NodeRow):
+    """A node's row of `ps`, with the chain of nodes for which it waits, and the state of the last of them."""
+
+    waits_through: list[str]
+    ends_at: str | None
+
+
 @app.command()
 def why(
     node: Annotated[
@@ -82,20 +89,20 @@ def why(
             f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(sorted(nodes))}"
         )
     process = nodes[node]
-    now = {} if live is None else asyncio.run(_now(live, node))
+    now = None if live is None else asyncio.run(_now(live, node))
     with RunLog(where) as log:
         history = history_of(log.read(is_last=True), node, process)
         gaps = LogGaps(where, log, [process])
     report = _report(home, where, node, process)
     if as_json:
         more = {"report": report, "known_since_ns": gaps.since_ns or None}
-        print_json({"node": node, "process": process, "now": now} | msgspec.structs.asdict(history) | more)
+        print_json({"node": node, "process": process, "now": now or {}} | msgspec.structs.asdict(history) | more)
     else:
         _show(node, process, now, history, report, gaps)
     gaps.say()
 
 
-async def _shard_of(home: Home, address: str) -> tuple[ShardSummary | None, list[dict[str, Any]]]:
+async def _shard_of(home: Home, address: str) -> tuple[ShardSummary | None, list[NodeRow]]:
     """Return the shard of an entity or of a node with copies, and the rows of `ps` for the shard's processes.
 
     The shard is None for any other address, or if no process answers.
@@ -117,7 +124,7 @@ def _show_entity(
     address: str,
     instances: list[str],
     shard: ShardSummary | None,
-    rows: list[dict[str, Any]],
+    rows: list[NodeRow],
     as_json: bool,
 ) -> None:
     """Print `zactor why` for an entity (`carts:ada`) or a node with `copies`: its shard, and its last failure."""
@@ -196,12 +203,13 @@ def _with_printed(printed: list[Event], event: Event) -> list[Event]:
     return [*printed, event][-PRINTED_KEPT:]
 
 
-async def _now(home: Home, node: str) -> dict[str, Any]:
+async def _now(home: Home, node: str) -> WaitingRow | None:
     async with TopologyClient(home) as client:
-        rows = {row["node"]: row for row in (await states(client))[0]}
+        every_row, _ = await states(client)
+    rows = {row["node"]: row for row in every_row}
     row = rows.get(node)
     if row is None:
-        return {}  # the node is about to be added
+        return None  # the node is about to be added
     chain = []
     seen = {node}
     waits_for = row["waits_for"]
@@ -209,11 +217,12 @@ async def _now(home: Home, node: str) -> dict[str, Any]:
         seen.add(waits_for)
         chain.append(waits_for)
         waits_for = rows[waits_for]["waits_for"]
-    return row | {"waits_through": chain, "ends_at": rows[chain[-1]]["state"] if chain else None}
+    ends_at = rows[chain[-1]]["state"] if chain else None
+    return {**row, "waits_through": chain, "ends_at": ends_at}
 
 
 def _show(
-    node: str, process: str, now: dict[str, Any], history: NodeHistory, report: Path | None, gaps: LogGaps
+    node: str, process: str, now: WaitingRow | None, history: NodeHistory, report: Path | None, gaps: LogGaps
 ) -> None:
     if now:
         shared = "" if process == node else f", in process {process}"
@@ -225,8 +234,9 @@ def _show(
         show_troubles([now])
     else:
         sys.stdout.write(f"{node}  does not run now\n")
-    if history.failure is None and gaps.since_ns and now.get("last_error"):  # the log has lost the failure
-        sys.stdout.write(f"last failure: {harmless(now['last_error'])}\n")
+    last_error = now["last_error"] if now else None
+    if history.failure is None and gaps.since_ns and last_error:  # the log has lost the failure
+        sys.stdout.write(f"last failure: {harmless(last_error)}\n")
     else:
         _show_failure(history.failure, gaps)
     if report is not None:
@@ -254,7 +264,7 @@ def _show_failure(failure: Event | None, gaps: LogGaps) -> None:
         show_event(failure, as_json=False)
 
 
-def _waits(now: dict[str, Any]) -> str:
+def _waits(now: WaitingRow) -> str:
     chain = now["waits_through"]
     if not chain:
         return now["awaits"] or now["waits_for"] or "nothing"

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator, Mapping
-from typing import Any
 
 from zactor.cli.common import print_json, print_table, say
 from zactor.home.folders import Home, command_name
+from zactor.kernel.reports import CodeReport
 from zactor.launchers.changes import listing
 from zactor.launchers.releases.running import checksum_of_file
 from zactor.launchers.releases.store import DONE, IN_PROGRESS, Release, ReleaseStore, way_on
@@ -39,7 +39,7 @@ def _row(release: Release) -> tuple[object, ...]:
     return release.number, began, command, listing(release.nodes) or "-", release.commit or "-", outcome
 
 
-def release_lines(home: Home, running: Topology, reports: Mapping[str, dict[str, Any]]) -> Iterator[str]:
+def release_lines(home: Home, running: Topology, reports: Mapping[str, CodeReport]) -> Iterator[str]:
     """Yield a line for an unfinished release, for damaged code, and for files that differ from what runs."""
     store = ReleaseStore(home, say)
     latest = store.latest()

@@ -55,6 +55,7 @@ from zactor.kernel.formats.wire import (
     Hello,
     Welcome,
 )
+from zactor.kernel.reports import LinkReport
 from zactor.message import MESSAGE_SIZE_MAX, UNSIGNED, Load, Message, encode
 from zactor.values.bulk import packed_alone
 from zactor.values.packing import without_objects
@@ -761,7 +762,7 @@ class PeerLink:
             lane.acknowledge(self._acknowledged[lane.number])
         return self.lanes
 
-    def about(self, now_ns: int) -> dict[str, object]:
+    def about(self, now_ns: int) -> LinkReport:
         """Return the state of the link, for `ps --json`."""
         shown = {PARTING: OPEN, GONE: CLOSED}  # `ps --json` has no names of their own for these
         return {

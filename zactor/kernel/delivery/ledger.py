@@ -240,7 +240,7 @@ class DeadLetterCounts:
         self.flush()
         if kernel.hooks.can_be_killed:
             kernel.held.settle(is_last=True)
-        kernel.world.log("info", "", "books", kernel.books() | {"dead_letters": dict(kernel.dead)})
+        kernel.world.log("info", "", "books", {**kernel.books(), "dead_letters": dict(kernel.dead)})
 
     def _tell_owner(self) -> None:
         kernel = self._kernel

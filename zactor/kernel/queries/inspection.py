@@ -1,4 +1,4 @@
-"""The state of a kernel as plain values, for `zactor ps`, and a log event for each slow handler.
+"""The state of a kernel as plain values (see `reports.py`), for `zactor ps`, and a log event for each slow handler.
 
 People inspect a process when an actor is stuck or flooded, so a message through the mailbox would get no answer. The
 kernel answers instead, between turns. The hooks `status` and `early_warnings` are then called outside of any recording,
@@ -14,7 +14,9 @@ from zactor.actor import Actor
 from zactor.classes.callables import check_result
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.reports import ActorReport, ProcessInspection, TotalsReport
 from zactor.message import BUILT_IN, format_id
+from zactor.values.phrases import shortened
 from zactor.values.text import readable
 from zactor.version import VERSION
 from zactor.world import Call, Hear, InThread, Listen
@@ -49,11 +51,13 @@ INSPECTED_MAX = 1000
 """The most actors in an answer of `inspect`, which has to fit into one message. Nodes come before children."""
 
 
-def inspect(kernel: Kernel) -> dict[str, Any]:
+def inspect(kernel: Kernel) -> ProcessInspection:
     """Return the counts of messages and refused frames, the state of each link, and the state of each actor."""
     kernel.ledger.flush()
     cells = [cell for cell in kernel.cells.values() if not cell.name.startswith("@")]
     cells.sort(key=lambda cell: cell.name.count("/") if cell.parent is not None else 0)
+    causes = kernel.peers.busy.causes()
+    busy_peers: TotalsReport = {"busy_peers": causes} if causes else {}
     return {
         "version": VERSION,
         "process": kernel.process,
@@ -68,14 +72,14 @@ def inspect(kernel: Kernel) -> dict[str, Any]:
         "busy_ns": kernel.busy_ns,
         "bytes_received": kernel.bytes_received,
         "late_ms": kernel.peers.heartbeats.late_ns() / 1e6,
-        **({"busy_peers": causes} if (causes := kernel.peers.busy.causes()) else {}),
+        **busy_peers,
         "peers": [peer.about(kernel.world.now_ns()) for peer in kernel.peers.links.values()],
         "actors": [_about(cell) for cell in cells[:INSPECTED_MAX]],
         "actors_in_all": len(cells),
     }
 
 
-def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, object]:
+def inspect_for(kernel: Kernel, rights: Rights) -> ProcessInspection:
     """Return the part of `inspect` that a client's rights allow: the actors that the client may watch."""
     shown = [
         _about(cell) for cell in kernel.cells.values() if cell.name[:1] != "@" and rights.allow("watch", cell.name)
@@ -99,7 +103,7 @@ def activity(kernel: Kernel) -> int:
     return kernel.sequence + kernel.received + kernel.waits.token + len(kernel.cells)
 
 
-def _about(cell: Cell) -> dict[str, Any]:
+def _about(cell: Cell) -> ActorReport:
     """Return the kernel's report on one actor."""
     busy = cell.busy()
     waits_for = None
@@ -114,7 +118,7 @@ def _about(cell: Cell) -> dict[str, Any]:
     }
     if state == "ready" and WITHOUT_SOURCE in warnings:
         state = "degraded"
-    about: dict[str, object] = {
+    about: ActorReport = {
         "name": cell.name,
         "kind": cell.kind.__name__,
         "state": state,
@@ -134,19 +138,17 @@ def _about(cell: Cell) -> dict[str, Any]:
     if warnings:
         about["warnings"] = warnings
     if cell.kernel.times_handlers:
-        about |= _gauges(cell)
+        _add_gauges(about, cell)
     return about
 
 
-def _gauges(cell: Cell) -> dict[str, object]:
-    """Return the values that only the metrics need: the wait of the oldest step, and the lags of a leader's peers."""
-    gauges: dict[str, object] = {}
+def _add_gauges(about: ActorReport, cell: Cell) -> None:
+    """Add the values that only the metrics need: the wait of the oldest step, and the lags of a leader's peers."""
     if (steps := cell.kernel.stopping.steps.get(cell)) is not None:
-        gauges["step_wait_ns"] = steps.longest_wait_ns()
+        about["step_wait_ns"] = steps.longest_wait_ns()
     lags = getattr(cell.kind, "_lags_of_member_parts", None)  # of `zactor.replication.member.Member`
     if lags is not None and cell.state == "ready":
-        gauges["lags"] = lags(cell.actor)
-    return gauges
+        about["lags"] = lags(cell.actor)
 
 
 def _awaited(wait: Wait) -> str | None:
@@ -186,8 +188,9 @@ def _own_status(cell: Cell, actor: Actor | None) -> str:
         text = f"its status failed: {type(problem).__name__}: {problem}"
     finally:
         actor._cell = cell
-    text = readable(text)
-    return "\n".join(map(_short, text[: 2 * STATUS_LENGTH_MAX * STATUS_LINES_MAX].splitlines()[:STATUS_LINES_MAX]))
+    start = readable(text)[: 2 * STATUS_LENGTH_MAX * STATUS_LINES_MAX]  # splitting a huge text would take long
+    lines = start.splitlines()[:STATUS_LINES_MAX]
+    return "\n".join(map(_short, lines))
 
 
 def _look(cell: Cell, actor: Actor, hook: str, *values: object) -> Any:
@@ -239,7 +242,7 @@ def degrading_warnings(cell: Cell) -> dict[str, str]:
 
 def _short(text: str) -> str:
     line = " ".join(text[: 2 * STATUS_LENGTH_MAX].split())
-    return line if len(line) <= STATUS_LENGTH_MAX else f"{line[: STATUS_LENGTH_MAX - 3]}..."
+    return shortened(line, STATUS_LENGTH_MAX)
 
 
 class _ClosedContext:

@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 from functools import partial
-from typing import Any
 
 from msgspec.structs import replace
 
-from zactor.clients.node_states import states
+from zactor.clients.node_states import NodeRow, states
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure, Refused, UserError
 from zactor.home.folders import Home, command_name
@@ -116,7 +115,7 @@ def _serves(client: TopologyClient, node: str, idle: Collection[str]) -> bool:
     return 2 * down < (client.topology.nodes[node].sharding or Sharding()).copies
 
 
-def _idle(rows: list[dict[str, Any]]) -> dict[str, str]:
+def _idle(rows: list[NodeRow]) -> dict[str, str]:
     """Return the state of each node that cannot answer now, by name. A failed start leaves stored state unchanged."""
     return {row["node"]: row["state"] for row in rows if row["state"] in ("gone", "restarting", "away")}
 
@@ -149,7 +148,7 @@ class StateTrial:
         client: TopologyClient,
         home: Home,
         topology: Topology,
-        rows: list[dict[str, Any]],
+        rows: list[NodeRow],
         timeout_s: float,
         shard_s: float,
     ) -> None:

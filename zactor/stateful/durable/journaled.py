@@ -18,6 +18,7 @@ from zactor.context import Later
 from zactor.errors import ActorStopped, Failure, Unhandled, UserError
 from zactor.kernel.asking.numbered import direct_numbering
 from zactor.kernel.cell import FAILURES, Cell, Mail, Wait, sender_name
+from zactor.kernel.reports import DurableReport
 from zactor.message import Message, Opaque, Ref, encode
 from zactor.stateful.durable.attributes import Attributes
 from zactor.stateful.durable.context import DurableContext, NoRoom, Outcome, refusal_of_an_export
@@ -266,7 +267,7 @@ class JournaledActor(DurableContext):
         return bool(self.shell.commits.turns)
 
     # --- for `ps` and for recordings
-    def about(self) -> dict[str, object]:
+    def about(self) -> DurableReport:
         """Return the number of parked messages, and the reasons why records or told messages wait."""
         troubles = [self._store.trouble] if self._store.trouble else []
         if self.cell.state != "ready":

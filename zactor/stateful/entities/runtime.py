@@ -33,6 +33,7 @@ from zactor.kernel.asking.numbered import routed_numbering
 from zactor.kernel.cell import Cell, Mail, Published, Wait, sender_name
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.queries import inspection
+from zactor.kernel.reports import DurableReport, EntityCounts
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, Ref, decoder
 from zactor.plugins import registry
@@ -508,12 +509,12 @@ class EntityRuntime:
                 found["cannot_start"] = self.cell.last_error or ""
         return found | limit_warnings(self.cell) | hold_warnings(self.cell)
 
-    def about(self) -> dict[str, object]:
+    def about(self) -> DurableReport:
         """Return the counts and troubles of the shards, for `zactor ps`."""
         shards = self._loaded()
         troubles = [each.store.trouble for each in shards if each.store.trouble][:1]
         troubles += [trouble for shard in shards for trouble in shard.shell.delivery.troubles()][:3]
-        counts = {
+        counts: EntityCounts = {
             "shards": len(self.shards),
             "active": len(self.active),
             "stored": sum(each.stored.total for each in shards),
@@ -521,7 +522,8 @@ class EntityRuntime:
         if self.has_runs:
             counts["waiting"] = sum(each.waiting.total for each in shards)
         parked = sum(len(each.shell.parked.numbers) for each in shards)
-        about = {"set_aside": parked, "troubles": troubles, "entities": counts, **limit_counts(self.shown_actor())}
+        about: DurableReport = {"set_aside": parked, "troubles": troubles, "entities": counts}
+        about |= limit_counts(self.shown_actor())
         if schedules := [each for shard in shards if shard.schedules for each in shard.schedules.about()]:
             about["schedules"] = schedules
         return about

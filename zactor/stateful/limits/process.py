@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from zactor.actor import Actor, describe
 from zactor.kernel.cell import Cell
 from zactor.kernel.interface import RuntimeKernel
+from zactor.kernel.reports import DurableReport
 from zactor.message import Ref
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.limits.background import background_of
@@ -118,13 +119,16 @@ def limit_warnings(cell: Cell) -> dict[str, str]:
     return found
 
 
-def limit_counts(actor: Actor | None) -> dict[str, object]:
+def limit_counts(actor: Actor | None) -> DurableReport:
     """Return the part of `ps` with the permits, waiters and pauses of a limit, or nothing for another actor."""
     if actor is None or ExchangePermits not in actor._handlers:
         return {}
     limit: Any = actor
     pauses = limit.shown_pauses()
-    return {"limit": limit.limit_counts(), **({"pauses": pauses} if pauses else {})}
+    report: DurableReport = {"limit": limit.limit_counts()}
+    if pauses:
+        report["pauses"] = pauses
+    return report
 
 
 def permits_wait(actor: Actor, message: PermitsWait) -> None:

@@ -28,6 +28,7 @@ from zactor.jobs.cron import (
 )
 from zactor.kernel.addresses import channel_of, slot_of
 from zactor.kernel.cell import NOTHING
+from zactor.kernel.reports import ScheduleReport
 from zactor.message import Message, decoder
 from zactor.stateful.durable.durable_asks import wrapped
 from zactor.stateful.durable.outcomes import stored_value
@@ -181,9 +182,9 @@ class ShardSchedules:
             if not shard.cell.kernel.is_on_hold:
                 self._look_after(0, name)
 
-    def about(self) -> list[dict[str, object]]:
+    def about(self) -> list[ScheduleReport]:
         """Describe each schedule with its next time, for `zactor ps`."""
-        found: list[dict[str, object]] = []
+        found: list[ScheduleReport] = []
         for name, own in self._own.items():
             if (stored := self._stored(own)) is not None:
                 time = local_time(own.cron, stored.due_ns).isoformat()
