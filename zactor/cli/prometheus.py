@@ -13,7 +13,7 @@ import math
 import socket
 from collections.abc import Callable, Container, Coroutine, Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from zactor.cli.client import TopologyClient
 from zactor.clients.node_states import NodeRow, ProcessAnswer, reports_in, states
@@ -57,7 +57,10 @@ def exposition(
     return "\n".join(lines) + "\n"
 
 
-OF_NODES: tuple[tuple[str, str, str, Callable[[ActorReport], float]], ...] = (
+_Report = TypeVar("_Report")
+Value = Callable[[_Report], float]
+
+OF_NODES: tuple[tuple[str, str, str, Value[ActorReport]], ...] = (
     (
         "zactor_messages_handled_total",
         "counter",
@@ -75,7 +78,7 @@ OF_NODES: tuple[tuple[str, str, str, Callable[[ActorReport], float]], ...] = (
 )
 """Name, type and help of each metric of a node, and the function that reads its value from the node's inspection."""
 
-OF_PROCESSES: tuple[tuple[str, str, str, Callable[[ProcessInspection], float]], ...] = (
+OF_PROCESSES: tuple[tuple[str, str, str, Value[ProcessInspection]], ...] = (
     ("zactor_messages_sent_total", "counter", "Messages sent by a process.", lambda about: about["books"]["sent"]),
     (
         "zactor_messages_received_total",
@@ -99,7 +102,7 @@ OF_PROCESSES: tuple[tuple[str, str, str, Callable[[ProcessInspection], float]], 
 )
 """The metrics of a process, in the form of `OF_NODES`."""
 
-OF_SHARDS: tuple[tuple[str, str, Callable[[NodeRow], float]], ...] = (
+OF_SHARDS: tuple[tuple[str, str, Value[NodeRow]], ...] = (
     ("zactor_shards_led", "Shards that a process of a node leads.", lambda row: row["entities"]["shards"]),
     ("zactor_entities_active", "Entities in the memory of a process.", lambda row: row["entities"]["active"]),
     ("zactor_entities_stored", "Entities in the shards that a process leads.", lambda row: row["entities"]["stored"]),
@@ -108,7 +111,7 @@ OF_SHARDS: tuple[tuple[str, str, Callable[[NodeRow], float]], ...] = (
 )
 """The gauges of each process of a node with keys or copies. No metric has the key of an entity."""
 
-OF_LIMITS: tuple[tuple[str, str, Callable[[LimitCounts], float]], ...] = (
+OF_LIMITS: tuple[tuple[str, str, Value[LimitCounts]], ...] = (
     ("zactor_limit_permits", "Permits of a limit that attempts have.", lambda counts: counts["permits"]),
     ("zactor_limit_waiting", "Steps that wait for a permit of a limit.", lambda counts: counts["waiting"]),
     ("zactor_limit_keys", "Keys that a limit remembers.", lambda counts: counts["keys"]),
