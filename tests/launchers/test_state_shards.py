@@ -19,7 +19,7 @@ from zactor.errors import UserError
 from zactor.launchers.state import custodian, files
 from zactor.launchers.state.memory import forget
 from zactor.launchers.state.plan import StateRefused
-from zactor.live.sharded_state import check_sharding
+from zactor.live.state_folders import check_sharding
 from zactor.plugins import registry
 from zactor.stateful.durable import homefiles
 from zactor.stateful.entities import shard_files

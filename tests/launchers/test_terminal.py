@@ -21,8 +21,8 @@ from zactor import Actor
 from zactor.launchers.terminal import node_output, tails, writer
 from zactor.launchers.terminal.tails import BURST_LINES, LineAllowance, LogTail
 from zactor.launchers.terminal.writer import TerminalWriter
-from zactor.live.authors import BOTH, SHIPPED, USER, author_of, is_called_by_user
 from zactor.live.logs import USER_MARK, Lines
+from zactor.live.world import BOTH, SHIPPED, USER, author_of, is_called_by_user
 from zactor.system import libc
 from zactor.system.folder_watch import FolderWatch
 from zactor.system.support import IS_LINUX

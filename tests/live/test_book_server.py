@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import msgspec
 
 from zactor.kernel.connections.rights import Rights
@@ -61,14 +59,12 @@ def test_only_a_client_with_a_key_gets_the_book_and_each_version_once_it_could_b
     sent: list[int | None] = []
     has_room = True
 
-    def send(_source: str, _lane: int, frame: bytes, _blobs: object) -> bool:
+    def send(_source: str, frame: bytes) -> bool:
         if has_room:
             sent.append(msgspec.json.decode(frame, type=Book).version if frame else None)
         return has_room
 
-    server = BookServer(
-        SimpleNamespace(hooks=SimpleNamespace(), sockets=SimpleNamespace(rights_of=keys.get), send=send)
-    )
+    server = BookServer(keys.get, send)
     server.use(BOOK)
     assert [server.answer(source) for source in ("@stranger", "@ada", "@ada")] == [False, True, True]
 

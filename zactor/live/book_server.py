@@ -6,32 +6,30 @@ connection. The client repeats the query to check the connection; the answer is 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import msgspec
 
 from zactor.kernel.connections.rights import Rights
-from zactor.kernel.formats.wire import CONTROL
-
-if TYPE_CHECKING:
-    from zactor.live.book import Book
-    from zactor.live.world import LiveWorld
+from zactor.live.book import Book
 
 
 class BookServer:
-    """Answers the queries for the book that reach one process, and sends each newer book to the same clients."""
+    """Answers the queries for the book that reach one process, and sends each newer book to the same clients.
 
-    def __init__(self, world: LiveWorld) -> None:
-        self._world = world
+    `rights_of` returns the rights of a connection with a client key. `send` returns whether a frame has left.
+    """
+
+    def __init__(self, rights_of: Callable[[str], Rights | None], send: Callable[[str, bytes], bool]) -> None:
+        self._rights_of = rights_of
+        self._send = send
         self._book: Book | None = None
         self._askers: dict[str, int] = {}  # by connection: the version that the client has
         self._excerpts: dict[Rights, bytes] = {}  # of the present book
-        world.hooks.rights_of = world.sockets.rights_of
-        world.hooks.tell_book = self.answer
 
     def answer(self, source: str) -> bool:
         """Send the address book to a client with a key file, now and at each change. Return False for other senders."""
-        if self._world.sockets.rights_of(source) is None:
+        if self._rights_of(source) is None:
             return False
         self._tell(source, self._askers.setdefault(source, -1))
         return True
@@ -44,7 +42,7 @@ class BookServer:
             self._tell(source, version)
 
     def _tell(self, source: str, version: int) -> None:
-        rights = self._world.sockets.rights_of(source)
+        rights = self._rights_of(source)
         book = self._book
         if rights is None:  # the connection has ended
             del self._askers[source]
@@ -52,7 +50,7 @@ class BookServer:
             if rights not in self._excerpts:
                 self._excerpts[rights] = msgspec.json.encode(excerpt(book, rights))
             news = self._excerpts[rights] if version < book.version else b""
-            if self._world.send(source, CONTROL, news, []):
+            if self._send(source, news):
                 self._askers[source] = book.version
 
 

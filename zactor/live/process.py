@@ -36,9 +36,8 @@ from zactor.live.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
 from zactor.live.net import addresses
 from zactor.live.recordings import ProcessRecording
 from zactor.live.rehearsal import is_rehearsal
-from zactor.live.sharded_state import check_sharding
 from zactor.live.stamps import Expected, StateMissing
-from zactor.live.state_folders import StateFolders
+from zactor.live.state_folders import StateFolders, check_sharding
 from zactor.live.watchdog import LoopWatchdog
 from zactor.live.world import LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX

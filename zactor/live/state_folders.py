@@ -5,16 +5,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
+from zactor.errors import UserError
 from zactor.live.assignment import Assignment, ProcessReport
 from zactor.live.stamps import Stamped, Stamps
-from zactor.live.statenote import check_note, inherit, prepare_folder
+from zactor.live.statenote import check_note, inherit, prepare_folder, read_note
 from zactor.storage.atomic import make_folders
+from zactor.storage.durable_states import homes_in
 from zactor.storage.statefolder import DURABLE, durable_folder
 from zactor.topology.model import Instance
-from zactor.topology.statekinds import state_kind
+from zactor.topology.statekinds import misfit, state_kind
 
 
 class StateFolders:
@@ -82,3 +84,27 @@ class StateFolders:
             return
         with contextlib.suppress(RuntimeError):  # the loop is closed: the process ends
             self._loop.call_soon_threadsafe(self._report_stamp, stamped)
+
+
+def check_sharding(state: Path, instance: Instance) -> None:
+    """Raise `UserError` if a node would start empty beside its state, or with files that it cannot use.
+
+    `up` refuses such a change before anything stops. This check is for processes that were started in another way.
+    """
+    if not (instance.sharding or instance.durable):
+        return
+    for stored in _stored_kinds(state, instance):
+        if because := misfit(instance.node, stored, instance):
+            raise UserError(f"{because}; or start empty: zactor up --discard-state {instance.node}")
+
+
+def _stored_kinds(state: Path, instance: Instance) -> Iterator[str]:
+    names = [instance.name]
+    if instance.name in (instance.node, f"{instance.node}/0"):
+        names = [instance.node, f"{instance.node}/0"]
+    for name in names:
+        if (note := read_note(state / name)) is not None and (name == instance.name or note.kind[:1] == "@"):
+            yield note.kind
+    if instance.sharding:
+        homes = homes_in(state)
+        yield from (DURABLE for name in names if name in homes)

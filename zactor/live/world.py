@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import random
 import sys
@@ -12,6 +13,7 @@ import time
 import zlib
 from collections.abc import Callable
 from pathlib import Path
+from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from zactor.clocks import hlc
@@ -19,10 +21,10 @@ from zactor.kernel.actors.timing import time_handlers
 from zactor.kernel.connections.link import large_unsent_bytes
 from zactor.kernel.delivery.deferring import ReadersBehind
 from zactor.kernel.delivery.peers import ProcessEntry
+from zactor.kernel.formats.wire import CONTROL
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
 from zactor.live import stdout
-from zactor.live.authors import BOTH, SHIPPED, USER, author_of, is_called_by_user
 from zactor.live.book import PEER_TIMEOUT_NS as PEER_TIMEOUT_NS
 from zactor.live.book import Book as Book
 from zactor.live.book import BookEntry as BookEntry
@@ -32,6 +34,7 @@ from zactor.live.logs import USER_MARK, Lines
 from zactor.live.net.sockets import Sockets
 from zactor.live.rawclock import clocks, raw_ns
 from zactor.live.shared_memory import SWITCH, LiveSharedMemory
+from zactor.plugins import shipped
 from zactor.system.machine import steady_clock_id
 from zactor.system.support import IS_LINUX
 from zactor.values.event_names import BY_USER
@@ -156,7 +159,10 @@ class LiveWorld:
             )
             self.sockets.take_descriptor = self._shared_memory.borrowed.add
         self.hooks.shared_memory = self._shared_memory
-        self._book_server = BookServer(self)
+        # A fault replaces `send`, so it is looked up for each frame.
+        self._book_server = BookServer(self.sockets.rights_of, lambda to, frame: self.send(to, CONTROL, frame, []))
+        self.hooks.rights_of = self.sockets.rights_of
+        self.hooks.tell_book = self._book_server.answer
         self.hooks.crowded = self.sockets.crowded
         self.sockets.refused = self.kernel.peers.mend
         self._ports: Ports | None = None
@@ -397,3 +403,31 @@ class LiveWorld:
             self._lines.flush()  # before the acknowledgements of this pass tell senders that their messages are here
         if not kernel.armed:
             self._lines.flush()
+
+
+# --- whether a user's code or a shipped system has written an event of `self.log`
+USER = "user"
+SHIPPED = "shipped"
+BOTH = "both"
+
+_ZACTOR = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_SYSTEMS = (shipped.FOLDER + os.sep, os.path.join(_ZACTOR, "replication", ""))
+
+
+@functools.lru_cache(4096)
+def author_of(kind: type) -> str:
+    """Return who has written the class of an actor. `BOTH` means a user's subclass of a shipped system."""
+    files = [getattr(sys.modules.get(each.__module__), "__file__", None) or "" for each in kind.__mro__]
+    if files[0].startswith((_ZACTOR, *_SYSTEMS)):
+        return SHIPPED
+    return BOTH if any(file.startswith(_SYSTEMS) for file in files) else USER
+
+
+def is_called_by_user() -> bool:
+    """Return whether the nearest caller outside of zactor's own machinery is a user's code, and no shipped system."""
+    frame: FrameType | None = sys._getframe()
+    while frame is not None and not frame.f_code.co_filename.startswith(_SYSTEMS):
+        if not frame.f_code.co_filename.startswith(_ZACTOR):
+            return True
+        frame = frame.f_back
+    return False

@@ -8,6 +8,7 @@ is ready. All time passes in `Stage._advance`.
 from __future__ import annotations
 
 import gc
+import warnings
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
@@ -33,7 +34,6 @@ from zactor.sim.launcher import fill
 from zactor.testing.argument_names import also_named
 from zactor.testing.client_calls import ClientCalls
 from zactor.testing.probe import Answer, Listener, Probe, StageStream, name_of
-from zactor.testing.settings import stage_settings
 from zactor.testing.stateful_nodes import staged_entities
 from zactor.testing.story import StageStory
 from zactor.testing.unasked import FailureKind, UnaskedFailures
@@ -42,7 +42,10 @@ from zactor.topics import Interest, Interests
 from zactor.topology.model import Instance, Process
 from zactor.topology.read import load
 from zactor.units import TimeSpan, to_ns, to_seconds
+from zactor.values.comparing import fits
 from zactor.values.event_names import LoggedFields
+from zactor.values.text import join
+from zactor.values.words import WrongValueError, typed
 
 if TYPE_CHECKING:
     from zactor import IdempotencyKey
@@ -592,3 +595,34 @@ def in_virtual_time() -> Stage:
 def _names(given: Any) -> Any:
     """Return the name, or the tuple of names, for a link that was given as names, refs or probes."""
     return tuple(map(name_of, given)) if isinstance(given, (list, tuple)) else name_of(given)
+
+
+def stage_settings(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
+    """Convert the settings for `Stage.add` as a topology does: `"30d"` becomes a `Duration`. Raises TypeError.
+
+    An object that no file could hold stays as it is, so a test can give a `timedelta`, a model or a fake.
+    """
+    settings = describe(kind).settings
+    converted = dict(given)
+    for name, value in given.items():
+        if value is None or not _is_written(value):
+            continue
+        tolerated: list[WrongValueError] = []
+        try:
+            converted[name] = typed(value, settings[name].type, is_code=True, tolerated=tolerated)
+        except WrongValueError as error:
+            is_whole = isinstance(value, float) and value.is_integer() and fits(settings[name].type, int(value))
+            if not (is_whole or fits(settings[name].type, value)):  # Python has written `1e9` for a whole number
+                raise TypeError(f"{kind.__name__}: the setting {join(name, *error.path)}: {error}") from None
+        for each in tolerated:
+            warnings.warn(f"{kind.__name__}: the setting {join(name, *each.path)}: {each.as_warning()}", stacklevel=3)
+    return converted
+
+
+def _is_written(value: Any) -> bool:
+    """Return whether a value has only the types of YAML."""
+    if value.__class__ is list:
+        return all(map(_is_written, value))
+    if value.__class__ is dict:
+        return all(map(_is_written, (*value, *value.values())))
+    return value is None or value.__class__ in (str, int, float, bool)
