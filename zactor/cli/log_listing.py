@@ -29,6 +29,7 @@ from zactor.replication.log_comparison import (
     first_difference,
 )
 from zactor.replication.log_pages import PAGE_ENTRIES_MAX, ListedEntry
+from zactor.values.phrases import cut_after
 
 BEFORE = 2
 """The number of equal entries that are shown before the first difference."""
@@ -209,5 +210,5 @@ def _rows(algorithm: LogAlgorithm, each: ComparedEntry, machine: MachineShapes) 
     time = datetime.fromtimestamp(time_ns / 1e9).isoformat(" ", "milliseconds") if time_ns else "-"
     states = [algorithm.word(state) for state in each.states.values()]
     for text in map(text_of_value, commands):
-        short = text if len(text) <= COMMAND_LENGTH_MAX else f"{text[:COMMAND_LENGTH_MAX]}..."
+        short = cut_after(text, COMMAND_LENGTH_MAX)
         yield each.entry.index, _term(each.entry), time, *states, short

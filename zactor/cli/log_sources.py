@@ -69,8 +69,9 @@ def group_of(instances: Sequence[Instance], kinds: Collection[str], node: str | 
     groups: list[set[str]] = []
     for name, peer in peers.items():
         linked = {name} | {each for names in peer.links.values() for each in names if each in peers}
-        joined = linked.union(*(group for group in groups if group & linked))
-        groups = [*(group for group in groups if not group & linked), joined]
+        touching = [group for group in groups if group & linked]
+        groups = [group for group in groups if not group & linked]
+        groups.append(linked.union(*touching))
     nodes = sorted({peer.node for peer in peers.values()})
     if node is not None:
         groups = [group for group in groups if any(node in (name, peers[name].node) for name in group)]

@@ -108,7 +108,8 @@ def table(rows: Sequence[str], width: int) -> Iterator[str]:
     """Yield the lines of a Markdown table, with its cells wrapped so that the table fits the width."""
     if not rows:
         return
-    cells = [[_cell(cell) for cell in _CELLS.split(row.strip())[1:-1]] for row in rows if not set(row) <= set("|- :")]
+    text_rows = [row.strip() for row in rows if not set(row) <= set("|- :")]  # without the rule below the titles
+    cells = [[_cell(cell) for cell in _CELLS.split(row)[1:-1]] for row in text_rows]
     widths = widths_for([max(map(len, column)) for column in zip(*cells, strict=True)], width)
     for number, row in enumerate(cells):
         parts = [

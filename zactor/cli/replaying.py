@@ -145,9 +145,9 @@ def recordings_with(where: Path, node: str, *, is_group: bool = False) -> Iterat
             foreign.append(problem)
             continue
         known |= nodes
-        if any(node == name or node.startswith(name + "/") for name in nodes) or (
-            is_group and any(name.startswith(node + "/") for name in nodes)
-        ):
+        has_it_or_parent = any(node == name or node.startswith(name + "/") for name in nodes)
+        has_replica = is_group and any(name.startswith(node + "/") for name in nodes)
+        if has_it_or_parent or has_replica:
             found = True
             yield read(path)
     if not known and foreign:

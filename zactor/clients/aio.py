@@ -544,9 +544,9 @@ class AsyncClient(AsyncRunCalls):
         Raises UserError if no node matches.
         """
         known = self.book.nodes
-        found = [
-            name for name in known if nodes is None or fnmatch.fnmatchcase(name, nodes) or _is_replica(name, nodes)
-        ]
+        found = list(known)
+        if nodes is not None:
+            found = [name for name in known if fnmatch.fnmatchcase(name, nodes) or _is_replica(name, nodes)]
         if not found:
             raise UserError(f"no node is like {nodes!r}; the nodes are {', '.join(sorted(known))}")
         return found

@@ -47,9 +47,8 @@ class ClientTransport:
     def ask(self, message: Message[Any], timeout_ns: int, ended: Ended) -> Callable[[], object]:
         """Send a task, and return the function that cancels it."""
         connection = self._client._fresh_connection()
-        if (
-            self._is_routed or self._node in connection.durable
-        ):  # such an ask needs a session, which also repeats the ask
+        # Such an ask needs a session, which also repeats the ask.
+        if self._is_routed or self._node in connection.durable:
             future = asyncio.ensure_future(self._variables.run(self._client.ask, self._node, message, timeout_ns / 1e9))
             future.add_done_callback(partial(_session_ended, connection.cell, ended))
             return future.cancel

@@ -67,7 +67,7 @@ class NodeWatches:
 
         def on_freed(_watch: object) -> None:  # the collector may call this in any thread
             with contextlib.suppress(RuntimeError):  # the loop is closed, and so is the client
-                loop.call_soon_threadsafe(self._alive, node)
+                loop.call_soon_threadsafe(self._prune, node)
 
         watch = AsyncWatch()
         self.by_node.setdefault(node, []).append(weakref.ref(watch, on_freed))
@@ -75,21 +75,21 @@ class NodeWatches:
 
     def nodes(self) -> list[str]:
         """Return the nodes that the program still watches. Call `unwatch` for nodes whose watches were all freed."""
-        return [node for node in list(self.by_node) if self._alive(node)]
+        return [node for node in list(self.by_node) if self._prune(node)]
 
     def notify(self, notice: Down | Up) -> None:
         """Pass a notice to each watch of its node."""
-        for watch in self._alive(notice.ref.name):
+        for watch in self._prune(notice.ref.name):
             watch._hear(notice)
 
     def end_all(self) -> None:
         """End the loop over each watch, after its unread notices."""
         for node in list(self.by_node):
-            for watch in self._alive(node):
+            for watch in self._prune(node):
                 watch._end()
 
-    def _alive(self, node: str) -> list[AsyncWatch]:
-        """Return the watches of a node, and forget the freed ones. Stop watching the node if none is left."""
+    def _prune(self, node: str) -> list[AsyncWatch]:
+        """Forget the freed watches of a node, and return the others. Stop watching the node if none is left."""
         held = [(ref, watch) for ref in self.by_node.get(node, ()) if (watch := ref()) is not None]
         if held:
             self.by_node[node] = [ref for ref, _ in held]

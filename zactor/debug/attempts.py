@@ -47,7 +47,8 @@ def _merge(hop: Hop, attempts: list[Hop], causes: Container[int]) -> None:
     last = attempts[-1]
     with_effects = [each for each in reversed(attempts) if each.id in causes]
     answered = [each for each in attempts if each.answered_ns is not None and not each.failure]
-    handled, *_ = *with_effects, *answered, last
+    # The entity has handled the last attempt with effects. Without effects, a good answer is the best sign.
+    handled = (with_effects or answered or [last])[0]
     hop.attempts = len(attempts)
     hop.body = first.body
     hop.mark = first.mark

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.debug.envelopes import NamedValue, ShownField
-from zactor.debug.plain import arms_of, decoded, decoded_layout
+from zactor.debug.plain import arms_of, decoded, decoded_layout, item_layout
 from zactor.recording.machines import BodyShape, MachineShapes
 from zactor.recording.values import LostValue
 from zactor.values.secret import hidden
@@ -64,7 +64,7 @@ def _named(value: Any, layout: Any, shape: BodyShape) -> Any:
         if name in shape.enclosing:
             return NamedValue(name, {field.name: opened(field.value, shape) for field in fields})
         return NamedValue(name, {field.name: _named(field.value, field.layout, shape) for field in fields})
-    inner = next((arm[-1] for arm in arms if arm[0] in ("many", "dict")), None)
+    inner = item_layout(arms)
     if isinstance(value, dict):
         return {key: _named(each, inner, shape) for key, each in value.items()}
     return [_named(each, inner, shape) for each in value]
@@ -78,7 +78,7 @@ def _fields_of(value: list[Any] | dict[Any, Any], layout: Any, shape: BodyShape)
     tag = shape.tags.get(name)
     types = {field: inner for field, inner, *_ in fields}
     if isinstance(value, list):
-        tags = value[: tag is not None]
+        tags = [] if tag is None else value[:1]
         if len(value) > len(tags) + len(types):
             return None
         given = dict(zip(types, value[len(tags) :], strict=False))

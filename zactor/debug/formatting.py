@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.debug.commands import COMMAND_FORMS, NO_MACHINE, opened_answer
 from zactor.debug.envelopes import EnclosedMessage, NamedValue, ShownField, form_of
-from zactor.debug.plain import arms_of
+from zactor.debug.plain import arms_of, item_layout
 from zactor.debug.plain import decoded as decoded
 from zactor.debug.plain import decoded_layout as decoded_layout
 from zactor.debug.plain import stored_for_people as stored_for_people
@@ -27,6 +27,7 @@ from zactor.recording.handlers import Handling
 from zactor.recording.machines import MachineShapes
 from zactor.recording.scan import RecordingFacts
 from zactor.recording.values import LostValue
+from zactor.values.phrases import cut_after
 from zactor.values.secret import BLANK, hidden, hidden_in_bytes
 
 LENGTH_MAX = 2_000
@@ -245,7 +246,7 @@ def _value(value: Any, layout: Any) -> Any:
             return {name: _value(each, inner) for name, each, inner in fields}
         if arm[0] == "tuple" and len(arm[1]) == len(value):
             return [_value(each, inner) for each, inner in zip(value, arm[1], strict=True)]
-    inner = next((arm[-1] for arm in arms if arm[0] in ("many", "dict")), None)
+    inner = item_layout(arms)
     if isinstance(value, dict):
         return {hidden(key): _value(each, inner) for key, each in value.items()}
     return [_value(each, inner) for each in value]
@@ -255,9 +256,11 @@ def _paths(layout: Any, above: str = "") -> Iterator[str]:
     for arm in arms_of(layout):
         if arm[0] == "many":
             yield from _paths(arm[-1], above)
-        for name, inner, *_ in arm[2] if arm[0] in ("array", "object") else ():
-            yield f"{above}{name}"
-            yield from _paths(inner, f"{above}{name}.")
+        elif arm[0] in ("array", "object"):
+            _sort, _class_name, fields, *_ = arm
+            for name, inner, *_ in fields:
+                yield f"{above}{name}"
+                yield from _paths(inner, f"{above}{name}.")
 
 
 def _safe_text(value: Any, layout: Any) -> str:
@@ -273,7 +276,8 @@ def _text(value: Any, layout: Any) -> str:
         return str(value)
     if kind is str:
         text = hidden(value)
-        text = BLANK if text == BLANK != value else _quoted(text)
+        is_all_secret = text == BLANK and value != BLANK
+        text = BLANK if is_all_secret else _quoted(text)
     elif kind is bytes:
         text = "(bulk)" if layout == "Bulk" else repr(hidden_in_bytes(value[:LENGTH_MAX]))
     elif kind is NamedValue:
@@ -284,7 +288,7 @@ def _text(value: Any, layout: Any) -> str:
         text = f"(not recorded: {value.because})"
     else:
         text = _quoted(value) if value is None or kind is bool else str(value)
-    return text if len(text) <= LENGTH_MAX else f"{text[:LENGTH_MAX]}..."
+    return cut_after(text, LENGTH_MAX)
 
 
 def _parts(value: Any, layout: Any) -> str:
@@ -292,7 +296,7 @@ def _parts(value: Any, layout: Any) -> str:
     fitting = [(arm[1], named) for arm in arms if (named := _named(value, arm)) is not None]
     if len(fitting) == 1:
         return call_of(*fitting[0])
-    inner = next((arm[-1] for arm in arms if arm[0] in ("many", "dict")), None)
+    inner = item_layout(arms)
     items = list(value)[: LENGTH_MAX // 2]
     if isinstance(value, dict):
         return f"{{{', '.join(f'{_text(key, None)}: {_text(value[key], inner)}' for key in items)}}}"

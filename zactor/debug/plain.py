@@ -45,3 +45,8 @@ def arms_of(layout: Any) -> list[Any]:
         return []
     arms = layout[1] if layout[0] == "union" else [layout]
     return [arm for arm in arms if arm.__class__ is list]
+
+
+def item_layout(arms: list[Any]) -> Any:
+    """Return the layout of the items of a list, or of the values of a dict. Return None if no arm is of this sort."""
+    return next((arm[-1] for arm in arms if arm[0] in ("many", "dict")), None)

@@ -316,9 +316,10 @@ class Replay:
     # --- damage in the recording
     def _is_in_doubt(self) -> bool:
         """Return whether the recording is damaged at or before the current turn."""
-        doubts = self._story.doubts
-        turn = self._turn
-        return bool(doubts) and (turn is None or not any(turn is each for each in self._story.turns[: doubts[0].turn]))
+        if not self._story.doubts:
+            return False
+        sure_turns = self._story.turns[: self._story.doubts[0].turn]
+        return not any(self._turn is each for each in sure_turns)
 
     def _missed(self, replayed: str) -> Differs:
         """Return the `Differs` error for an input that is damaged in the recording, so that the replay cannot go on."""
@@ -364,15 +365,22 @@ class Replay:
         cell = self._cell
         kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns = turn.when
         self._world.time_ns = kernel.now_ns
-        self._answers = {each: deque(values for kind, values in turn.inputs if kind == each) for each in ANSWERS}
-        self._answers["clock"] = deque(value for values in self._answers["clock"] for value in values)
-        inputs = [(kind, values) for kind, values in turn.inputs if kind not in ANSWERS]
+        self._answers = {tag: deque() for tag in ANSWERS}
+        inputs = []
+        for tag, values in turn.inputs:
+            if tag == "clock":  # successive readings share an entry
+                self._answers[tag].extend(values)
+            elif tag in ANSWERS:
+                self._answers[tag].append(values)
+            else:
+                inputs.append((tag, values))
         what, values = inputs[0] if inputs else ("", [])
         self._inputs += len(inputs) + len(turn.mail)
         if cell.state == "stopped" and what != "boot":
             return  # the actor's own failure in the previous turn has stopped it
         if what == "boot":
-            self._boot(values[3])
+            _module, _class_name, _generation, given, *_ = values
+            self._boot(given)
         elif what == "stop":
             kernel.life.stop_now(cell, values[0])
         elif what == "child":

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from zactor.debug.hops import effects_by_cause
 from zactor.debug.runlog import Event, RunLog
@@ -29,8 +30,10 @@ class RequestMessages:
         traces = Traces(recordings) if recordings else None
         with RunLog(folder) as log:
             mentions = log.read(is_last=True, may_fit=_naming(self._id))
-            logged = next((root for event in mentions for *ids, root in _links(event) if number in (*ids, root)), 0)
-        root = logged or (traces and traces.root_of(number))
+            links = (link for event in mentions for link in _links(event))
+            root = next((link.root for link in links if number in link), None)
+        if not root and traces is not None:
+            root = traces.root_of(number)
         if not root:
             raise UserError(
                 f"--trace {self._id}: there is no such message in {folder.name}; `logs --json` and `trace` show ids"
@@ -41,7 +44,7 @@ class RequestMessages:
         causes = {} if traces is None else traces.causes(root)
         with RunLog(folder) as log:
             for event in log.read(is_last=True, may_fit=_naming(self.root)):
-                causes |= {each: cause for each, cause, of in _links(event) if of == root}
+                causes |= {link.id: link.cause for link in _links(event) if link.root == root}
         self._follow(causes, number)
 
     def _follow(self, causes: dict[int, int], number: int) -> None:
@@ -82,9 +85,15 @@ def _naming(number: str) -> Callable[[bytes], bool]:
     return lambda line: quoted in line
 
 
-def _links(event: Event) -> Iterator[tuple[int, int, int]]:
+class _Link(NamedTuple):
+    id: int
+    cause: int
+    root: int
+
+
+def _links(event: Event) -> Iterator[_Link]:
     """Yield the id, cause and root of the message that an event names, or nothing if the event names no message."""
     names = ("id", "cause", "root") if own_name(event) == "dead_letter" else ("message_id", "cause", "root_id")
     with contextlib.suppress(UserError, KeyError, TypeError):  # an older event, or a user's fields
         own, cause, root = (event[name] for name in names)
-        yield parse_id(own), parse_id(cause) if cause else 0, parse_id(root)
+        yield _Link(parse_id(own), parse_id(cause) if cause else 0, parse_id(root))

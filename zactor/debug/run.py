@@ -107,7 +107,9 @@ class RunFolder:
 
         A sender outside the topology gives `PROGRAMS`.
         """
-        name = actor = actor if actor[:1] == "@" else actor.partition(":")[0]
+        if not actor.startswith("@"):
+            actor, _, _key = actor.partition(":")
+        name = actor
         while name and name not in self.nodes:
             name = name.rpartition("/")[0]
         return name or (PROGRAMS if actor[:1] in ("@", "") else actor)
@@ -175,15 +177,13 @@ class RunFolder:
     def _nodes(self, scans: list[RecordingScan]) -> dict[str, RunNode]:
         recorded = {each.name for scan in scans for each in scan.about.instances if each.record != "off"}
         nodes: dict[str, RunNode] = {}
-        for process in (
-            *self.note.processes,
-            *(SimProcessInfo(scan.head.process, scan.about.instances) for scan in scans),
-        ):
+        from_heads = [SimProcessInfo(scan.head.process, scan.about.instances) for scan in scans]
+        for process in (*self.note.processes, *from_heads):
             for each in process.instances:
-                links = each.targets()
                 is_recorded = each.name in recorded or self.note.seed is not None
-                place = (process.name, process.host, links, is_recorded)
-                nodes.setdefault(each.name, RunNode(each.name, each.node or each.name, each.kind, *place))
+                group = each.node or each.name
+                node = RunNode(each.name, group, each.kind, process.name, process.host, each.targets(), is_recorded)
+                nodes.setdefault(each.name, node)
         if silent := [name for name, node in nodes.items() if not node.is_recorded]:
             self.gaps.append(f"there is no recording of {', '.join(silent)}: only what others saw of them is shown")
         return nodes

@@ -156,10 +156,9 @@ class Traces:
         paths = self.contents.paths(name) if conditions else set()
         if paths:  # a field within a dict is not in the layout
             check_fields([each for each in conditions if "." not in each.field], paths, f"{name} has no")
-        found: Hop | None = None
-        for hop in self._last_hops(name, conditions, paths):
-            if found is None or (hop.handled_ns or hop.sent_ns or 0) >= (found.handled_ns or found.sent_ns or 0):
-                found = hop
+        hops = list(self._last_hops(name, conditions, paths))
+        # Of hops with the same time, the last one counts.
+        found = max(reversed(hops), key=lambda hop: hop.handled_ns or hop.sent_ns or 0, default=None)
         if found is None and paths:
             check_fields(conditions, paths, f"{name} has no")
         return None if found is None else found.id

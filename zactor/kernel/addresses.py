@@ -172,5 +172,6 @@ def channel_of(name: str) -> str:
 def instances_of(node: str, names: list[str]) -> list[str]:
     """Return the processes of a node among the names of all nodes, by their numbers."""
     prefix = f"{node}/"
-    found = [name for name in names if name == node or (name.startswith(prefix) and name[len(prefix) :].isdecimal())]
+    replicas = [name for name in names if name.startswith(prefix) and name.removeprefix(prefix).isdecimal()]
+    found = [node, *replicas] if node in names else replicas
     return sorted(found, key=lambda name: (len(name), name))

@@ -50,7 +50,7 @@ class Measures:
         """Add to a counter. Raises ValueError."""
         if not 0 <= by < math.inf:
             raise ValueError(f"the counter {name!r} cannot grow by {by}: expected 0 or more")
-        if name in self._counts or self._has_capacity(name, len(self._counts)):
+        if name in self._counts or self._admit(name, len(self._counts)):
             self._counts[name] = self._counts.get(name, 0.0) + float(by)
 
     def observe(self, name: str, value: float) -> None:
@@ -58,7 +58,7 @@ class Measures:
         if not math.isfinite(value):
             raise ValueError(f"{name!r} cannot observe {value}: expected a finite number")
         if name not in self._sums:
-            if not self._has_capacity(name, len(self._sums)):
+            if not self._admit(name, len(self._sums)):
                 return
             self._buckets[name] = [0] * len(BOUNDS)
             self._sums[name] = 0.0
@@ -87,7 +87,8 @@ class Measures:
         label = str(status)
         statuses[label] = statuses.get(label, 0) + 1
 
-    def _has_capacity(self, name: str, count: int) -> bool:
+    def _admit(self, name: str, count: int) -> bool:
+        """Return whether a new name fits beside `count` others, or else count the call. Raises ValueError."""
         if _NAME.fullmatch(name) is None:
             raise ValueError(
                 f"{name!r} is no name for a measure: use up to 64 letters, digits, _ and ., a letter first"

@@ -544,11 +544,11 @@ class LiveFolder:
             return partial(_raise, error)
         self._unsynced.difference_update(operation.files)
         # A name that is older than this process may not be durable either.
-        folders = {
-            folder
-            for file in operation.files
-            if (folder := _folder_of(file)) not in self._named or file in self._unnamed
-        }
+        folders = set()
+        for file in operation.files:
+            folder = _folder_of(file)
+            if folder not in self._named or file in self._unnamed:
+                folders.add(folder)
         return partial(_sync_all, handles, [self._folder_to_sync(folder) for folder in sorted(folders)])
 
     def _folder_to_sync(self, folder: str) -> Path:

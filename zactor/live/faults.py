@@ -92,8 +92,9 @@ class ProcessFaults:
         self._on = faults
         self._install()
         peers = self._world.kernel.peers
-        cut_off = [each for each in self._losers if any(self._between("cut", each, out=out) for out in (True, False))]
-        for process in [each for each in self._losers if each not in cut_off]:
+        for process in list(self._losers):
+            if self._between("cut", process, out=True) or self._between("cut", process, out=False):
+                continue
             del self._losers[process]
             peers.mend(process, f"what went to and fro was lost while {self._world.kernel.process} was cut off")
 
@@ -160,7 +161,8 @@ class ProcessFaults:
         if self._late.get(way) is not waiting:
             return  # they were dropped
         _process, is_outgoing = way
-        if waiting[0]() is False and is_outgoing:
+        has_passed = waiting[0]()
+        if has_passed is False and is_outgoing:
             self._world.loop.call_later(RETRY_S, self._do, way, waiting)  # the socket has no capacity yet
             return
         waiting.popleft()

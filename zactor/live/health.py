@@ -70,12 +70,12 @@ class HealthCheck:
         """
         kernel = self._kernel
         disk = self._disk() | self._disk_warnings.found(monotonic()) if keeping else {}
-        found = {
-            (node, name): text
-            for node in nodes
-            if node in kernel.cells
-            for name, text in ((disk if node in keeping else {}) | all_warnings(kernel.cells[node])).items()
-        }
+        found: dict[tuple[str, str], str] = {}
+        for node in nodes:
+            if node in kernel.cells:
+                of_disk = disk if node in keeping else {}
+                for name, text in (of_disk | all_warnings(kernel.cells[node])).items():
+                    found[node, name] = text
         for (node, name), looks in self._looks.items():
             if looks >= LOOKS_MIN and (node, name) not in found:
                 kernel.world.log("info", node, "warning_ended", {"warning": name})

@@ -194,10 +194,12 @@ class Lines:
 
     def _write(self, whole: bytes) -> int:
         """Append to the file, unless the disk is nearly full. Return the bytes written, and raise no write error."""
-        if self._unseen >= LOOK_BYTES and not self._has_free_space():
-            if not self._is_paused:
-                self._note_pause()
-            return 0
+        if self._unseen >= LOOK_BYTES:
+            if not self._has_free_space():
+                if not self._is_paused:
+                    self._note_pause()
+                return 0
+            self._unseen = 0
         self._is_paused = False
         done = 0
         try:
@@ -224,10 +226,7 @@ class Lines:
     def _has_free_space(self) -> bool:
         status = os.fstatvfs(self._handle)
         # Special files such as /dev/null have no free space of their own.
-        if status.f_blocks and status.f_bavail * status.f_frsize < FREE_BYTES_MIN:
-            return False
-        self._unseen = 0
-        return True
+        return not status.f_blocks or status.f_bavail * status.f_frsize >= FREE_BYTES_MIN
 
     def check_file(self) -> None:
         """Reopen the log if another program, such as logrotate, has emptied, moved or removed the file.

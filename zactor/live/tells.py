@@ -22,10 +22,12 @@ async def undelivered(world: LiveWorld, timeout_s: float) -> Counter[str]:
     loop = asyncio.get_running_loop()
     pause_s = LOOKS_S.first
     until_s = loop.time() + timeout_s
-    while (left := world.kernel.routing.tells()) and loop.time() < until_s and any(_runs(world, n) for n in left):
+    while True:
+        left = world.kernel.routing.tells()
+        if loop.time() >= until_s or not any(_runs(world, node) for node in left):
+            return left
         await asyncio.sleep(pause_s)
         pause_s = LOOKS_S.after(pause_s)
-    return left
 
 
 async def finish(world: LiveWorld, timeout_s: float, because: str) -> str:

@@ -95,11 +95,11 @@ class LoopWatchdog:
 
     def _watch(self) -> None:
         while not self._closing.wait(SIGN_EVERY_NS / 1e9):
-            if self._is_busy():
+            if self._sample():
                 asyncio.run(self._send_signs())
 
     # --- looking
-    def _is_busy(self) -> bool:
+    def _sample(self) -> bool:
         """Sample the loop's stack, and return whether the loop or a queued actor was held up since the last sample."""
         waiting = self._waiting
         self._waiting = None
@@ -152,7 +152,7 @@ class LoopWatchdog:
                     sent_ns = world.now_ns()
                     self._tell(sockets, sent_ns)
                 await asyncio.sleep(SIGN_EVERY_NS / 1e9)
-                is_busy = self._is_busy()
+                is_busy = self._sample()
         finally:
             for process in list(kernel.peers.busy.readers):
                 sockets.disconnect(process, linger_ms=0)

@@ -72,7 +72,9 @@ def attributes_of(error: BaseException) -> dict[str, Any]:
     """Return the attributes and slots of an exception, without `args`."""
     found = dict(vars(error))
     slots = [name for base in type(error).__mro__ for name in vars(base).get("__slots__", ()) if name[:2] != "__"]
-    for name in (*slots, *(("errno", "strerror", "filename", "filename2") if isinstance(error, OSError) else ())):
+    if isinstance(error, OSError):
+        slots += ["errno", "strerror", "filename", "filename2"]
+    for name in slots:
         if getattr(error, name, None) is not None:
             found[name] = getattr(error, name)
     if _is_of_pydantic(type(error)):

@@ -465,7 +465,7 @@ class Recorder:
         if self._pending_bytes * PENDING_SHARE > self._payload_max:
             self._write_pending()
 
-    def has_room_for(self, size: int) -> bool:
+    def reserve(self, size: int) -> bool:
         """Reserve `size` bytes for an entity's state, and return whether the state may be written.
 
         Only a large state in a ring is limited. It uses up the segment's room for checkpoints.
@@ -666,9 +666,11 @@ class Recorder:
         """
         actor = cell.actor
         disk = cell.disk
-        if actor is None or cell.state != "ready" or cell.tasks or cell.laters or cell.outstanding or cell.inputs:
+        if actor is None or cell.state != "ready":
             return
-        if len(cell.mailbox) > CHECKPOINT_MAIL_MAX or (disk is not None and (disk.in_flight or disk.wanted)):
+        has_open_work = cell.tasks or cell.laters or cell.outstanding or cell.inputs
+        awaits_disk = disk is not None and (disk.in_flight or disk.wanted)
+        if has_open_work or awaits_disk or len(cell.mailbox) > CHECKPOINT_MAIL_MAX:
             return
         if cell.waiting_count() > len(cell.mailbox):  # some messages wait in the queues of handlers
             return

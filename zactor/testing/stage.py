@@ -368,11 +368,12 @@ class Stage(ClientCalls):
     def _is_greeting(self) -> bool:
         """Return whether messages wait for a handshake with a reachable process, which only a timer repeats."""
         kernels = self._backend.kernels()
-        return any(
-            link.ours == "greeting" and link.outbox_messages and to in kernels and self._backend.can_talk(process, to)
-            for process, kernel in kernels.items()
-            for to, link in kernel.peers.links.items()
-        )
+        for process, kernel in kernels.items():
+            for to, link in kernel.peers.links.items():
+                is_waiting = link.ours == "greeting" and link.outbox_messages
+                if is_waiting and to in kernels and self._backend.can_talk(process, to):
+                    return True
+        return False
 
     def _advance(
         self, span_s: TimeSpan | None, enough: Callable[[], bool], first: Callable[[], None] = lambda: None

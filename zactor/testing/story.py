@@ -16,13 +16,14 @@ import msgspec
 from zactor.actor import Down, LinkChanged, Up
 from zactor.debug.shown import kind_of, own_message, text_of
 from zactor.debug.shown import unpacked as unpacked
-from zactor.kernel.addresses import WhoLeads
+from zactor.kernel.addresses import WhoLeads, place_in
 from zactor.kernel.cell import Cell, Mail, chain_of, sender_name
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.events import STAMPS
 from zactor.message import Opaque, bulk_fields
 from zactor.sim.world import Log
 from zactor.testing.stateful_nodes import staged_entities
+from zactor.values.phrases import shortened
 
 EVENTS_MAX = 40
 """The last events that a failure shows: about one screen."""
@@ -172,7 +173,7 @@ def _receiver(cell: Cell, mail: Mail) -> str:
     if cell.sharding is None or mail.ask is None:
         return cell.name
     chain = mail.ask.chain or chain_of(mail.ask)
-    key = chain[2][0] if len(chain) > 2 else ""
+    key = place_in(chain) or ""
     if not key.startswith(":"):
         return cell.name
     return cell.name.partition("/")[0] + repr(key)[1:-1][:KEY_LENGTH_MAX]
@@ -212,7 +213,7 @@ def shown(message: Any) -> str:
 
 
 def _cut(text: str) -> str:
-    return text if len(text) <= LINE_LENGTH_MAX else f"{text[: LINE_LENGTH_MAX - 3]}..."
+    return shortened(text, LINE_LENGTH_MAX)
 
 
 Story = StageStory  # the former name, which programs may import

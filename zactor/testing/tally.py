@@ -9,6 +9,8 @@ import re
 
 import pytest
 
+from zactor.values.phrases import plural
+
 PROPERTY = "zactor_faults"
 """The attribute of a test's report with two counts: faults that happened, and drawn faults that did not."""
 
@@ -41,11 +43,7 @@ class Tally:
             terminalreporter.write_sep("-", "zactor: faults")
         for test, seeds in self._tests.items():
             happened, undone = map(sum, zip(*seeds, strict=True))
-            line = f"{test}: {_counted(len(seeds), 'seed')}, {_counted(happened, 'fault')}"
+            line = f"{test}: {len(seeds)} {plural(len(seeds), 'seed')}, {happened} {plural(happened, 'fault')}"
             if undone:
                 line += f"; {undone} more drawn that never happened"
             terminalreporter.write_line(line if happened else f"{line}; FAILED: {NO_FAULT}", red=not happened)
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple, TypeAlias
 
+from zactor.values.phrases import plural
+
 LISTED_MAX = 3
 """The most failures that an error shows with their tracebacks."""
 
@@ -83,7 +85,7 @@ class UnaskedFailures:
         self._failures = []
         if not (failures and is_strict):
             return
-        lines = [f"{len(failures)} {'failure' if len(failures) == 1 else 'failures'} that no asker got (zactor_strict)"]
+        lines = [f"{len(failures)} {plural(len(failures), 'failure')} that no asker got (zactor_strict)"]
         for each in failures[:LISTED_MAX]:
             lines += [each.text, *(f"    {line}" for line in each.traceback.splitlines())]
         lines.append("if that is intended, call expect_failure(...) or allow_failures(...) of the stage")

@@ -118,11 +118,10 @@ class SimulatedBackend:
     def begun(self, names: set[str]) -> bool:
         members = self.launcher.members
         running = {name for name in names if members[name].world is not None}
-        return all(members[name].bound for name in names) and all(
-            world.started and running <= world.incarnations.keys()
-            for world in self.sim.processes.values()
-            if world.up and world.missed is None
-        )
+        if not all(members[name].bound for name in names):
+            return False
+        worlds = (world for world in self.sim.processes.values() if world.up and world.missed is None)
+        return all(world.started and running <= world.incarnations.keys() for world in worlds)
 
     def kernels(self) -> dict[str, Kernel]:
         return {name: world.kernel for name, world in self.sim.processes.items() if world.up}

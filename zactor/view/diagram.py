@@ -16,6 +16,7 @@ from zactor.debug.run import PROGRAMS, RunFolder
 from zactor.debug.trace import CAUSES_MAX
 from zactor.message import format_id
 from zactor.recording.scan import LOST, TIMER
+from zactor.values.phrases import shortened
 from zactor.values.text import harmless
 
 MESSAGES_MAX = 200
@@ -62,7 +63,7 @@ def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
 
     def add(at_ns: int, sort: str, ends: list[str], text: str, number: str = "", *, is_bad: bool = False) -> None:
         sender, target = (PROGRAMS if run.track(name) == PROGRAMS else _line(name) for name in ends)
-        text = _line(text if len(text) <= LABEL_LENGTH_MAX else f"{text[: LABEL_LENGTH_MAX - 3]}...")
+        text = _line(shortened(text, LABEL_LENGTH_MAX))
         steps.append(DiagramStep(at_ns, run.clock(at_ns), sort, sender, target, text, number, is_bad))
 
     for row in sorted(rows):

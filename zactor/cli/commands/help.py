@@ -282,7 +282,7 @@ def mentions(word: str, sections: list[tuple[str, Section]]) -> list[str]:
     rows = []
     for page, section in sections:
         for place, lines in enumerate(parted(section.own)):
-            line = next((text for each in lines if pattern.search(text := unlinked(each))), None)
+            line = next(filter(pattern.search, map(unlinked, lines)), None)
             if line is not None:
                 short = textwrap.shorten(line.strip("|# ").replace("|", "-"), LINE_LENGTH_MAX, placeholder=" ...")
                 rows.append((place, f"| {page} | {section.title} | {short} |"))

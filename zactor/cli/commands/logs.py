@@ -39,6 +39,7 @@ from zactor.home.folders import Home, command_name
 from zactor.kernel.events import LEVELS
 from zactor.message import parse_id
 from zactor.tracing.w3c import trace_id_in
+from zactor.values.phrases import plural
 from zactor.values.text import did_you_mean
 
 app = typer.Typer()
@@ -262,7 +263,7 @@ class _TraceFilter:
     def say_what_is_left(self) -> None:
         if self._beside:
             root = self._request.root
-            events = "event" if self._beside == 1 else "events"
+            events = plural(self._beside, "event")
             say(f"it belongs to {root}, which has {self._beside:,} more {events}: {command_name()} logs --trace {root}")
 
 

@@ -35,6 +35,7 @@ from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.recording.values import LostValue
 from zactor.tracing.w3c import trace_id_in
+from zactor.values.phrases import cut_after
 from zactor.values.text import did_you_mean, harmless, word
 
 app = typer.Typer()
@@ -234,7 +235,8 @@ def _row(hop: Hop, depth: int, contents: Contents) -> dict[str, Any]:
 
 
 def _show(top: Hop, number: int, contents: Contents) -> None:
-    began_ns = next((time_ns for _, hop in _walk(top) if (time_ns := hop.sent_ns or hop.handled_ns)), None)
+    times_ns = (hop.sent_ns or hop.handled_ns for _, hop in _walk(top))
+    began_ns = next(filter(None, times_ns), None)
     rows: list[tuple[str, ...]] = []
     folded = rows_of(top, number)
     for depth, hop, times, skipped in folded[:SHOWN_MAX]:
@@ -307,4 +309,4 @@ def _text(hop: Hop, contents: Contents) -> str:
         return name
     fields = contents.fields(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
     text = ", ".join(f"{field}={value}" for field, value in fields.items())
-    return f"{name}({text if len(text) <= BODY_LENGTH_MAX else f'{text[:BODY_LENGTH_MAX]}...'})"
+    return f"{name}({cut_after(text, BODY_LENGTH_MAX)})"

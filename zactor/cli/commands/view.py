@@ -20,6 +20,7 @@ from zactor.cli.run_args import need_numpy, place_of, times_of, write_pieces
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home, command_name
 from zactor.system.machine import has_screen
+from zactor.values.phrases import counted
 from zactor.view.pages import PageReader, runs_page
 
 if TYPE_CHECKING:
@@ -61,7 +62,7 @@ def view(
         say(gap)
     write_pieces(document(parts), html)
     count = len(parts.rows)
-    sys.stderr.write(f"{html}: {count:,} {'message' if count == 1 else 'messages'}\n")
+    sys.stderr.write(f"{html}: {counted(count, 'message')}\n")
     return OK
 
 

@@ -178,6 +178,7 @@ def _named(fields: Fields, processors: Iterable[Processor]) -> Fields:
     """Undo structlog's `EventRenamer`: zactor's log has the name of an event in the field `event`."""
     for each in processors:
         if isinstance(each, _structlog.processors.EventRenamer) and each.to != "event" and each.to in fields:
+            # A field that is called `event` now would collide with the name.
             others = {"event_" if key == "event" else key: fields[key] for key in fields if key != each.to}
             return others | {"event": fields[each.to]}
     return fields

@@ -18,6 +18,7 @@ import msgspec
 from zactor.actor import Handler
 from zactor.kernel.cell import Cell, Mail, Task, Wait, mails_of
 from zactor.message import BUILT_IN, Message, decoder, format_id
+from zactor.values.phrases import counted
 from zactor.world import InThread, Iterate
 
 if TYPE_CHECKING:
@@ -134,7 +135,7 @@ class LeftThreads:
         if not own:
             return {}
         functions = ", ".join(sorted(set(own)))
-        what = "1 thread outlives its request" if len(own) == 1 else f"{len(own)} threads outlive their requests"
+        what = counted(len(own), "thread outlives its request", "threads outlive their requests")
         places = "all places are taken" if self.stuck(cell) else "each keeps a place"
         return {"threads_left": f"{what} in {functions}, and {places}; give that call a timeout of its own"}
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Protocol
 from zactor.actor import Actor
 from zactor.kernel.cell import Cell, JobAsk, Mail, Task, mails_of
 from zactor.units import format_duration
+from zactor.values.phrases import counted
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -166,17 +167,18 @@ class _NodeStop:
         self.is_linked = False  # another node of the wave may still need this node
         self.awaits_tells = False  # nodes of this process that have stopped may have told its entities something
 
-    def works(self, now_ns: int) -> bool:
-        """Return whether mail that waited is still being worked off, or steps still run."""
+    def advance(self, now_ns: int) -> bool:
+        """Move the stop on. Return whether mail that waited is still being worked off, or steps still run."""
         steps = self.cell.kernel.stopping.steps.get(self.cell)
-        if self._works_off_mail(now_ns):
+        if self._advance_mail(now_ns):
             return True
         if steps is None:
             return False
         steps.advance(now_ns)
         return steps.works(now_ns)
 
-    def _works_off_mail(self, now_ns: int) -> bool:
+    def _advance_mail(self, now_ns: int) -> bool:
+        """Go on to the next backlog or generation that has work. Return whether there is one."""
         cell = self.cell
         if self.awaits_tells and now_ns < self._until_ns and cell.name.partition("/")[0] in cell.kernel.routing.tells():
             return True
@@ -196,12 +198,15 @@ class _NodeStop:
         if not (self.is_linked or cell.children or backlog.waits()) and any(task.busy for task in backlog.tasks()):
             cell.is_closed = True
 
-    def is_quiet(self, now_ns: int) -> bool:
-        """Close the node's mailbox. Return whether the last handlers and commits have ended, or the time is over."""
-        cell = self.cell
-        cell.is_closed = True
-        cell.held = True
+    def close(self, now_ns: int) -> None:
+        """Close the node's mailbox, and leave its last handlers and commits only a short time."""
+        self.cell.is_closed = True
+        self.cell.held = True
         self._until_ns = min(self._until_ns, now_ns + LEAST_NS)
+
+    def is_quiet(self, now_ns: int) -> bool:
+        """Return whether the last handlers and commits have ended, or the time is over."""
+        cell = self.cell
         is_syncing = cell.durable is not None and cell.durable.is_syncing
         has_handlers = any(_is_for_another(cell, task) for task in cell.tasks or ())
         return now_ns >= self._until_ns or not (is_syncing or has_handlers)
@@ -226,7 +231,7 @@ class _NodeStop:
 
 
 def _messages(count: int) -> str:
-    return "1 message was" if count == 1 else f"{count:,} messages were"
+    return counted(count, "message was", "messages were")
 
 
 class Stopping:
@@ -306,15 +311,22 @@ class Stopping:
         """Stop the nodes that are done. A node to which others of the wave link serves until all are done."""
         kernel = self._kernel
         now_ns = self._kernel.world.now_ns()
-        still_working = [stop for stop in working if stop.works(now_ns)]
+        still_working = []
+        for stop in working:
+            if stop.advance(now_ns):
+                still_working.append(stop)
         done = set(working) - set(still_working)
         waiting = []
         for stop in (*idle, *(each for each in working if each in done)):
             if stop.cell.state == "stopped":
                 continue
-            if (stop.is_linked and still_working) or not stop.is_quiet(now_ns):
+            if stop.is_linked and still_working:
                 waiting.append(stop)
-            else:
+                continue
+            stop.close(now_ns)
+            if stop.is_quiet(now_ns):
                 kernel.direct(stop.cell, "stop", stop.reason())
+            else:
+                waiting.append(stop)
         if still_working or waiting:
             kernel.waits.at(now_ns + LOOK_NS, lambda: self._check(still_working, waiting))

@@ -156,8 +156,8 @@ class Waits:
         """Let a timer fire no earlier than at a time of the wall clock."""
         self.timers[token].wall_ns = wall_ns
 
-    def _is_held(self, token: int, timer: _Timer) -> bool:
-        """Return whether a timer still waits for the wall clock. A `Cron` fires here, and waits for its next time."""
+    def _postpone(self, token: int, timer: _Timer) -> bool:
+        """Plan a timer again if its time of day has not come, and return whether it was. A `Cron` fires here first."""
         now_ns = min(self._kernel.world.wall_ns(), self._kernel.hlc & WALL_MASK)  # the handler reads the latter
         if (cron := timer.cron) is not None:
             if timer.wall_ns <= now_ns:
@@ -275,7 +275,7 @@ class Waits:
                 action()
                 continue
             timer = self.timers.get(action)
-            if timer is None or (timer.wall_ns and self._is_held(action, timer)):
+            if timer is None or (timer.wall_ns and self._postpone(action, timer)):
                 continue
             if action in self._periods:
                 self._repeat(action, due_ns)

@@ -179,13 +179,12 @@ class DeadLetterCounts:
                     if letter.ask is None:
                         on_unsent_tell(target, 1 + letter.count)
         if not self.is_on:
-            again = sum(
-                1 + letter.count
-                for lane in lanes
-                if lane.repeated_kinds or lane.last_ask > lane.asked
-                for kind, *_, letter in lane.abandon()
-                if reason_of_unsent(reason, lane, kind, letter) == TAKEN_BACK
-            )
+            again = 0  # the messages that their senders will send again
+            for lane in lanes:
+                if lane.repeated_kinds or lane.last_ask > lane.asked:
+                    for kind, *_, letter in lane.abandon():
+                        if reason_of_unsent(reason, lane, kind, letter) == TAKEN_BACK:
+                            again += 1 + letter.count
             self._kernel.dead += Counter({reason: count - again, TAKEN_BACK: again})
             return
         # `count` has a published message once, but each subscriber gets a dead letter. `unsent` takes the difference.

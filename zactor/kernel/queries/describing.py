@@ -156,8 +156,11 @@ def _for_gateway(cell: Cell, query: Any) -> object:
 
     kind: Any = cell.kind
     if isinstance(query, GetContract):
-        links = [cell.given.get(role) or () for role in passes_on(kind)]
-        behind = tuple(ref.name for refs in links for ref in (refs if isinstance(refs, tuple) else (refs,)))
+        targets: list[Any] = []
+        for role in passes_on(kind):
+            link = cell.given.get(role) or ()
+            targets += link if isinstance(link, tuple) else [link]
+        behind = tuple(ref.name for ref in targets)
         contract = contracts.contract_of(kind, layout_of)
         return msgspec.structs.replace(contract, behind=behind, failures=contracts.known_failures())
     if isinstance(query, AcceptFields):

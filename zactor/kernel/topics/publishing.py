@@ -229,7 +229,7 @@ class Publishing:
                 batch.size += len(body)
                 if batch.count >= lane.letters_max or batch.size >= FRAME_BYTES:
                     lane.close()
-            elif route.blocked_in != kernel.hlc and self._has_capacity(route, lane):
+            elif route.blocked_in != kernel.hlc and self._admit_or_block(route, lane):
                 self._post(route, lane, mail, body, ())
             else:
                 route.dropped += 1
@@ -246,7 +246,7 @@ class Publishing:
             lane = route.link.lanes[BULK] if is_too_long and route.link is not None else route.lane
             if is_too_long and route.link is not None and objection_to_large(route.link):
                 self._note_loss(route, "too large")
-            elif route.blocked_in != self._kernel.hlc and self._has_capacity(route, lane):
+            elif route.blocked_in != self._kernel.hlc and self._admit_or_block(route, lane):
                 takers.append((route, lane))
                 continue
             route.dropped += 1
@@ -262,7 +262,7 @@ class Publishing:
             route.sent += 1
             self._kernel.unsent -= 1
 
-    def _has_capacity(self, route: _Route, lane: Lane) -> bool:
+    def _admit_or_block(self, route: _Route, lane: Lane) -> bool:
         """Return whether a lane takes a message. If the outbox is too full or the process is away, block the route."""
         kernel = self._kernel
         link = route.link
@@ -302,7 +302,7 @@ class Publishing:
         self._kernel.peers.touch(link)
 
     def _block(self, route: _Route, reason: str) -> bool:
-        """Drop the messages of a route for the rest of this turn. Return False, for `_has_capacity`."""
+        """Drop the messages of a route for the rest of this turn. Return False, for `_admit_or_block`."""
         route.blocked_in = self._kernel.hlc
         self._note_loss(route, reason)
         return False

@@ -191,7 +191,7 @@ class EntityRecorder(EntityTap):
             goes_on = not is_new and entity.segment >= 0
             entity.segment = recorder.segment
             size = entity.size - feed_size(entity.entries) if FEED in entity.entries.values else entity.size
-            if recorder.has_room_for(size):
+            if recorder.reserve(size):
                 self._write_state(entity, (is_new, goes_on))
             elif not goes_on:
                 hint = "a ring has little room for entities above 4 KiB, and `record: full` keeps 16 MiB"
