@@ -22,13 +22,13 @@ from zactor.cli.common import (
 from zactor.cli.gaps import moment
 from zactor.cli.message_args import with_fields
 from zactor.cli.replaycode import Project, instances_of
-from zactor.debug.coverage import HEAD_INCARNATION, first_turn_ns
+from zactor.debug.coverage import first_turn_ns
 from zactor.debug.log_fields import FieldReport, LogFieldComparison
 from zactor.debug.replay import OnLog, ReplayOutcome
 from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError
 from zactor.message import format_id
-from zactor.recording.file import HEAD_VERSION, NothingRecorded, Recording, read
+from zactor.recording.file import HEAD_INCARNATION, HEAD_VERSION, NothingRecorded, Recording, read
 from zactor.seams.seam import Seam
 from zactor.values.text import did_you_mean, harmless, one_line
 from zactor.version import VERSION

@@ -42,7 +42,7 @@ class OutputComparison:
     def __init__(self, story: ActorExtract, version: str) -> None:
         self._story = story
         self._version = version
-        begins = story.turns[0].when[0] if story.turns else -1
+        begins = story.turns[0].sequence if story.turns else -1
         # The ids of the recorded messages that the replay has yet to send. Lower ids precede the first turn.
         self._due = deque(sorted(number for number in story.sent if number > begins))
         self.blanks_used = Secret.blanks_used
@@ -181,7 +181,7 @@ class OutputComparison:
                 lacks = Secret.blanks_used > self.blanks_used or Placeholder.TEXT in repr(operation)
             else:
                 lacks = has_blank(getattr(operation, "data", b""))
-            if not (lacks and problem.parts[1].startswith("operation")):
+            if not (lacks and problem.parts.recorded.startswith("operation")):
                 raise
             self.unknown += 1
 

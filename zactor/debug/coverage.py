@@ -16,10 +16,20 @@ from typing import NamedTuple
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.runlog import OLDER, ROTATED, Event, event_in, time_ns
 from zactor.errors import UserError
-from zactor.recording.file import HEAD_PROCESS, HEAD_VERSION, INPUT, KIND, MAIL, SETTLED, STAMP, TURN, EntrySearch, read
+from zactor.recording.file import (
+    HEAD_INCARNATION,
+    HEAD_PROCESS,
+    INPUT,
+    KIND,
+    MAIL,
+    SETTLED,
+    STAMP,
+    TURN,
+    EntrySearch,
+    read,
+    version_of,
+)
 from zactor.values.event_names import own_name
-
-HEAD_INCARNATION = 3
 
 VERSIONS_WITHOUT_BOUNDS = ("0.0.", "0.1.", "0.2.", "0.3.")
 
@@ -103,7 +113,7 @@ def counts_no_mailboxes(folder: Path, process: str) -> bool:
     for path in folder.glob(f"{glob.escape(process.replace('/', '.'))}.*.rec"):
         with contextlib.suppress(UserError):  # the command that reads the recording reports the problem
             head = read(path, head_only=True).head
-            version = head[HEAD_VERSION] if len(head) > HEAD_VERSION else ""
+            version = version_of(head)
             if head[HEAD_PROCESS] == process and (not version or version.startswith(VERSIONS_WITHOUT_BOUNDS)):
                 return True
     return False

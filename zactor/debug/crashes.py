@@ -50,6 +50,9 @@ NEIGHBOURS_MAX = 10
 AFTER_NS = 500_000_000
 """How long after a crash log lines are still shown, since neighbours notice a crash late."""
 
+_INPUT_ID = 5
+"""The index of the message's id in the values of an entity's input: see `recording/entities.py`."""
+
 _SAFE = re.compile(r"[^\w@.-]")
 
 
@@ -166,7 +169,7 @@ class Reports:
         rows = (row for row in scan.back_from(end) if 0 < row.handled <= until_ns)
         if address:
             inputs = _inputs_with(scan.path, address, (HANDLED, "timer"))
-            own = {entry[INPUT_VALUES][5] for entry in inputs if entry[ACTOR] == address}
+            own = {entry[INPUT_VALUES][_INPUT_ID] for entry in inputs if entry[ACTOR] == address}
             rows = (row for row in rows if row.id in own)
         elif "traceback" in crash:
             rows = (row for row in rows if scan.names[row.target] == actor)
@@ -175,15 +178,17 @@ class Reports:
     def _before(self, process: str, stamp: int) -> tuple[RecordingScan | None, int]:
         """Return the recording with the last turn of a process before a stamp, and the time of that turn."""
         for scan in self._scans(process):
-            turns = memoryview(scan.turns).cast("Q")
-            if count := bisect.bisect(turns[1 :: TURN.size // 8], stamp):
-                return scan, TURN.unpack_from(scan.turns, (count - 1) * TURN.size)[2]
+            stamps = memoryview(scan.turns).cast("Q")[1 :: TURN.size // 8]  # the second number of each row
+            if count := bisect.bisect(stamps, stamp):
+                _sequence, _stamp, time_of_turn_ns = TURN.unpack_from(scan.turns, (count - 1) * TURN.size)
+                return scan, time_of_turn_ns
         return None, 0
 
     def _find(self, number: int, actor: str) -> tuple[RecordingScan | None, int]:
         """Return the recording in which a message reached an actor or an entity, and the index after its row."""
         hosts = self._hosts_of(actor)
         for scan in (scan for host in hosts for scan in self._scans(self._process_of(host))):
+            # The id is the first field of a row. The same bytes at another place are a cause, or an accident.
             at = len(scan.came)
             while (at := scan.came.rfind(struct.pack("=Q", number), 0, at + 7)) >= 0:
                 end = at // MESSAGE.size + 1

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -46,12 +46,18 @@ class ReplayOutcome(msgspec.Struct, frozen=True):
     """Whether a handler raised after the last recorded output. That exception may have ended the real process."""
 
 
+class _Parts(NamedTuple):
+    output: str
+    recorded: str
+    replayed: str
+
+
 class Differs(BaseException):
     """Raised when an output differs from the recording. A `BaseException`, so that handlers do not catch it."""
 
     def __init__(self, output: str, recorded: str, replayed: str, cause: int = 0) -> None:
         super().__init__(output)
-        self.parts = (output, recorded, replayed)
+        self.parts = _Parts(output, recorded, replayed)
         # the id of the message that should have caused the output, if that is not the current message
         self.cause = cause
 

@@ -56,7 +56,7 @@ from zactor.recording.extract import (
     Turn,
     body_of,
 )
-from zactor.recording.file import NothingRecorded, Recording
+from zactor.recording.file import HEAD_ABOUT, NothingRecorded, Recording, version_of
 from zactor.recording.objects import Needed
 from zactor.recording.values import LostValue, NotRecordable, find_class, thaw
 from zactor.recording.variables import set_variables
@@ -94,8 +94,9 @@ class Replay:
         state: Path | None = None,
     ) -> None:
         self._story = story = ActorExtract(recording, name)
-        about, *rest = recording.head[4:]
-        version = rest[0] if rest else ""
+        head = recording.head
+        about = head[HEAD_ABOUT]
+        version = version_of(head)
         if not isinstance(about, dict):
             about = {}
         if not story.seen:
@@ -307,7 +308,7 @@ class Replay:
             self._play(turn)
             last_id = turn.ends
             if last_id is None and index + 1 < len(story.turns):
-                last_id, *_ = story.turns[index + 1].when
+                last_id = story.turns[index + 1].sequence
             self._comparison.look_for_missing(last_id)
         self._comparison.look_for_unanswered()
         if story.doubts:
@@ -541,7 +542,7 @@ class Replay:
             self._comparison.output(cell, kind, (level, event))
         except Differs as problem:
             if "error" in fields:
-                problem.parts = (*problem.parts[:2], f"{event}: {fields['error']}")
+                problem.parts = problem.parts._replace(replayed=f"{event}: {fields['error']}")
             raise
 
     # --- the report

@@ -122,7 +122,7 @@ def place_of(problem: BaseException) -> str:
 
 def output_after(story: ActorExtract, turn: Turn | None, count: int) -> str:
     """Name the first recorded message or answer from `turn` on, for a report. Without one, name output `count`."""
-    since = 0 if turn is None else turn.when[0]
+    since = 0 if turn is None else turn.sequence
     number = min((each for each in story.sent if each > since), default=None)
     if number is not None:
         known = story.sent[number]

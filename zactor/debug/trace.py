@@ -28,7 +28,7 @@ import msgspec
 
 from zactor.debug.attempts import is_of_copies, join_attempts, place_stored, unwrap_hop
 from zactor.debug.blame import batch_size, is_in_hook
-from zactor.debug.coverage import HEAD_INCARNATION, RecordedTimes
+from zactor.debug.coverage import RecordedTimes
 from zactor.debug.formatting import Contents, error_in, short_name
 from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import effects_by_cause, gather, hop_of, hops_in, letters_of, turn_time, with_copies
@@ -45,6 +45,7 @@ from zactor.recording.file import (
     ACTOR,
     HEAD,
     HEAD_ABOUT,
+    HEAD_INCARNATION,
     HEAD_PROCESS,
     INPUT,
     INPUT_TAG,

@@ -52,7 +52,7 @@ class _ListedOutputs(OutputComparison):
             compare(*values)
             self._note(does)
         except Differs as found:
-            self._note(does, found.parts[1])
+            self._note(does, found.parts.recorded)
 
     def timer(self, cell: Cell, known: RecordedOutput, mail: Mail) -> None:
         if not self.is_listing:

@@ -27,12 +27,11 @@ from zactor.recording.file import (
     FRAME,
     FRAME_PIECES,
     HEAD_ABOUT,
-    HEAD_VERSION,
     INPUT,
     KIND,
     RECEIVED,
-    STAMP,
     Recording,
+    version_of,
 )
 from zactor.recording.values import LostValue
 from zactor.version import VERSION
@@ -127,7 +126,7 @@ def stays_of(recording: Recording, address: str) -> list[EntityStay]:
     head = recording.head
     about = head[HEAD_ABOUT]
     for stay in reader.stays:
-        stay.version = head[HEAD_VERSION] if len(head) > HEAD_VERSION else ""
+        stay.version = version_of(head)
         stay.is_on_hold = isinstance(about, dict) and about.get("is_on_hold", False)
     return reader.stays
 
@@ -150,7 +149,8 @@ class _StayReader:
         if tag == GIVEN:
             self._given.setdefault(name, []).append(values[0])
         elif tag == SHARED:
-            self._shared[values[0]] = values[1]
+            shared, content, *_ = values
+            self._shared[shared] = content
         elif tag == "clock" and self._running is not None and name == self.stays[-1].instance:
             self._running.readings += values
         elif entry[ACTOR] != self._address:
@@ -163,9 +163,8 @@ class _StayReader:
         elif tag in (HANDLED, "timer") and self.stays:  # without a stay, the entity's opening was overwritten
             cause, root, sender, wire, body, number, (ask, timer, rng) = values
             content = _OVERWRITTEN if body is None else body_of(body)
-            self._running = EntityInput(
-                when[STAMP], when[3], rng, cause, root, sender, wire, content, number, ask, timer
-            )
+            _sequence, _token, stamp, now_ns = when
+            self._running = EntityInput(stamp, now_ns, rng, cause, root, sender, wire, content, number, ask, timer)
             self.stays[-1].inputs.append(self._running)
             if wire and body is None:
                 self.in_frames.setdefault(number, []).append(self._running)
@@ -175,8 +174,8 @@ class _StayReader:
     ) -> None:
         start = EntityInput(stamp, now_ns, rng)
         given = self._given.get(instance, [None])[-1]
-        is_new = how[0]
-        goes_on = how[1] and bool(self.stays)
+        is_new, goes_on, *_ = how
+        goes_on = goes_on and bool(self.stays)  # the stay before may be overwritten
         self.stays.append(EntityStay(self._recording, instance, start, is_new, goes_on, shared, values, given))
         self._running = start if is_new else None
 
@@ -199,7 +198,9 @@ class _StayReader:
                 return
             frame = decode_frame(entry[FRAME])
             for letter, pieces in letters_with_pieces(frame, entry[FRAME_PIECES]):
-                for each in self.in_frames.get(letter.id, ()) if letter.ask is not None else ():
+                if letter.ask is None:  # an answer has the same id, and each attempt of a router is an ask
+                    continue
+                for each in self.in_frames.get(letter.id, ()):
                     _, sign, mark = frame.names[letter.kind].partition(MARK)
                     each.body = bytes(letter.body)
                     each.mark = sign + mark

@@ -104,6 +104,11 @@ class Turn(msgspec.Struct, gc=False):
     mail: list[RecordedInput] = []
     ends: int | None = None
 
+    @property
+    def sequence(self) -> int:
+        """The last id that the process had used before this turn."""
+        return self.when[0]
+
 
 class Damage(NamedTuple):
     """A damaged record at `offset`. The damage may affect the turn with index `turn`, and surely affects `next`."""

@@ -70,7 +70,9 @@ The values are the kernel's sequence and token after the routing, and then the r
 """
 
 KIND, ACTOR, TURN = range(3)
+HEAD_FORMAT = 1
 HEAD_PROCESS = 2
+HEAD_INCARNATION = 3
 HEAD_ABOUT = 4
 HEAD_VERSION = 5
 FRAME_PIECES = 2
@@ -368,8 +370,9 @@ class _Entries(Sequence[tuple[int, Payload]]):
         self._ends.append(len(self) + count)
 
     def _decoded(self, at: int) -> list[tuple[int, Payload]]:
+        _, size = _header(self._content, at)
         start = at + HEADER.size
-        return [(at, entry) for entry in decode_entries(self._content[start : start + _header(self._content, at)[1]])]
+        return [(at, entry) for entry in decode_entries(self._content[start : start + size])]
 
     def __len__(self) -> int:
         return self._ends[-1] if self._ends else 0
@@ -398,16 +401,14 @@ class Recording:
 
     @property
     def head(self) -> Payload:
-        """The first undamaged `HEAD` entry: format, process, incarnation, facts about the run, and zactor's version.
-
-        The heads of older recordings have no version.
-        """
+        """The first undamaged `HEAD` entry, or else the first damaged one."""
         damaged = {place.first for place in self.doubtful if place.entries}
         first = None
         for index, (_, record) in enumerate(self.records):
-            if record[0] == HEAD and index not in damaged:
-                return record
-            first = first or (record if record[0] == HEAD else None)
+            if record[KIND] == HEAD:
+                if index not in damaged:
+                    return record
+                first = first or record
         return first or [HEAD, FORMAT, "", 0, {}]
 
     @property
@@ -415,6 +416,11 @@ class Recording:
         """Why the recording has ended before its process, or ""."""
         last = self.records[-1][1] if len(self.records) else [HEAD]
         return str(last[-1]) if last[KIND] == ENDED else ""
+
+
+def version_of(head: Payload) -> str:
+    """Return the version of zactor in a `HEAD` entry, or "" for an older recording, which names none."""
+    return head[HEAD_VERSION] if len(head) > HEAD_VERSION else ""
 
 
 def read(path: Path, *, head_only: bool = False) -> Recording:
@@ -465,9 +471,9 @@ def _read(path: Path, content: bytes, starts: list[_Start], *, head_only: bool) 
             break
     if not recording.records:
         raise UserError(f"{path}: nothing in it can be read: {'; '.join(recording.damage) or 'it is empty'}")
-    found = recording.head[1]
+    found = recording.head[HEAD_FORMAT]
     if found != FORMAT and not any(place.first == 0 for place in recording.doubtful):
-        raise _other_format(path, found, *recording.head[5:6])
+        raise _other_format(path, found, version_of(recording.head))
     return recording
 
 
