@@ -83,7 +83,7 @@ def test_failures_begin_at_zero_and_a_refusal_is_none(virtual: Stage) -> None:
         virtual.ask("worker", Quick(divisor=-1))
     with pytest.raises(ActorFailed, match="ZeroDivisionError"):
         virtual.ask("worker", Quick(divisor=0))
-    with pytest.raises(ActorFailed, match=r"await self.call\(asyncio.sleep"):
+    with pytest.raises(ActorFailed, match="DirectAwait"):
         virtual.ask("worker", Slow(how="asyncio"))
     virtual.ask("worker", Quick())
     found = scrape(virtual)
