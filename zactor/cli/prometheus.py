@@ -19,8 +19,8 @@ from zactor.cli.client import TopologyClient
 from zactor.clients.node_states import NodeRow, ProcessAnswer, reports_in, states
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home
+from zactor.kernel.formats.reports import ActorReport, HistogramReport, LimitCounts, ProcessInspection
 from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
-from zactor.kernel.reports import ActorReport, HistogramReport, LimitCounts, ProcessInspection
 from zactor.launchers.backup.ages import save_age_s
 from zactor.live import http as status
 

@@ -9,7 +9,7 @@ from typing import NotRequired, TypeAlias, TypedDict, cast, final
 
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import AskTimeout, Failure
-from zactor.kernel.reports import ActorReport, DurableReport, ProcessInspection
+from zactor.kernel.formats.reports import ActorReport, DurableReport, ProcessInspection
 
 ANSWER_S = 1.0
 """Seconds for a process to answer. Its kernel answers between two turns, even if its mailboxes are full."""

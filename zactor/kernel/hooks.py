@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from zactor.kernel.reports import CodeReport
+from zactor.kernel.formats.reports import CodeReport
 
 if TYPE_CHECKING:
     from zactor.errors import Failure

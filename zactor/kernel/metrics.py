@@ -11,7 +11,7 @@ import math
 import re
 from collections.abc import Collection, Sequence
 
-from zactor.kernel.reports import HistogramReport, MeasuresReport
+from zactor.kernel.formats.reports import HistogramReport, MeasuresReport
 
 NAMES_MAX = 100
 """Most counters of a node, and most histograms. Each is a series in Prometheus, and a line in `top`."""

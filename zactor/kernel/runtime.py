@@ -11,7 +11,7 @@ from collections.abc import Coroutine, Mapping
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Protocol
 
-from zactor.kernel.reports import DurableReport
+from zactor.kernel.formats.reports import DurableReport
 
 if TYPE_CHECKING:
     from zactor.actor import Actor, Handler

@@ -69,10 +69,10 @@ from zactor.kernel.delivery.ledger import DeadLetterCounts
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES, Mailroom, show_local_mail
 from zactor.kernel.delivery.peers import Peers
 from zactor.kernel.delivery.sharing import Sharing
+from zactor.kernel.formats.reports import MessageBooks, ProcessInspection
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.metrics import Measures
 from zactor.kernel.queries.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
-from zactor.kernel.reports import MessageBooks, ProcessInspection
 from zactor.kernel.streaming.streams import Streams
 from zactor.kernel.tap import Tap, digest_of
 from zactor.kernel.topics.publishing import Publishing

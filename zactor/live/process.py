@@ -21,7 +21,7 @@ import zactor.live.ports  # noqa: F401 - `world.py` takes these when it needs th
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.kernel.actors.stopping import UNFINISHED
-from zactor.kernel.reports import CodeReport
+from zactor.kernel.formats.reports import CodeReport
 from zactor.kernel.versions import layouts_of
 from zactor.live import masking, telemetry, tells
 from zactor.live.assignment import Assignment as Assignment

@@ -16,7 +16,7 @@ from zactor.clients.node_states import report_of, states
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
 from zactor.home.folders import Home, command_name
-from zactor.kernel.reports import CodeReport
+from zactor.kernel.formats.reports import CodeReport
 from zactor.launchers.changes import NodeChange, listing
 from zactor.plugins import kept_code
 from zactor.plugins.apart import apart

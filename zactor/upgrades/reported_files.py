@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from zactor.kernel.reports import CodeReport
+from zactor.kernel.formats.reports import CodeReport
 from zactor.plugins.loaded_code import checksum_of
 from zactor.plugins.searches import module_files
 

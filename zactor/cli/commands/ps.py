@@ -29,7 +29,7 @@ from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.kernel.addresses import parse_address, shard_of
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
-from zactor.kernel.reports import LimitCounts, MessageBooks, PauseReport, ProcessInspection
+from zactor.kernel.formats.reports import LimitCounts, MessageBooks, PauseReport, ProcessInspection
 from zactor.values.phrases import shortened
 from zactor.values.text import harmless, one_line
 

@@ -37,8 +37,8 @@ from zactor.cli.common import (
 from zactor.clients.node_states import NodeRow, actor_in, reports_in, states
 from zactor.errors import UserError
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.kernel.formats.reports import ActorReport, HistogramReport, MeasuresReport, ProcessInspection
 from zactor.kernel.metrics import quantile
-from zactor.kernel.reports import ActorReport, HistogramReport, MeasuresReport, ProcessInspection
 from zactor.values.text import harmless
 
 app = typer.Typer()

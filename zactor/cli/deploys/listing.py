@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from zactor.cli.common import print_json, print_table, say
 from zactor.home.folders import Home, command_name
-from zactor.kernel.reports import CodeReport
+from zactor.kernel.formats.reports import CodeReport
 from zactor.launchers.changes import listing
 from zactor.launchers.releases.running import checksum_of_file
 from zactor.launchers.releases.store import DONE, IN_PROGRESS, Release, ReleaseStore, way_on

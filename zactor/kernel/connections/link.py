@@ -38,6 +38,7 @@ from zactor.kernel.connections.lane import ENVELOPE_BYTES as ENVELOPE_BYTES
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.connections.window import WINDOW_BYTES_MAX
 from zactor.kernel.formats.layouts import LAYOUT_BYTES_MAX, MARK, Layout, signed_and_packer
+from zactor.kernel.formats.reports import LinkReport
 from zactor.kernel.formats.wire import (
     BULK,
     CONTROL,
@@ -55,7 +56,6 @@ from zactor.kernel.formats.wire import (
     Hello,
     Welcome,
 )
-from zactor.kernel.reports import LinkReport
 from zactor.message import MESSAGE_SIZE_MAX, UNSIGNED, Load, Message, encode
 from zactor.values.bulk import packed_alone
 from zactor.values.packing import without_objects

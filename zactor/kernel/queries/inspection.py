@@ -1,4 +1,4 @@
-"""The state of a kernel as plain values (see `reports.py`), for `zactor ps`, and a log event for each slow handler.
+"""The state of a kernel as plain values (`formats/reports.py`), for `zactor ps`, and a log event for each slow handler.
 
 People inspect a process when an actor is stuck or flooded, so a message through the mailbox would get no answer. The
 kernel answers instead, between turns. The hooks `status` and `early_warnings` are then called outside of any recording,
@@ -14,7 +14,7 @@ from zactor.actor import Actor
 from zactor.classes.callables import check_result
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
-from zactor.kernel.reports import ActorReport, ProcessInspection, TotalsReport
+from zactor.kernel.formats.reports import ActorReport, ProcessInspection, TotalsReport
 from zactor.message import BUILT_IN, format_id
 from zactor.values.phrases import shortened
 from zactor.values.text import readable

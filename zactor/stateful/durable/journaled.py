@@ -18,7 +18,7 @@ from zactor.context import Later
 from zactor.errors import ActorStopped, Failure, Unhandled, UserError
 from zactor.kernel.asking.numbered import direct_numbering
 from zactor.kernel.cell import FAILURES, Cell, Mail, Wait, sender_name
-from zactor.kernel.reports import DurableReport
+from zactor.kernel.formats.reports import DurableReport
 from zactor.message import Message, Opaque, Ref, encode
 from zactor.stateful.durable.attributes import Attributes
 from zactor.stateful.durable.context import DurableContext, NoRoom, Outcome, refusal_of_an_export

@@ -32,8 +32,8 @@ from zactor.kernel.addresses import (
 from zactor.kernel.asking.numbered import routed_numbering
 from zactor.kernel.cell import Cell, Mail, Published, Wait, sender_name
 from zactor.kernel.formats.layouts import MARK
+from zactor.kernel.formats.reports import DurableReport, EntityCounts
 from zactor.kernel.queries import inspection
-from zactor.kernel.reports import DurableReport, EntityCounts
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, Ref, decoder
 from zactor.plugins import registry

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 from zactor.actor import Actor, describe
 from zactor.kernel.cell import Cell
+from zactor.kernel.formats.reports import DurableReport
 from zactor.kernel.interface import RuntimeKernel
-from zactor.kernel.reports import DurableReport
 from zactor.message import Ref
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.limits.background import background_of

@@ -28,7 +28,7 @@ from zactor.jobs.cron import (
 )
 from zactor.kernel.addresses import channel_of, slot_of
 from zactor.kernel.cell import NOTHING
-from zactor.kernel.reports import ScheduleReport
+from zactor.kernel.formats.reports import ScheduleReport
 from zactor.message import Message, decoder
 from zactor.stateful.durable.durable_asks import wrapped
 from zactor.stateful.durable.outcomes import stored_value
