@@ -7,7 +7,7 @@ meanwhile, the files are not all of the same moment.
 An archive must not write outside the folder. So `restore` refuses a name that leads out of the folder, or through a
 link of the same archive. A link that has the name of a member is replaced, and is not followed.
 
-`tar_checks` adds checksums to an archive, and `tar_reader` notices an archive that is cut or damaged.
+`tar_checks` adds checksums to an archive, and verifies them. `zactor.storage.tar_reader` notices a cut or damaged tar.
 """
 
 from __future__ import annotations
@@ -36,8 +36,7 @@ from .localfiles import PIECE_SIZE, NobodyReads, ThreadQueue
 from .metadata import raise_if_denied
 from .plans import StoredSide
 from .source import Readable, Source
-from .tar_checks import content_comment, sealed
-from .tar_reader import RECORD_SIZE, WRITER, ArchiveItem, DamagedContent, read_archive
+from .tar_checks import RECORD_SIZE, WRITER, ArchiveItem, DamagedContent, content_comment, read_archive, sealed
 from .trees import copy, join, link
 from .upload import Progress
 

@@ -14,14 +14,20 @@ import itertools
 import re
 import tarfile
 from collections.abc import Iterable, Iterator
+from typing import TypeAlias
 
+from zactor.storage.tar_reader import DamagedArchive, TarReader, padded
 from zactor.system.checksum import crc32c
 
 from ..chunks import block_checksums, file_checksum, seal_crc
 from ..messages import BLOCK_SIZE
+from .source import Readable
 
-SEALED_NAME = re.compile(r"\./\./@PaxHeader\.zactor-([0-9a-f]{8})")
-"""The name of a pax header that `sealed` has written, with the checksum of the records."""
+RECORD_SIZE = 10_240
+"""The record size of tar, 20 blocks. `zactor fs save` pads an archive to a multiple of this size."""
+
+WRITER = "zactor "
+"""The first word of the comment with which `zactor fs save` opens an archive."""
 
 # Fields of a ustar header.
 _SIZE = slice(124, 135)
@@ -30,6 +36,36 @@ _TYPE = slice(156, 157)
 
 _COMMENT = re.compile(r"crc32c ([0-9a-f]{8})((?: [1-9]\d{0,9}x[1-9]\d{0,4})*)")
 """The comment of a file: its checksum, and the sizes of its chunks as runs of SIZExCOUNT."""
+
+
+class DamagedContent(Exception):
+    """The content of one member differs from its saved checksum. The later members can still be read."""
+
+
+ArchiveItem: TypeAlias = tarfile.TarInfo | bytes | DamagedContent
+
+
+def read_archive(source: Readable) -> Iterator[ArchiveItem]:
+    """Yield the header of each member, and after a file's header its content in pieces. Blocks.
+
+    If a file's content is damaged, a `DamagedContent` comes in the place of the last piece. Raises as `TarReader` does.
+    """
+    reader = TarReader(source, "the archive")
+    for info, pieces in reader.members():
+        yield info
+        check = ContentCheck(info.pax_headers.get("comment", "") if reader.is_sealed else "")
+        left = info.size
+        for piece in pieces:
+            check.add(piece)
+            left -= len(piece)
+            yield piece if left or check.is_right else DamagedContent("is damaged in the archive, and is left out")
+    end = reader.position - tarfile.BLOCKSIZE
+    if any(piece.count(0) != len(piece) for piece in reader.rest()):
+        hint = "a header is damaged, or archives were joined, which have to be restored one by one"
+        raise DamagedArchive(f"there is more behind the end mark at byte {end}: {hint}")
+    is_from_save = f" comment={WRITER}".encode() in reader.global_records
+    if is_from_save and reader.position % RECORD_SIZE:
+        raise DamagedArchive(f"it ends within its end mark, after {reader.position} bytes")
 
 
 def sealed(headers: bytes) -> bytes:
@@ -45,11 +81,6 @@ def sealed(headers: bytes) -> bytes:
     first[_CHECKSUM] = b" " * 8  # tar sums the header with spaces in this field
     first[_CHECKSUM] = b"%06o\0 " % sum(first)
     return bytes(first) + rest
-
-
-def padded(size: int) -> int:
-    """Round a size up to a multiple of tar's block size, 512 bytes."""
-    return size + -size % tarfile.BLOCKSIZE
 
 
 def content_comment(checksum: int, chunk_sizes: Iterable[int]) -> str:

@@ -17,11 +17,11 @@ import pytest
 
 from nodes.files.chunks import content_crc, file_checksum
 from nodes.files.clients import tar
-from nodes.files.clients.tar_checks import ContentCheck, content_comment
-from nodes.files.clients.tar_reader import DamagedArchive, DamagedContent, read_archive
+from nodes.files.clients.tar_checks import ContentCheck, DamagedContent, content_comment, read_archive
 from tests.nodes.files.differential import MemoryFiles, Tree
 from tests.nodes.files.test_archive import tar_of
 from zactor.errors import UserError
+from zactor.storage.tar_reader import DamagedArchive
 
 TREE: Tree = {"/d/a": b"one" * 200, f"/d/{'long' * 30}": b"two", "/d/link": "a"}
 COMPRESSIONS = pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress])

@@ -266,15 +266,7 @@ class _RemoteFile:
     """Reads a file of fsspec. Its errors become `Refused`, so that they differ from those of the local disk."""
 
     def __init__(self, file: IO[bytes], reaching: Callable[[], Any]) -> None:
-        self._read: Callable[[int], bytes] = reaching()(file.read)
-
-    def read(self, size: int) -> bytes:
-        """Return `size` bytes, or the rest. A stream of HTTP gives only what has arrived."""
-        pieces = []
-        while size > 0 and (piece := self._read(size)):
-            pieces.append(piece)
-            size -= len(piece)
-        return b"".join(pieces)
+        self.read: Callable[[int], bytes] = reaching()(file.read)
 
 
 def _download(url: str, folder: Path, warn: Warn) -> Path:

@@ -8,17 +8,15 @@ Memory is bounded by one piece of a file, and one line for each file.
 
 from __future__ import annotations
 
-import importlib
-import io
 import tarfile
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import IO, cast
+from typing import IO
 
-from zactor.errors import UserError, ZactorError
+from zactor.errors import UserError
 from zactor.launchers.backup.archive import (
     ABOUT,
     STATE,
@@ -33,23 +31,13 @@ from zactor.launchers.backup.archive import (
 )
 from zactor.live.cow_snapshot import PIECE_SIZE, SizedPieces
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
+from zactor.storage.tar_reader import DamagedArchive, TarReader
 from zactor.system.checksum import crc32c
 
 END = bytes(2 * tarfile.BLOCKSIZE)
 
-BUFFER_SIZE = 64 << 10
-"""Bytes that `tarfile` reads at a time. It copies the rest of its buffer for each header."""
-
 _LISTS_OF_A_HOME = ("nodes", "left.json")
 """The files that say which durable actors a process's journals have, and which of these were renamed or moved since."""
-
-_COMPRESSIONS = {b"\x1f\x8b\x08": "gzip", b"BZh": "bz2", b"\xfd7z": "lzma"}
-"""The modules that read compressed streams, by the first bytes. A Python may have been built without them.
-
-`tarfile` itself checks no end of such a stream, reads only the first of several members, and has no bound for memory.
-"""
-
-_MAGIC_SIZE = 3
 
 
 class TarSaveWriter:
@@ -126,16 +114,16 @@ def unpack(source: IO[bytes], name: str, folder: Path) -> Path:
     """
     has_begun = False
     try:
-        source = _decompressed(source, name)
-        with tarfile.open(fileobj=source, mode="r|*", bufsize=BUFFER_SIZE, encoding="utf-8") as archive:
-            for member in archive:
-                has_begun = True
-                _unpack_member(archive, member, name, folder)
-            # `tarfile` stops without an error at the first block of the end, and also at a header that is cut.
-            is_whole = archive.fileobj.read(tarfile.BLOCKSIZE) == END[: tarfile.BLOCKSIZE]
-        while source.read(PIECE_SIZE):  # a program that pads its tar must not find the pipe closed
+        reader = TarReader(source, name, "utf-8")
+        for member, pieces in reader.members():
+            has_begun = True
+            _unpack_member(member, pieces, name, folder)
+        rest = reader.rest()
+        # One block of zeros may be a damaged header. Only a second one makes it the end.
+        is_whole = next(rest).startswith(bytes(tarfile.BLOCKSIZE))
+        for _ in rest:  # a program that pads its tar must not find the pipe closed
             pass
-    except tarfile.TarError:
+    except (DamagedArchive, tarfile.TarError):
         if not has_begun:
             raise UserError(f"{name} is no save: it is empty, or no tar") from None
         is_whole = False
@@ -145,56 +133,15 @@ def unpack(source: IO[bytes], name: str, folder: Path) -> Path:
     return tops[0] if len(tops) == 1 and (tops[0] / ABOUT).exists() else folder
 
 
-class _Rewound:
-    """A stream whose first bytes have been read already, and come again."""
-
-    def __init__(self, first: bytes, rest: IO[bytes]) -> None:
-        self._first = io.BytesIO(first)
-        self._rest = rest
-
-    def read(self, size: int) -> bytes:
-        first = self._first.read(size)
-        return first + self._rest.read(size - len(first))
-
-
-class _Decompressing:
-    """Reads a compressed stream. Each module has errors of its own for damage, which become those of a damaged tar."""
-
-    def __init__(self, file: IO[bytes]) -> None:
-        self._file = file
-
-    def read(self, size: int) -> bytes:
-        try:
-            return self._file.read(size)
-        except Exception as problem:
-            if isinstance(problem, ZactorError) or getattr(problem, "errno", None):  # of the source
-                raise
-            raise tarfile.ReadError(str(problem)) from None
-
-
-def _decompressed(source: IO[bytes], name: str) -> IO[bytes]:
-    magic = source.read(_MAGIC_SIZE)
-    whole = _Rewound(magic, source)
-    if magic not in _COMPRESSIONS:
-        return cast("IO[bytes]", whole)
-    try:
-        module = importlib.import_module(_COMPRESSIONS[magic])
-    except ImportError:
-        raise UserError(f"this Python has no {_COMPRESSIONS[magic]}; decompress {name} first") from None
-    return cast("IO[bytes]", _Decompressing(module.open(whole)))
-
-
-def _unpack_member(archive: tarfile.TarFile, member: tarfile.TarInfo, name: str, folder: Path) -> None:
+def _unpack_member(member: tarfile.TarInfo, pieces: Iterator[bytes], name: str, folder: Path) -> None:
     if leads_outside(member.name):
         raise UserError(f"{name} is refused: its path {member.name!r} leads out of the save")
     if member.isdir():
         return
     if not member.isfile() or member.issparse():
         raise UserError(f"{name} is refused: {member.name!r} is no plain file, and a link may lead out of the save")
-    content = archive.extractfile(member)
-    assert content is not None, "it is a file"
     try:
-        write_new(folder / member.name, iter(partial(content.read, PIECE_SIZE), b""))
+        write_new(folder / member.name, pieces)
     except (FileExistsError, NotADirectoryError, IsADirectoryError):
         raise UserError(f"{name} is no save: it has {member.name!r} twice") from None
 

@@ -2,123 +2,142 @@
 
 Python's `tarfile` is too lenient for a restore. It takes a missing or damaged header for the end of the archive, skips
 damaged pax records, and in a stream never reads the checksum at the end of compressed data. So this reader checks the
-headers of each member before `tarfile` parses them. It also requires the two zero blocks that end an archive
-(POSIX.1-2001, pax), and reads on to the end of the stream. The reader blocks, so `tar.restore` runs it in a thread.
+headers of each member before `tarfile` parses them, and requires the two zero blocks that end an archive (POSIX.1-2001,
+pax). It also decompresses the stream itself: `tarfile` reads only the first of several compressed members, and has no
+bound for memory. The reader blocks.
 """
 
 from __future__ import annotations
 
-import bz2
-import gzip
-import lzma
+import importlib
 import re
 import tarfile
 from collections.abc import Callable, Iterator
-from typing import Any, TypeAlias, cast
+from typing import Any, Protocol, cast
 
+from zactor.errors import UserError, ZactorError
 from zactor.system.checksum import crc32c
 
-from ..messages import READ_SIZE
-from .source import Readable
-from .tar_checks import SEALED_NAME, ContentCheck, padded
-
-RECORD_SIZE = 10_240
-"""The record size of tar, 20 blocks. `zactor fs save` pads an archive to a multiple of this size."""
-
-WRITER = "zactor "
-"""The first word of the comment with which `zactor fs save` opens an archive."""
+READ_SIZE = 1 << 20
+"""The most bytes that are read, and that a piece of content has."""
 
 HEADERS_SIZE_MAX = 16 << 20
 """The most bytes in the headers of one member. The sizes of 65,536 chunks take 1 MiB."""
+
+SEALED_NAME = re.compile(r"\./\./@PaxHeader\.zactor-([0-9a-f]{8})")
+"""The name of a pax header that `zactor fs save` has sealed with the checksum of its records."""
 
 _ZEROS = bytes(tarfile.BLOCKSIZE)
 _PAX_TYPES = (tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
 _NAME_TYPES = (tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE_LONGLINK)
 _PAX_RECORD = re.compile(rb"(\d{1,9}) [^=\n]+=")
 
-_COMPRESSIONS: tuple[tuple[re.Pattern[bytes], Callable[[Any], Readable]], ...] = (
-    (re.compile(rb"\x1f\x8b\x08"), lambda stream: gzip.GzipFile(fileobj=stream, mode="rb")),
-    (re.compile(rb"BZh[1-9]1AY&SY"), bz2.BZ2File),
-    (re.compile(rb"\xfd7zXZ|\x5d\x00\x00\x80"), lzma.LZMAFile),
-)
+_COMPRESSIONS = {
+    "gzip": rb"\x1f\x8b\x08",
+    "bz2": rb"BZh[1-9]1AY&SY",
+    "lzma": rb"\xfd7zXZ|\x5d\x00\x00\x80",
+    "compression.zstd": rb"\x28\xb5\x2f\xfd",
+}
+"""The modules that read compressed streams, with the first bytes of such a stream. A Python may lack any of them."""
 
 
 class DamagedArchive(Exception):
     """The stream is no tar archive, or is cut or damaged. No further member can be read."""
 
 
-class DamagedContent(Exception):
-    """The content of one member differs from its saved checksum. The later members can still be read."""
+class ByteSource(Protocol):
+    """A binary file that is open for reading."""
+
+    def read(self, size: int, /) -> bytes | None:
+        """Return up to `size` bytes, or b"" at the end of the file."""
 
 
-ArchiveItem: TypeAlias = tarfile.TarInfo | bytes | DamagedContent
+class TarReader:
+    """Reads the `members` of an archive, and then the `rest` of its stream. `name` is for errors.
 
-
-def read_archive(source: Readable) -> Iterator[ArchiveItem]:
-    """Yield the header of each member, and after a file's header its content in pieces.
-
-    If a file's content is damaged, a `DamagedContent` comes in the place of the last piece. Raises `DamagedArchive`,
-    and the errors of `source`, of `tarfile` and of the decompression.
+    All methods raise `DamagedArchive`, and the errors of `source` and of `tarfile`. The constructor also raises
+    `UserError`, for a compression that this Python lacks.
     """
-    stream = _decompressed(source)
-    archive: tarfile.TarFile | None = None
-    is_from_save = False
-    while True:
-        headers = _HeaderCheck(stream)
-        is_from_save = is_from_save or headers.is_from_save
-        if headers.is_end:
-            break
-        archive = archive or tarfile.TarFile(fileobj=cast("Any", stream))
-        info = archive.next()
-        if info is None:
-            raise DamagedArchive(f"the header before byte {stream.tell()} is damaged")
-        cast("Any", archive).members.clear()  # this list would grow with the archive
-        yield info
-        if info.isreg():
-            comment = info.pax_headers.get("comment", "") if headers.is_sealed else ""
-            yield from _content(archive, info, comment)
-        is_padded_with_zeros = stream.seek(archive.offset)
-        if headers.is_sealed and not is_padded_with_zeros:
-            raise DamagedArchive(f"the bytes behind {info.name} are damaged")
-    _check_end(stream, is_from_save=is_from_save)
+
+    def __init__(self, source: ByteSource, name: str, encoding: str | None = None) -> None:
+        self.is_sealed = False
+        """Whether the pax records of the present member have a checksum."""
+        self.global_records = b""
+        """The first pax records for the whole archive."""
+        self._stream = _decompressed(source, name)
+        self._encoding = encoding
+
+    @property
+    def position(self) -> int:
+        """The count of the archive's plain bytes that have been read."""
+        return self._stream.tell()
+
+    def members(self) -> Iterator[tuple[tarfile.TarInfo, Iterator[bytes]]]:
+        """Yield the header of each member with the pieces of its content, up to the first block of the end mark."""
+        archive: Any = None
+        while True:
+            headers = _HeaderCheck(self._stream)
+            self.is_sealed = headers.is_sealed
+            self.global_records = self.global_records or headers.global_records
+            if headers.is_end:
+                return
+            archive = archive or tarfile.TarFile(fileobj=cast("Any", self._stream), encoding=self._encoding)
+            info = archive.next()
+            if info is None:
+                raise DamagedArchive(f"the header before byte {self.position} is damaged")
+            archive.members.clear()  # this list would grow with the archive
+            yield info, _content(archive, info)
+            is_padded_with_zeros = self._stream.seek(archive.offset)
+            if headers.is_sealed and not is_padded_with_zeros:
+                raise DamagedArchive(f"the bytes behind {info.name} are damaged")
+
+    def rest(self) -> Iterator[bytes]:
+        """Yield all bytes behind `members`. Only at their end does a decompression verify its checksum."""
+        end = self.position + tarfile.BLOCKSIZE
+        while piece := self._stream.read(READ_SIZE):
+            yield piece
+        if self.position < end:
+            raise DamagedArchive(f"it ends within its end mark, after {self.position} bytes")
 
 
-def _content(archive: tarfile.TarFile, info: tarfile.TarInfo, comment: str) -> Iterator[bytes | DamagedContent]:
-    content = archive.extractfile(info)
-    check = ContentCheck(comment)
+def padded(size: int) -> int:
+    """Round a size up to a multiple of tar's block size, 512 bytes."""
+    return size + -size % tarfile.BLOCKSIZE
+
+
+def _content(archive: tarfile.TarFile, info: tarfile.TarInfo) -> Iterator[bytes]:
+    content = archive.extractfile(info) if info.isreg() else None
     left = info.size
     while left and content is not None:
         piece = content.read(READ_SIZE)
         if not piece:
             raise DamagedArchive(f"it ends within {info.name}")
-        check.add(piece)
         left -= len(piece)
-        yield piece if left or check.is_right else DamagedContent("is damaged in the archive, and is left out")
+        yield piece
 
 
-def _check_end(stream: _TarStream, *, is_from_save: bool) -> None:
-    """Read the rest of the stream. Raise `DamagedArchive` if the end mark is cut, or if other bytes than zeros follow.
-
-    Reading to the end also lets a decompression verify its checksum.
-    """
-    end = stream.tell() - tarfile.BLOCKSIZE
-    while piece := stream.read(READ_SIZE):
-        if piece.count(0) != len(piece):
-            hint = "a header is damaged, or archives were joined, which have to be restored one by one"
-            raise DamagedArchive(f"there is more behind the end mark at byte {end}: {hint}")
-    if stream.tell() < end + 2 * tarfile.BLOCKSIZE or (is_from_save and stream.tell() % RECORD_SIZE):
-        raise DamagedArchive(f"it ends within its end mark, after {stream.tell()} bytes")
-
-
-def _decompressed(source: Readable) -> _TarStream:
-    """Return a stream of the archive's plain bytes. The first bytes tell gzip, bzip2 and xz apart."""
-    stream = _TarStream(source)
+def _decompressed(source: ByteSource, name: str) -> _TarStream:
+    """Return a stream of the archive's plain bytes. The first bytes tell the compressions apart."""
+    stream = _TarStream(getattr(source, "read1", source.read))
     start = stream.read(tarfile.BLOCKSIZE)
     stream.give_back(start)
-    for magic, decompress in _COMPRESSIONS:
-        if magic.match(start):
-            return _TarStream(decompress(stream))
-    return stream
+    module = next((module for module, magic in _COMPRESSIONS.items() if re.match(magic, start)), None)
+    if module is None:
+        return stream
+    try:
+        file = importlib.import_module(module).open(stream)
+    except ImportError:
+        raise UserError(f"this Python has no {module}; decompress {name} first") from None
+
+    def read_some(size: int) -> bytes:
+        try:
+            return cast("bytes", file.read1(size))  # when it fails, `read` drops the good bytes before the damage
+        except Exception as problem:  # each module has errors of its own for damage
+            if isinstance(problem, ZactorError) or getattr(problem, "errno", None):  # of the source
+                raise
+            raise DamagedArchive(str(problem) or type(problem).__name__) from None
+
+    return _TarStream(read_some)
 
 
 class _HeaderCheck:
@@ -129,7 +148,7 @@ class _HeaderCheck:
 
     def __init__(self, stream: _TarStream) -> None:
         self.is_sealed = False  # the member's records have a checksum
-        self.is_from_save = False  # the comment of `fs save` is among the headers
+        self.global_records = b""
         self._stream = stream
         self._taken = b""
         has_extension_header = False  # a pax header or a long name has announced a member
@@ -177,7 +196,7 @@ class _HeaderCheck:
                 raise self._damaged()
             start = end
         if header.type == tarfile.XGLTYPE:
-            self.is_from_save = f" comment={WRITER}".encode() in body
+            self.global_records = body
         else:
             self.is_sealed = seal is not None
 
@@ -188,12 +207,11 @@ class _HeaderCheck:
 class _TarStream:
     """Wraps a source as the file that `tarfile` and the decompressions need: `read` is short only at the end."""
 
-    def __init__(self, source: Readable) -> None:
+    def __init__(self, read_some: Callable[[int], bytes | None]) -> None:
         self._buffer = memoryview(b"")
         self._given_back = b""
         self._position = 0
-        # `read1` is better: when a decompression fails, its `read` drops the good bytes before the damage.
-        self._read_some = getattr(source, "read1", source.read)
+        self._read_some = read_some
 
     def read(self, size: int) -> bytes:
         again = self._given_back[:size]
