@@ -14,17 +14,16 @@ import ast
 import importlib.machinery
 import importlib.util
 import sys
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from zactor.plugins import import_path, kept_code, main_file, registry
+from zactor.plugins.import_scan import imports_in
 from zactor.plugins.module_names import folders_for, module_names
 
 Folders = tuple[Path, ...]
-
-_NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "t.TYPE_CHECKING", "__name__ == '__main__'")
 
 
 class UsersFile(NamedTuple):
@@ -146,8 +145,10 @@ def hidden(file: UsersFile) -> Iterator[str]:
     folders = [each for each in file.folders if "." not in file.module or not kept_code.is_file(each / "__init__.py")]
     is_script = main_file.script_at(file.path) is not None
     names = {name for folder in folders for name in _names_in(folder)}
-    texts = {name: text for name in names if (text := hiding(name, folders, is_kept_in_nodes=not is_script))}
-    for each in _imports_from(file) if texts else ():
+    texts = {name: hiding(name, folders, is_kept_in_nodes=not is_script) for name in names}
+    if not any(texts.values()):  # so no source has to be parsed
+        return
+    for each in _imports_from(file):
         if text := texts.pop(each.name.partition(".")[0], ""):
             yield f"{each.file}:{each.line} {text}"
 
@@ -172,8 +173,9 @@ def _installed_at(top: str) -> str:
         return "Python itself"
     # Under `python -m zactor`, the command has the current folder on its path, and its processes do not.
     is_command = getattr(sys.modules.get("__main__"), "__package__", "") == "zactor" and not sys.flags.safe_path
+    of_process = sys.path[1:] if is_command else sys.path
     added = registry.added_folders()
-    path = [each for each in (sys.path[1:] if is_command else sys.path) if Path(each) not in added]
+    path = [each for each in of_process if Path(each) not in added]
     spec = importlib.machinery.PathFinder.find_spec(top, path)
     return "" if spec is None else spec.origin or ""
 
@@ -193,48 +195,20 @@ def _imports_from(file: UsersFile) -> Iterator[_Import]:
 
 
 def _imports_in(module: str, path: Path) -> Iterator[_Import]:
+    """Yield the imports that may run in the file of a module, by their full names."""
     try:
-        tree = ast.parse(kept_code.read_bytes(path))
-    except (OSError, SyntaxError, ValueError, RecursionError):  # to import it says more
+        source = kept_code.read_bytes(path)
+    except OSError:  # to import it says more
         return
     package = module if path.stem == "__init__" else module.rpartition(".")[0]
-    for node in _code_that_may_run(tree, package):
-        if isinstance(node, ast.Import | ast.ImportFrom | ast.Call):
-            for name in _imported_by(node, package):
-                yield _Import(name, path, node.lineno, node in tree.body)
-
-
-def _code_that_may_run(tree: ast.Module, package: str) -> Iterator[ast.AST]:
-    """Yield the nodes of a source, without the blocks that never run in an imported module."""
-    waiting: deque[ast.AST] = deque([tree])
-    while waiting:
-        node = waiting.popleft()
-        yield node
-        if isinstance(node, ast.If) and ast.unparse(node.test) in _NEVER_TRUE:
-            waiting += node.orelse
-        elif isinstance(node, ast.Try) and package and all(map(_is_relative_import, node.body)):
-            waiting += (*node.body, *node.orelse, *node.finalbody)  # `except` is for a start as a script
-        else:
-            waiting += ast.iter_child_nodes(node)
-
-
-def _is_relative_import(node: ast.stmt) -> bool:
-    return isinstance(node, ast.ImportFrom) and node.level == 1
-
-
-def _imported_by(node: ast.Import | ast.ImportFrom | ast.Call, package: str) -> list[str]:
-    """Return the full names of the modules that a statement, or a call of `import_module`, may import."""
-    if isinstance(node, ast.Import):
-        return [each.name for each in node.names]
-    if isinstance(node, ast.ImportFrom):
+    for each in imports_in(source, with_calls=True):
+        if each.place.never_runs or (each.place.is_fallback and package):
+            continue
         try:
-            module = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
+            name = importlib.util.resolve_name("." * each.level + each.dotted, package)
         except ImportError:  # it leads out of its package, which the import itself reports
-            return []
-        return [f"{module}.{each.name}" for each in node.names]
-    called = getattr(node.func, "attr", None) or getattr(node.func, "id", None)
-    names = [getattr(each, "value", None) for each in node.args[:1] if called in ("import_module", "__import__")]
-    return [name for name in names if isinstance(name, str) and not name.startswith(".")]
+            continue
+        yield _Import(name, path, each.line, each.is_certain)
 
 
 def _files_for(name: str, folders: Sequence[Path]) -> dict[str, Path]:

@@ -5,7 +5,6 @@ Digests of different code cannot be compared. So a peer's digest travels, and is
 
 from __future__ import annotations
 
-import ast
 import functools
 import os
 import sys
@@ -17,6 +16,7 @@ from pathlib import Path
 
 from zactor.errors import UserError
 from zactor.plugins import kept_code, loaded_code, registry
+from zactor.plugins.import_scan import imports_in
 from zactor.replication.fingerprints import MachineCode
 from zactor.replication.machine_guard import async_methods
 from zactor.version import VERSION
@@ -75,20 +75,15 @@ def _file_of(kind: type) -> str:
 def _imports_of(file: str) -> Iterator[tuple[str, str]]:
     """Yield file and name of each module that a file imports, also within functions. Nothing is imported for that."""
     try:
-        tree = ast.parse(kept_code.read_bytes(file))
-    except (OSError, SyntaxError, ValueError):  # an archive or an extension: its own checksum has to do
+        source = kept_code.read_bytes(file)
+    except OSError:  # a file within an archive: its own checksum has to do
         return
-    anywhere = [os.path.dirname(file), *sys.path]
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Import):
-            for alias in node.names:
-                yield from _modules_along(alias.name, anywhere)
-        elif isinstance(node, ast.ImportFrom):
-            folders = anywhere
-            if node.level:
-                folders = [str(each) for each in Path(file).parents[node.level - 1 : node.level]]
-            for alias in node.names:
-                yield from _modules_along(f"{node.module}.{alias.name}" if node.module else alias.name, folders)
+    for each in imports_in(source):
+        if each.level:
+            folders = [str(parent) for parent in Path(file).parents[each.level - 1 : each.level]]
+        else:
+            folders = [os.path.dirname(file), *sys.path]
+        yield from _modules_along(each.dotted, folders)
 
 
 def _modules_along(dotted: str, folders: list[str]) -> Iterator[tuple[str, str]]:

@@ -6,13 +6,12 @@ The wire names of messages and the names of stored classes derive from the modul
 
 from __future__ import annotations
 
-import ast
 import os
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
 from zactor.plugins import kept_code, shipped
+from zactor.plugins.import_scan import Import, imports_in
 
 _MAY_IMPORT_RELATIVELY = re.compile(rb"from[\s\\]*\.")
 
@@ -25,10 +24,12 @@ def module_names(path: Path, project: Path | None) -> tuple[tuple[str, ...], Pat
     imports. The project's own folder counts only in the latter case, since files beside a topology are usually no
     package.
     """
-    imports = list(_relative_imports(path))
+    imports = _relative_imports(path)
     above = [path.parent]
     if project is not None:
-        above = [each for each in path.parents if each.is_relative_to(project) and (imports or each != project)]
+        above = [each for each in path.parents if each.is_relative_to(project)]
+    if project in above and not imports:
+        above.remove(project)
     packages = list(filter(_is_package, above))
     root = packages[-1] if packages else project or path.parent
     while packages and _is_package(root):
@@ -36,7 +37,7 @@ def module_names(path: Path, project: Path | None) -> tuple[tuple[str, ...], Pat
     if "." in "".join(path.parent.relative_to(root).parts):  # no package can be called so
         root = path.parent
     whole = _name_from(root, path)
-    levels = max((level for level, is_needed in imports if is_needed), default=0)
+    levels = max((each.level for each in imports if not each.place.is_conditional), default=0)
     if len(path.parent.relative_to(root).parts) < levels < len(path.parents):  # as after `python -m shop.till`
         higher = outermost_root(path, path.parents[levels])
         if "." not in "".join(path.parent.relative_to(higher).parts):
@@ -71,7 +72,7 @@ def outermost_root(path: Path, root: Path) -> Path:
 
 def needs_package(path: Path) -> bool:
     """Return whether a file has a relative import that has no alternative."""
-    return any(is_needed for _, is_needed in _relative_imports(path))
+    return any(not each.place.is_conditional for each in _relative_imports(path))
 
 
 def _imports_folder(source: bytes, folder: Path) -> bool:
@@ -99,18 +100,8 @@ def _source_of(path: Path) -> bytes:
         return b""
 
 
-def _relative_imports(path: Path) -> Iterator[tuple[int, bool]]:
-    """Yield the level of each relative import in a file, and whether it stands outside of each `if` and `try`."""
+def _relative_imports(path: Path) -> list[Import]:
     source = _source_of(path)
     if not _MAY_IMPORT_RELATIVELY.search(source):  # to parse a file takes longer than to import it
-        return
-    try:
-        waiting: list[tuple[ast.AST, bool]] = [(ast.parse(source), True)]
-    except (SyntaxError, ValueError, RecursionError):  # to import it says more
-        return
-    for node, is_needed in waiting:  # the list grows during the loop
-        if isinstance(node, ast.ImportFrom) and node.level > 0:
-            yield node.level, is_needed
-        has_alternative = isinstance(node, ast.If | ast.Try)
-        statements = (each for each in ast.iter_child_nodes(node) if not isinstance(each, ast.expr))
-        waiting += [(each, is_needed and not has_alternative) for each in statements]
+        return []
+    return [each for each in imports_in(source) if each.level]

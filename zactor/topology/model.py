@@ -7,6 +7,7 @@ replicas.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from pathlib import Path
 from typing import Any, Literal
 
@@ -284,6 +285,11 @@ class Process(msgspec.Struct, frozen=True):
     """The `sys.path` of the program that has launched the topology. Unset under `zactor up`, and on other hosts."""
 
     @property
+    def instance_names(self) -> list[str]:
+        """The names of the instances."""
+        return [each.name for each in self.instances]
+
+    @property
     def stop_timeout_ns(self) -> int:
         """The longest `stop_timeout` of the instances, without the clock."""
         return max((each.stop_timeout_ns for each in self.instances if each.node != CLOCK), default=STOP_TIMEOUT_NS)
@@ -324,6 +330,19 @@ class Topology(msgspec.Struct, frozen=True):
     """The written settings for the clock actor of each process, such as `step_max`."""
 
     @property
+    def instances(self) -> list[Instance]:
+        """The instances of all processes."""
+        return [each for process in self.processes for each in process.instances]
+
+    def processes_by_name(self) -> dict[str, Process]:
+        """Return the processes by their names."""
+        return {process.name: process for process in self.processes}
+
+    def processes_with(self, names: Container[str]) -> list[Process]:
+        """Return the processes that have any of these instances."""
+        return [process for process in self.processes if any(each.name in names for each in process.instances)]
+
+    @property
     def variables(self) -> tuple[str, ...]:
         """The names of the variables that are needed to read this topology again."""
         return tuple(self.taken)
@@ -350,6 +369,11 @@ class Topology(msgspec.Struct, frozen=True):
             for process in self.processes
         )
         return msgspec.structs.replace(self, nodes=nodes, processes=processes)
+
+
+def node_of(name: str) -> str:
+    """Return the node of an instance: `store` for `store/0`."""
+    return name.partition("/")[0]
 
 
 def file_and_class(path: Path) -> tuple[Path, str]:

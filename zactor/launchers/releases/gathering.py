@@ -20,6 +20,7 @@ from zactor.launchers.remote import sources
 from zactor.launchers.remote.sources import Shipment, origins_of
 from zactor.plugins import kept_code, registry, shipped
 from zactor.plugins.import_path import ImportPath
+from zactor.plugins.import_scan import top_level_names
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.plugins.loaded_code import is_of_library
 from zactor.plugins.module_names import folders_for, module_names
@@ -40,9 +41,6 @@ PARENTS_MAX = 3
 """The folders above a file from which its change of `sys.path` may begin, as in `Path(__file__).parents[2] / "src"`."""
 
 _BY_MODULE = re.compile(r"([^\W\d]\w*)[\w.]*:[^\W\d][\w.]*")
-_IMPORT = re.compile(rb"^[ \t]*(?:from[ \t]+(\w+)[\w.]*[ \t]+import\b|import[ \t]+([\w., \t]+))", re.MULTILINE)
-"""Finds imports by their lines. To parse all files of a project would take longer than all the rest of `up`."""
-
 _PATH_CHANGE = re.compile(rb"sys\.path\.(?:append|insert|extend)\((.*)")
 _QUOTED = re.compile(rb"""["']([^"'\0]*)["']""")
 _OLD_NAMESPACE = re.compile(rb"\b(extend_path|declare_namespace)\(")
@@ -94,8 +92,9 @@ class _ProjectFiles(Shipment):
         self._path = [Path(os.path.abspath(each)) for each in parts if each]
         launched = (each.import_path for each in topology.processes if each.import_path)
         self._program = next(launched, ImportPath((), ()))
-        nodes = {each.node: each for process in topology.processes for each in process.instances}.values()
-        names = (name for each in nodes for name in (each.kind, *each.settings.values()) if isinstance(name, str))
+        nodes = {each.node: each for each in topology.instances}.values()
+        values = [value for each in nodes for value in (each.kind, *each.settings.values())]
+        names = [value for value in values if isinstance(value, str)]
         for name in dict.fromkeys((*names, topology.env.values.get(SETUP, ""))):
             if registry.names_class(name):
                 self._add_kind(*registry.file_and_project(name.rpartition(":")[0], self.folder))
@@ -161,7 +160,7 @@ class _ProjectFiles(Shipment):
         added: dict[Path, None] = {}
         while waiting := sorted(self.files.keys() - searched):
             searched.update(waiting)
-            names = {name for path in waiting for name in _imported_names(self.files[path])} - known
+            names = {name for path in waiting for name in top_level_names(self.files[path])} - known
             known |= names
             added |= dict.fromkeys(each for path in waiting for each in _added_folders(path, self.files[path]))
             for name in sorted(names):
@@ -198,13 +197,6 @@ class _ProjectFiles(Shipment):
                 changed_ns = os.stat(path).st_ctime_ns
             latest_ns = max(latest_ns, changed_ns)
         return latest_ns
-
-
-def _imported_names(source: bytes) -> Iterator[str]:
-    """Yield the top-level name of each absolute import in a source."""
-    for package, modules in _IMPORT.findall(source):
-        for module in (package or modules).decode().split(","):
-            yield from module.replace(".", " ").split()[:1]
 
 
 def _added_folders(file: Path, source: bytes) -> Iterator[Path]:

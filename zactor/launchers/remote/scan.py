@@ -1,4 +1,4 @@
-"""Finds the imports, file names and environment variables in a Python source, without running the source."""
+"""Finds the file names and environment variables in a Python source, without running the source."""
 
 from __future__ import annotations
 
@@ -14,14 +14,6 @@ PATH_LENGTH_MAX = 255
 _READERS = ("read_text", "read_bytes")
 
 
-class Import(NamedTuple):
-    """An imported module. `level` counts the leading dots. `is_certain` means an unconditional, top-level import."""
-
-    parts: tuple[str, ...]
-    level: int
-    is_certain: bool
-
-
 class SourceScan(NamedTuple):
     """The result of `scan` for one source.
 
@@ -29,7 +21,6 @@ class SourceScan(NamedTuple):
     `variables` has the environment variables that the source reads by name.
     """
 
-    imports: tuple[Import, ...] = ()
     reads: frozenset[str] = frozenset()
     mentions: frozenset[str] = frozenset()
     variables: frozenset[str] = frozenset()
@@ -37,35 +28,28 @@ class SourceScan(NamedTuple):
 
 @functools.lru_cache(maxsize=2_000)
 def scan(source: bytes) -> SourceScan:
-    """Return the imports, file paths and environment variables that a Python source names. Invalid Python has none."""
+    """Return the file paths and environment variables that a Python source names. Invalid Python has none."""
     try:
         tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError):
         return SourceScan()
     nodes = list(ast.walk(tree))
-    outermost = set(tree.body)
-    values = {_last(target): value for node in nodes for target, value in _assigned(node) if _last(target)}
+    values: dict[str, ast.expr] = {}
+    for node in nodes:
+        values |= {_last(target): value for target, value in _assigned(node) if _last(target)}
     read: set[str] = set()
     written: set[str] = set()
     for node in nodes:
         if isinstance(node, ast.Call) and (access := _access(node)) is not None:
             path, only_reads = access
-            (read if only_reads else written).add(posixpath.join("", *_texts(path, values)))
+            paths = read if only_reads else written
+            paths.add(posixpath.join("", *_texts(path, values)))
     texts = {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)}
     return SourceScan(
-        tuple(each for node in nodes for each in _imports(node, is_certain=node in outermost)),
         frozenset(filter(_is_relative_path, read - written)),
         frozenset(text for text in texts - written if _is_relative_path(text) and "." in text.strip("./")),
         frozenset(filter(None, map(_variable, nodes))),
     )
-
-
-def _imports(node: ast.AST, *, is_certain: bool) -> Iterator[Import]:
-    if isinstance(node, ast.Import):
-        yield from (Import(tuple(each.name.split(".")), 0, is_certain) for each in node.names)
-    elif isinstance(node, ast.ImportFrom):  # each name may be a module, too
-        module = node.module.split(".") if node.module else []
-        yield from (Import((*module, each.name), node.level, is_certain) for each in node.names)
 
 
 def _variable(node: ast.AST) -> str:

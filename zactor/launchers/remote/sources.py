@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zactor.errors import UserError
-from zactor.launchers.remote.scan import Import, scan
 from zactor.plugins import kept_code, registry, shipped
+from zactor.plugins.import_scan import Import, imports_in
 from zactor.plugins.module_names import module_names, outermost_root
 from zactor.plugins.registry import is_file, names_class
 from zactor.topology.model import Instance, NodeSpec, Topology
@@ -64,8 +64,8 @@ def sources_in(topology: Topology) -> Sources:
 def gathered(instances: tuple[Instance, ...], topology: Topology | None) -> Shipment:
     """Return the files of some nodes, with the data files of their topology."""
     shipment = Shipment(Path(instances[0].folder))
-    kinds = {each.node: each for each in instances}.values()
-    shipment.add_code(name for each in kinds for name in (each.kind, *filter(names_class, each.settings.values())))
+    for instance in {each.node: each for each in instances}.values():
+        shipment.add_code([instance.kind, *filter(names_class, instance.settings.values())])
     if topology is not None:
         shipment.add_code([topology.env.values.get(SETUP, "")])
         shipment.add_data(topology.files)
@@ -140,7 +140,9 @@ class Shipment:
             self._anchors |= {root, outermost}
             elsewhere = [Path(each).absolute() for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each]
             own = {each: each for each in (path.parent, root, project, outermost)}
-            self._roots = own | self._roots | {each: project for each in elsewhere if each not in own | self._roots}
+            self._roots = own | self._roots
+            for folder in elsewhere:  # another host has no PYTHONPATH, so these modules go into the project
+                self._roots.setdefault(folder, project)
             self._add_tree(path.parent, path.parent)
             self._follow(path, path)
 
@@ -219,7 +221,7 @@ class Shipment:
                 continue
             self.imported.add(place)
             self._add(path, place)
-            for wanted in scan(self.files.get(place, b"")).imports:
+            for wanted in imports_in(self.files.get(place, b"")):
                 waiting += self._modules(wanted, path, place)
 
     def _modules(self, wanted: Import, path: Path, place: Path) -> list[tuple[Path, Path]]:
@@ -227,7 +229,8 @@ class Shipment:
 
         A module without such a file is noted in `installed` or `unfound`.
         """
-        top = wanted.parts[0]
+        parts = wanted.dotted.split(".")
+        top = parts[0]
         if wanted.level > len(path.parents) or (not wanted.level and top in sys.stdlib_module_names):
             return []
         roots = {path.parents[wanted.level - 1]: place.parents[wanted.level - 1]} if wanted.level else self._roots
@@ -237,7 +240,7 @@ class Shipment:
             there = target
             if wanted.level:
                 found.append((folder / "__init__.py", there / "__init__.py"))
-            for part in wanted.parts:
+            for part in parts:
                 if kept_code.is_file(folder / f"{part}.py"):
                     found.append((folder / f"{part}.py", there / f"{part}.py"))
                 folder /= part
@@ -251,7 +254,9 @@ class Shipment:
             return found
         if origin_of(top):
             self.installed.add(top)
-        elif not (found := [(each, each) for each in self.files if _is_module(each, top)]) and wanted.is_certain:
+            return []
+        found = [(each, each) for each in self.files if _is_module(each, top)]
+        if not found and wanted.is_certain:
             self.unfound.setdefault(top, place)
         return found
 
