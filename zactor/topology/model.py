@@ -7,11 +7,12 @@ replicas.
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container
 from pathlib import Path
 from typing import Any, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from zactor.actor import Need
 from zactor.kernel.addresses import Sharding
@@ -360,18 +361,19 @@ class Topology(msgspec.Struct, frozen=True):
 
     def recorded(self, record: Record) -> Topology:
         """Return a copy of the topology in which all nodes have this value of `record`."""
-        nodes = {name: msgspec.structs.replace(node, record=record) for name, node in self.nodes.items()}
-        processes = tuple(
-            msgspec.structs.replace(
-                process,
-                instances=tuple(msgspec.structs.replace(each, record=record) for each in process.instances),
-            )
-            for process in self.processes
-        )
-        return msgspec.structs.replace(self, nodes=nodes, processes=processes)
+        nodes = {name: replace(node, record=record) for name, node in self.nodes.items()}
+        return replace(self.with_instances(lambda each: replace(each, record=record)), nodes=nodes)
+
+    def with_processes(self, change: Callable[[Process], Process]) -> Topology:
+        """Return a copy of the topology in which `change` has replaced each process."""
+        return replace(self, processes=tuple(map(change, self.processes)))
+
+    def with_instances(self, change: Callable[[Instance], Instance]) -> Topology:
+        """Return a copy of the topology in which `change` has replaced each instance."""
+        return self.with_processes(lambda process: replace(process, instances=tuple(map(change, process.instances))))
 
 
-def node_of(name: str) -> str:
+def node_name(name: str) -> str:
     """Return the node of an instance: `store` for `store/0`."""
     return name.partition("/")[0]
 

@@ -9,6 +9,11 @@
 - `lock` is held by the one command that makes a release.
 
 Code is on the disk before any file names it, and is removed only when no file does. No file has a secret.
+
+A command calls `locked`, `keep`, `begin` and `end`, in this order. If it dies before `end`, its file stays
+`in progress`. Readers then work out the outcome (`_settle`), and the next `begin` writes that down.
+
+Each release names the target of `up --back` in `before`, so a return needs no search. `_way_back` has the rule.
 """
 
 from __future__ import annotations
@@ -30,15 +35,17 @@ from zactor.launchers.releases.dropped import Consents, consents_of
 from zactor.launchers.releases.kept_topology import without_secrets
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.storage.atomic import make_folders, write_whole
-from zactor.topology.model import Process, Topology
+from zactor.topology.model import Process, Topology, node_name
 from zactor.values.words import encode
 from zactor.version import VERSION
 
 RELEASES_KEPT = 20
+"""The latest releases that stay. An older one stays only while `up --back` leads to it."""
 
 FOLDER = "releases"
 ACCEPTED = "accepted.json"
 CONSENTS = "consents.json"
+LOCK = "lock"
 
 DONE = "done"
 FAILED = "failed"
@@ -111,7 +118,8 @@ class ReleaseStore:
         if not process.code:
             return None
         file = self.code_file(process.code)
-        code = KeptCode.read_from(file, process.instances[0].folder if process.instances else self._folder)
+        project = process.instances[0].folder if process.instances else self._folder
+        code = KeptCode.read_from(file, project)
         if code.id != process.code:
             raise DamagedCode(f"the kept code {file} is damaged")
         return code
@@ -147,6 +155,7 @@ class ReleaseStore:
 
     def accept(self, topology: Topology) -> None:
         """Note durably that a topology without secrets has started. Raises OSError."""
+        # The topology has the consents of its own nodes, also of those that it has renamed.
         names = {name for node in topology.nodes.values() for name in (node.name, node.was)}
         others = {node: fields for node, fields in self.consents().items() if node not in names}
         self.keep_consents(consents_of(topology, others))
@@ -166,13 +175,13 @@ class ReleaseStore:
     def keep_consents(self, consents: Consents) -> None:
         """Note durably which fields each node may drop. Raises OSError."""
         if consents or (self._folder / CONSENTS).exists():
-            self._write(CONSENTS, _KeptConsents(dict(consents)), only_if_changed=True)
+            self._write_if_changed(CONSENTS, _KeptConsents(dict(consents)))
 
     # --- the list
     def releases(self) -> list[Release]:
         """Return the releases, the latest last. One whose command has died gets the outcome that it has reached."""
         found = list(filter(None, map(self._read, self._numbers())))
-        for release in found[:-1]:
+        for release in found[:-1]:  # a later command has had the lock, so theirs have ended
             if release.outcome == IN_PROGRESS:
                 release.outcome = HALFWAY
         if found:
@@ -181,10 +190,11 @@ class ReleaseStore:
 
     def latest(self) -> Release | None:
         """Return the latest release, as `releases` has it; or None."""
-        release = next(filter(None, map(self._read, reversed(self._numbers()))), None)
-        if release is not None:
-            self._settle(release)
-        return release
+        for number in reversed(self._numbers()):
+            if (release := self._read(number)) is not None:
+                self._settle(release)
+                return release
+        return None
 
     def begin(
         self,
@@ -202,47 +212,45 @@ class ReleaseStore:
         """Note durably that a command is about to run a topology, whose code must be kept already. Raises OSError.
 
         Returns None if that topology is the latest release. `is_whole` says that all nodes get the user's files.
+        `file_checksum` is None if the command has not read the topology's file. `Release` describes the rest.
         """
-        kept = without_secrets(topology)
         known = self.releases()
         last = known[-1] if known else None
-        done = next((each for each in reversed(known) if each.outcome == DONE), None)
-        unfinished = [each for each in known if done is not None and each.number > done.number]
-        has_other_secrets = bool(unkept) or any(each.unkept for each in unfinished)
-        is_known = done is not None and not has_other_secrets and is_same(done.topology, kept)
-        if last is not None and last is done and is_known and restores is None:
-            last.discarded = tuple(dict.fromkeys((*last.discarded, *discarded)))
-            last.has_returned &= not is_whole
-            last.file_checksum = last.file_checksum if file_checksum is None else file_checksum
-            self._write(f"{last.number}.json", last, only_if_changed=True)
-            return None
         release = Release(
-            topology=kept,
+            topology=without_secrets(topology),
             home=str(self._home.folder),
-            number=max(self._numbers(), default=0) + 1,
+            number=max(self._numbers(), default=0) + 1,  # a damaged file keeps its number
             began_ns=time.time_ns(),
             command=command,
             lacks_code=lacks_code,
-            nodes=tuple(dict.fromkeys(name.partition("/")[0] for name in nodes)),
+            nodes=tuple(dict.fromkeys(map(node_name, nodes))),
             unkept=tuple(unkept),
             discarded=tuple(discarded),
-            has_returned=not is_whole and last is not None and last.has_returned,
-            file_checksum=file_checksum if file_checksum is not None or last is None else last.file_checksum,
+            file_checksum=file_checksum,
         )
-        if done is not None:
-            release.before = done.before if is_known else done.number
-        if restores is None:
-            release.commit = _commit_of(topology.folder)
-        else:
-            release.commit = restores.commit
-            release.before = restores.before
-            release.restores = restores.number
-            release.has_returned = True
-            release.file_checksum = restores.file_checksum
         if last is not None:
-            self._write(f"{last.number}.json", last, only_if_changed=True)
-        self._write(f"{release.number}.json", release)
+            release.has_returned = last.has_returned and not is_whole
+            if file_checksum is None:
+                release.file_checksum = last.file_checksum
+        if restores is not None:
+            _make_return(release, restores)
+        elif last is not None and last.outcome == DONE and _repeats(release, last):
+            self._merge(release, into=last)
+            return None
+        else:
+            release.before = _way_back(release, known)
+            release.commit = _commit_of(topology.folder)
+        if last is not None:  # once it is not the latest, its outcome can no longer be worked out
+            self._write_if_changed(_file_name(last.number), last)
+        self._write(_file_name(release.number), release)
         return release
+
+    def _merge(self, repetition: Release, into: Release) -> None:
+        """Note in the latest release what a command has changed that makes no release of its own."""
+        into.discarded = tuple(dict.fromkeys((*into.discarded, *repetition.discarded)))
+        into.has_returned = repetition.has_returned
+        into.file_checksum = repetition.file_checksum
+        self._write_if_changed(_file_name(into.number), into)
 
     def end(self, release: Release | None, outcome: str, because: str = "") -> None:
         """Note the outcome of a release, and remove the oldest releases with their code."""
@@ -251,7 +259,7 @@ class ReleaseStore:
         release.outcome = outcome
         release.because = because
         try:
-            self._write(f"{release.number}.json", release)
+            self._write(_file_name(release.number), release)
             self._prune()
         except (OSError, UserError) as problem:
             self._warn(f"the outcome of release {release.number} was not noted: {problem}")
@@ -261,42 +269,45 @@ class ReleaseStore:
         last = self.latest()
         if last is not None and last.outcome == DONE and last.file_checksum != checksum:
             last.file_checksum = checksum
-            self._write(f"{last.number}.json", last)
+            self._write(_file_name(last.number), last)
 
     def withdraw(self, release: Release | None) -> None:
         """Remove a release that has changed nothing."""
         if release is not None:
-            (self._folder / f"{release.number}.json").unlink(missing_ok=True)
+            (self._folder / _file_name(release.number)).unlink(missing_ok=True)
 
     @contextlib.contextmanager
     def locked(self, command: str, timeout_s: float) -> Iterator[None]:
         """Be the only command that makes a release, after waiting for another. Raises `Late` and OSError."""
         make_folders(self._folder)
-        deadline_s = time.monotonic() + timeout_s
-        with contextlib.ExitStack() as stack:
-            lock = FileLock(self._folder / "lock")
-            stack.callback(lock.release)
-            has_said = False
-            while not lock.acquire():
-                other = lock.read().decode(errors="replace").strip() or "another command"
-                if time.monotonic() > deadline_s:
-                    raise Late(f"nothing was changed: {other} is still changing {self._home.name}; try again")
-                if not has_said:
-                    self._warn(f"waiting for {other}, which is changing {self._home.name}")
-                    has_said = True
+        lock = FileLock(self._folder / LOCK)
+        try:
+            self._wait_for(lock, timeout_s)
             lock.write(f"`{command}` (pid {os.getpid()})".encode())
             self._is_locked = True
-            try:
-                yield
-            finally:
-                self._is_locked = False
+            yield
+        finally:
+            self._is_locked = False
+            lock.release()
+
+    def _wait_for(self, lock: FileLock, timeout_s: float) -> None:
+        """Take the lock, and say once who has it meanwhile. Raises `Late`."""
+        deadline_s = time.monotonic() + timeout_s
+        has_said = False
+        while not lock.acquire():  # each try waits for a moment
+            other = lock.read().decode(errors="replace").strip() or "another command"
+            if time.monotonic() > deadline_s:
+                raise Late(f"nothing was changed: {other} is still changing {self._home.name}; try again")
+            if not has_said:
+                self._warn(f"waiting for {other}, which is changing {self._home.name}")
+                has_said = True
 
     def _numbers(self) -> list[int]:
         names = (each.stem for each in self._folder.glob("*.json"))
         return sorted(int(name) for name in names if name.isascii() and name.isdecimal())
 
     def _read(self, number: int) -> Release | None:
-        file = self._folder / f"{number}.json"
+        file = self._folder / _file_name(number)
         try:
             release = msgspec.json.decode(file.read_bytes(), type=Release)
         except FileNotFoundError:  # another command has just removed it
@@ -310,37 +321,40 @@ class ReleaseStore:
 
     def _settle(self, latest: Release) -> None:
         """Give the latest release the outcome that it has reached, if its command has noted none."""
-        if latest.outcome == IN_PROGRESS:
-            latest.outcome = self._outcome_of(latest)
-            if latest.outcome == DONE and latest.restores:
-                latest.because = INTERRUPTED
+        if latest.outcome != IN_PROGRESS:
+            return
+        if not self._is_locked and content_if_held(self._folder / LOCK) is not None:  # its command still works
+            return
+        latest.outcome = HALFWAY
+        with contextlib.suppress(UserError):  # a damaged file proves nothing
+            accepted = self.accepted()
+            if accepted is not None and is_same(accepted, latest.topology):
+                latest.outcome = DONE  # the launcher has finished the last step alone
+        if latest.outcome == DONE and latest.restores:
+            latest.because = INTERRUPTED
 
-    def _outcome_of(self, release: Release) -> str:
-        """Return the outcome of the latest release, whose command has noted none."""
-        if not self._is_locked and content_if_held(self._folder / "lock") is not None:
-            return IN_PROGRESS
-        with contextlib.suppress(UserError):
-            if (accepted := self.accepted()) is not None and is_same(accepted, release.topology):
-                return DONE  # the launcher has finished the last step alone
-        return HALFWAY
+    def _write(self, name: str, value: msgspec.Struct) -> None:
+        make_folders(self._folder)
+        write_whole(self._folder / name, encode(value), mode=0o600)
 
-    def _write(self, name: str, value: msgspec.Struct, *, only_if_changed: bool = False) -> None:
-        content = encode(value)
+    def _write_if_changed(self, name: str, value: msgspec.Struct) -> None:
+        """Write a file, but spare the sync if the file has that content."""
         file = self._folder / name
-        if not (only_if_changed and file.exists() and file.read_bytes() == content):
-            make_folders(self._folder)
-            write_whole(file, content, mode=0o600)
+        if not file.exists() or file.read_bytes() != encode(value):
+            self._write(name, value)
 
     def _prune(self) -> None:
+        """Remove the oldest releases, and then the code that neither a release nor the accepted topology names."""
         if len(self._numbers()) <= RELEASES_KEPT:
             return
         known = self.releases()
         last = known[-1]
-        needed = {last.before, last.restores, *(each.number for each in known[-RELEASES_KEPT:])}
+        needed = {each.number for each in known[-RELEASES_KEPT:]} | {last.before, last.restores}
         for number in set(self._numbers()) - needed:
-            (self._folder / f"{number}.json").unlink()
+            (self._folder / _file_name(number)).unlink()
         topologies = [each.topology for each in known if each.number in needed]
-        topologies += filter(None, [self.accepted()])
+        if (accepted := self.accepted()) is not None:
+            topologies.append(accepted)
         codes = {process.code for topology in topologies for process in topology.processes}
         for file in (self._folder / "code").glob("*"):
             if file.stem not in codes:
@@ -349,21 +363,53 @@ class ReleaseStore:
     def _moved_here(self, kept: KeptTopology) -> Topology:
         """Return a kept topology with the folder that it has now, if the project was moved with its home."""
         topology = kept.topology
-        if kept.home == str(self._home.folder) or self._home.folder.parent.name != ".zactor":
+        is_in_project = self._home.folder.parent.name == ".zactor"  # as in PROJECT/.zactor/NAME, and not by --dir
+        if kept.home == str(self._home.folder) or not is_in_project:
             return topology
         folder = str(self._home.folder.parents[1])
-        processes = tuple(
-            replace(process, instances=tuple(replace(each, folder=folder) for each in process.instances))
-            for process in topology.processes
-        )
-        return replace(topology, folder=folder, processes=processes)
+        return replace(topology.with_instances(lambda each: replace(each, folder=folder)), folder=folder)
+
+
+def _file_name(number: int) -> str:
+    return f"{number}.json"
+
+
+def _make_return(release: Release, restores: Release) -> None:
+    """Let a release stand for the one that it restores, so that a second `up --back` leads further back."""
+    release.restores = restores.number
+    release.has_returned = True
+    release.before = restores.before
+    release.commit = restores.commit
+    release.file_checksum = restores.file_checksum
+
+
+def _repeats(release: Release, earlier: Release) -> bool:
+    """Return whether a new release runs what an earlier one does. Changed secrets show only in `unkept`."""
+    return not release.unkept and is_same(earlier.topology, release.topology)
+
+
+def _way_back(release: Release, known: list[Release]) -> int:
+    """Return the `before` of a new release: the latest release that is done, or 0.
+
+    If the new release only repeats that one after failures, a return to it would change nothing. It then leads where
+    that one does.
+    """
+    done = next((each for each in reversed(known) if each.outcome == DONE), None)
+    if done is None:
+        return 0
+    have_secrets_changed = any(each.unkept for each in known if each.number > done.number)
+    if _repeats(release, done) and not have_secrets_changed:
+        return done.before
+    return done.number
 
 
 def is_same(one: Topology, other: Topology) -> bool:
     """Return whether two topologies without secrets run the same nodes in the same way, with the same code."""
-    codes = [{process.name: process.code for process in each.processes} for each in (one, other)]
-    variables = [{process.name: process.env for process in each.processes} for each in (one, other)]
-    return codes[0] == codes[1] and variables[0] == variables[1] and not differences(one, other, {})
+    return _code_and_env(one) == _code_and_env(other) and not differences(one, other, {})
+
+
+def _code_and_env(topology: Topology) -> dict[str, object]:
+    return {process.name: (process.code, process.env) for process in topology.processes}
 
 
 def release_before(releases: list[Release]) -> int:
@@ -376,7 +422,9 @@ def release_before(releases: list[Release]) -> int:
         return 0
     last = releases[-1]
     is_finished = last.outcome == DONE and last.because != INTERRUPTED
-    return last.restores if last.restores and not is_finished else last.before
+    if last.restores and not is_finished:
+        return last.restores
+    return last.before
 
 
 def way_on(release: Release) -> str:
@@ -384,7 +432,9 @@ def way_on(release: Release) -> str:
     up = f"{command_name()} up"
     if release.restores:
         return f"finish it with `{up} --back`, or go forward with `{up} --code`"
-    return f"finish it with `{up} --code`" + (f", or go back with `{up} --back`" if release.before else "")
+    if release.before:
+        return f"finish it with `{up} --code`, or go back with `{up} --back`"
+    return f"finish it with `{up} --code`"
 
 
 def _commit_of(folder: str) -> str:
@@ -404,4 +454,5 @@ def _commit_of(folder: str) -> str:
     commit = next((line.split()[-1] for line in lines if line.startswith("# branch.oid ")), "")
     if not commit.isalnum():  # there is no commit yet
         return ""
-    return commit[:12] + ("" if all(line.startswith("#") for line in lines) else "+")
+    has_changes = any(not line.startswith("#") for line in lines)  # each such line names a file
+    return f"{commit[:12]}+" if has_changes else commit[:12]
