@@ -126,10 +126,11 @@ class GatewayService:
         if is_named and not catalog.is_described(node):
             return unavailable(catalog.why_not_described(node))
         table = catalog.topics if right == "watch" else catalog.routes
-        served = [each for each in table if rights is None or rights.concern(each[0])]
+        served = [(each, message) for each, message in table if rights is None or rights.concern(each)]
+        replicas = [each for each, message in served if message == name and each.startswith(f"{node}/")]
         if is_named and (because := catalog.left_out(node, name)):
             hint = f" It is left out, since {because}."
-        elif replicas := [each for each, other in served if other == name and each.startswith(f"{node}/")]:
+        elif replicas:
             hint = f" Name one of its replicas, such as {replicas[0]}."
         else:
             keyed = {} if right == "watch" else self.client.book.sharded

@@ -19,9 +19,9 @@ from zactor.launchers.changes import NodeChange, differences
 from zactor.launchers.control import ChangePlan
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.store import DONE, ReleaseStore
 from zactor.topology.interfaces import KindInterface
+from zactor.topology.model import with_code
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import NewCode
 from zactor.upgrades.new_code import CodeSurvey

@@ -19,10 +19,9 @@ from zactor.launchers.releases import dropped
 from zactor.launchers.releases.dropped import consents_of, with_dropped
 from zactor.launchers.releases.gathering import PresentCode
 from zactor.launchers.releases.kept_topology import changed_secrets, with_secrets, without_secrets
-from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.store import DONE, FAILED, ReleaseStore, release_before
 from zactor.launchers.state.memory import NO_CONSENT, Consent, Record, StateMemory, StatePlace, write_memory
-from zactor.topology.model import Env, Topology
+from zactor.topology.model import Env, Topology, with_code
 
 
 def of(words: str, **facts: Any) -> Topology:

@@ -19,14 +19,13 @@ from zactor.launchers.control import Apply, Control, Nodes
 from zactor.launchers.processes import StartFailed
 from zactor.launchers.releases.dropped import with_dropped
 from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.running import LaunchRelease, RunningCode
 from zactor.launchers.releases.store import ReleaseStore
 from zactor.launchers.remote.connection import AgentConnection
 from zactor.launchers.state.memory import Consent
 from zactor.live.assignment import CodePlace
 from zactor.plugins.kept_code import KeptCode, archive_of
-from zactor.topology.model import Env, Reload, Topology
+from zactor.topology.model import Env, Reload, Topology, with_code
 
 OLD = with_code(built(node("a", 3, copies=3), node("b")), "old")
 

@@ -28,12 +28,11 @@ from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases import dropped
 from zactor.launchers.releases.dropped import with_dropped
 from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.process_code import keeps_code, with_code
 from zactor.launchers.releases.store import DONE
 from zactor.launchers.state.memory import Consent
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.topology.interfaces import KindInterface
-from zactor.topology.model import Env, Topology
+from zactor.topology.model import Env, Topology, keeps_code, with_code
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import LayoutVerdict, NewCode
 from zactor.upgrades.new_code import CodeSurvey

@@ -25,12 +25,11 @@ from zactor.launchers.backup.hold import is_held
 from zactor.launchers.changes import NodeChange
 from zactor.launchers.releases.dropped import with_dropped
 from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.process_code import keeps_code, with_code
 from zactor.launchers.releases.running import LaunchRelease, checksum_of_file
 from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, ReleaseStore
 from zactor.launchers.state.memory import Consent
 from zactor.plugins.kept_code import KeptCode, archive_of
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, keeps_code, with_code
 from zactor.upgrades.state_checks import ReturnVerdict
 
 PLAIN = built(node("a"))

@@ -16,11 +16,10 @@ from zactor.home.folders import Home, Late
 from zactor.launchers.releases import store as stores
 from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
 from zactor.launchers.releases.kept_topology import with_secrets, without_secrets
-from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, IN_PROGRESS, ReleaseStore, release_before
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.topology import read
-from zactor.topology.model import Env, Topology
+from zactor.topology.model import Env, Topology, with_code
 from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
 from zactor.upgrades.new_code import CodeSurvey
 from zactor.values.words import encode

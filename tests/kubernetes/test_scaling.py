@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from zactor.kernel.addresses import Sharding
+from zactor.kubernetes.checks import going_instances, why_not_drained
 from zactor.kubernetes.kubectl import Declined
-from zactor.kubernetes.scaling import going_instances, why_not_drained
 from zactor.topology.model import Instance, NodeSpec, Process, Topology
 
 

@@ -10,8 +10,8 @@ import pytest
 from nodes.gateway.exposure import Exposure
 from tests.support.scripts import own_modules
 from zactor import UserError
+from zactor.cli.commands.lifecycle import warn_of_new_classes
 from zactor.cli.main import run
-from zactor.cli.restart import warn_of_new_classes
 from zactor.sim import runner
 from zactor.topology import read
 from zactor.topology.loading import GivenTopology

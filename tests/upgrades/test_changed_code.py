@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from tests.launchers.virtual_runs import built, node
-from zactor.cli import restart
+from zactor.cli.commands import lifecycle
 from zactor.errors import Refused
 from zactor.kernel.formats.layouts import layout_of
 from zactor.plugins.loaded_code import checksum_of
@@ -74,18 +74,18 @@ def test_restart_changed_needs_an_answer_of_each_process_that_runs_and_starts_no
     reports = {"shared": report(tmp_path / "kind.py", "old = 1")}
     (tmp_path / "kind.py").write_text("new = 2")
 
-    assert restart.changed_nodes(topology, CodeSurvey(reports, {"b": "gone"}, {"stopped"})) == ["a"]
-    assert restart.changed_nodes(topology, CodeSurvey(reports, {"b": "hung"}, {"stopped", "b"})) == ["a"]
+    assert lifecycle.changed_nodes(topology, CodeSurvey(reports, {"b": "gone"}, {"stopped"})) == ["a"]
+    assert lifecycle.changed_nodes(topology, CodeSurvey(reports, {"b": "hung"}, {"stopped", "b"})) == ["a"]
     for state in ("hung", "no answer"):
         with pytest.raises(Refused, match="b does not answer"):
-            restart.changed_nodes(topology, CodeSurvey(reports, {"b": state}, set()))
+            lifecycle.changed_nodes(topology, CodeSurvey(reports, {"b": state}, set()))
 
 
 @pytest.mark.parametrize(("stopped", "reloaded"), [(set(), []), ({"b"}, ["a"])])
 def test_only_a_node_that_gets_a_new_process_gets_new_code(stopped: set[str], reloaded: list[str]) -> None:
     topology = built(node("a"), node("b"), shared="ab")
 
-    assert restart.reloaded_among(topology, ["a"], CodeSurvey({"shared": {}}, {}, stopped)) == reloaded
+    assert lifecycle.reloaded_among(topology, ["a"], CodeSurvey({"shared": {}}, {}, stopped)) == reloaded
 
 
 class Order(msgspec.Struct):

@@ -48,12 +48,14 @@ def preview(topology: Topology, home: Home, lock: LockFile, timeout_s: float, co
             raise
         raise too_old(home, "--discard-state and --adopt-state") from None
     plan = plans[-1]
-    if not plan.knows_shards and (sharded := [name for name, node in topology.nodes.items() if node.sharding]):
+    sharded = [name for name, node in topology.nodes.items() if node.sharding]
+    if sharded and not plan.knows_shards:
         raise too_old(home, f"the keys or copies of {listing(sharded)}")
     if not plan.keeps_state:
         stopped = {change.node for change in plan.changes if change.sign == "-"}
         going = (name for resize in resizes(home.read_run(lock.run), topology).values() for name in resize.going)
-        if at_risk := [*going, *(former for former, _ in predecessors(topology) if former in stopped)]:
+        renamed = (former for former, _ in predecessors(topology) if former in stopped)
+        if at_risk := [*going, *renamed]:
             raise too_old(home, f"keeping the state of {listing(at_risk)}")
     return plan
 
@@ -76,12 +78,9 @@ def ask_launcher_of(
 
     `after` lists the nodes that a later request restarts. The error names them if the command times out before that.
     """
-    try:
-        inline = is_inline(home.read_run(lock.run))
-    except FileNotFoundError:  # the launcher has just started
-        inline = False
+    running = home.topology_of(lock)
     hint = f"bring it down first: {command_name()} down -t {home.name}"
-    if inline and isinstance(request, Apply):
+    if isinstance(request, Apply) and running is not None and is_inline(running):
         raise Unreachable(f"{home.name} runs inline (pid {lock.pid}), which cannot be changed while it runs; {hint}")
     if isinstance(request, Apply) and is_inline(request.topology):
         raise Unreachable(f"{home.name} runs (pid {lock.pid}), and cannot become inline while it runs; {hint}")

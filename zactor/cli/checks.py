@@ -10,7 +10,7 @@ from zactor.home.folders import Home
 from zactor.launchers.changes import NodeChange
 from zactor.launchers.state.memory import Consent
 from zactor.topology.instances import workflows_in
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
 from zactor.upgrades.state_checks import state_checks
 
 
@@ -21,14 +21,14 @@ def warn_of_runs(home: Home, topology: Topology, changes: Iterable[NodeChange] |
     """
     nodes = set(workflows_in(topology))
     if changes is not None:
-        nodes &= {change.node.partition("/")[0] for change in changes}
+        nodes &= {node_name(change.node) for change in changes}
     if nodes:
         state_checks().warn_of_runs(home, topology, nodes, consent, say)
 
 
 def checked_at_a_start(home: Home, topology: Topology, names: Collection[str]) -> list[str]:
     """Return the instances whose stored state is checked before a start: those with shards or unfinished steps."""
-    instances = [each for process in topology.processes for each in process.instances if each.name in names]
+    instances = [each for each in topology.instances if each.name in names]
     checked = [each.name for each in instances if each.sharding]
     if plain := [each.name for each in instances if each.durable]:
         checked += state_checks().with_unfinished_steps(home, topology, plain)
@@ -46,8 +46,7 @@ def check_states(
     command: str = "up",
 ) -> None:
     """Raise `Refused` if the present source of any of these nodes cannot load its state. See `StateChecks`."""
-    instances = (each for process in topology.processes for each in process.instances)
-    found = {each.name for each in instances if each.durable or each.sharding} & set(nodes)
+    found = {each.name for each in topology.instances if each.has_durable_state} & set(nodes)
     if not found:
         return
     notes, refusal = state_checks().try_states(

@@ -239,7 +239,7 @@ def with_stops(timeout_s: float, running: Topology, names: Collection[str] | Non
     """Return `timeout_s`, raised so that it covers the `stop_timeout` and handovers of these nodes, or of all nodes."""
     from zactor.topology.stopping import change_seconds
 
-    chosen = [each for each in running.processes if names is None or any(one.name in names for one in each.instances)]
+    chosen = running.processes if names is None else running.processes_with(names)
     return max(timeout_s, timeout_s / 2 + change_seconds(chosen))
 
 

@@ -14,6 +14,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile, command_name
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.topology.model import STOP_TIMEOUT_NS, Instance, Process, Topology
+from zactor.values.phrases import first_few
 
 NAMES_MAX = 5
 """The most variables that a warning names."""
@@ -31,14 +32,10 @@ def renewed(topology: Topology, names: Collection[str]) -> tuple[Process, ...]:
 
     Returns the processes in which something has changed, each with only its named instances.
     """
-    chosen = [
-        msgspec.structs.replace(process, instances=instances)
-        for process in topology.processes
-        if (instances := tuple(each for each in process.instances if each.name in names))
-    ]
+    chosen = topology.cut_to(names)
     has_files = any(layer.files for process in chosen for layer in process.env)
-    is_in_pods = any(host.pod for host in topology.hosts.values())  # each pod has them from the export
-    if is_in_pods or not (has_files or any(node.sources for node in topology.nodes.values())):
+    has_secrets = any(node.sources for node in topology.nodes.values())
+    if topology.has_pods or not (has_files or has_secrets):  # each pod has them from the export
         return ()
     from zactor.topology.environment import Environments  # with the reader of YAML, which takes a while to import
     from zactor.topology.placement import is_inline
@@ -68,9 +65,9 @@ def renewed(topology: Topology, names: Collection[str]) -> tuple[Process, ...]:
 
 def warn_of_shared(topology: Topology, changed: Collection[Process]) -> None:
     """Warn of each process that keeps its old environment, because not all of its nodes restart."""
-    known = {process.name: process for process in topology.processes}
+    known = topology.processes_by_name()
     for process in (each for each in changed if each.environment != known[each.name].environment):
-        names = [each.name for each in known[process.name].instances]
+        names = known[process.name].instance_names
         if len(names) > len(process.instances):
             say(
                 f"process {process.name} keeps its old environment, while other nodes go on in it; "
@@ -85,16 +82,11 @@ def warn_of_launcher(home: Home, lock: LockFile, topology: Topology) -> None:
     except FileNotFoundError:  # the launcher has just started, or has an older zactor
         return
     named = {name for process in topology.processes for name in process.environment} | topology.taken.keys()
-    differing = [
-        name
-        for name, value in sorted(marks_of_environment().items())
-        if theirs.get(name) != value and name not in named and not _OF_A_SESSION.fullmatch(name)
-    ]
-    if differing:
-        more = f" and {len(differing) - NAMES_MAX} more" if len(differing) > NAMES_MAX else ""
+    differing = [name for name, mark in sorted(marks_of_environment().items()) if theirs.get(name) != mark]
+    if missed := [name for name in differing if name not in named and not _OF_A_SESSION.fullmatch(name)]:
         say(
             f"nodes keep the environment with which {topology.name} was launched, so they do not get your "
-            f"{', '.join(differing[:NAMES_MAX])}{more}; use env or env_file in the topology, or bring it down and up"
+            f"{first_few(missed, NAMES_MAX)}; use env or env_file in the topology, or bring it down and up"
         )
 
 

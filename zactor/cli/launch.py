@@ -43,6 +43,7 @@ from zactor.live.process import calm_allocator
 from zactor.system.support import CAN_FORK
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
+from zactor.values.phrases import plural
 from zactor.values.text import harmless
 
 if TYPE_CHECKING:
@@ -203,7 +204,7 @@ def _banner(
     others = f"; {len(degraded)} degraded" if degraded else ""
     if away:
         others += f"; {away} away"
-    announce(f"ready: {count} {'node' if count == 1 else 'nodes'} in {time.monotonic() - started_s:.2f} s{others}")
+    announce(f"ready: {count} {plural(count, 'node')} in {time.monotonic() - started_s:.2f} s{others}")
     for name, because in degraded.items():
         announce(f"{name} is degraded: {because}")
     if topology.try_:

@@ -45,13 +45,8 @@ def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Orpha
 
 def _moved(running: Topology, here: Topology) -> Topology:
     """Return the running topology with the file and folder of `here`, so that sources are found on this machine."""
-    processes = tuple(
-        msgspec.structs.replace(
-            process, instances=tuple(msgspec.structs.replace(each, folder=here.folder) for each in process.instances)
-        )
-        for process in running.processes
-    )
-    return msgspec.structs.replace(running, file=here.file, folder=here.folder, processes=processes)
+    moved = running.with_instances(lambda each: msgspec.structs.replace(each, folder=here.folder))
+    return msgspec.structs.replace(moved, file=here.file, folder=here.folder)
 
 
 def end_all(topology: Topology, home: Home, *, forget: bool = False) -> dict[str, str]:

@@ -416,6 +416,13 @@ class Home:
         """Return the topology as the launcher of a run has written it to `run.json`."""
         return msgspec.json.decode((self.run_folder(run) / "run.json").read_bytes(), type=Topology)
 
+    def topology_of(self, lock: LockFile) -> Topology | None:
+        """Return the topology that a launcher runs, or None if that has only just started."""
+        try:
+            return self.read_run(lock.run)
+        except FileNotFoundError:
+            return None
+
     def replicas(
         self, run: str, what: str, mark: str, is_one: Callable[[Instance], bool], node: str | None
     ) -> list[str]:
@@ -425,10 +432,8 @@ class Home:
         `what` names the sort of node, and `mark` says how such a node is recognized.
         """
         known: dict[str, list[str]] = {}
-        for process in self.read_run(run).processes:
-            for instance in process.instances:
-                if is_one(instance):
-                    known.setdefault(instance.node, []).append(instance.name)
+        for instance in filter(is_one, self.read_run(run).instances):
+            known.setdefault(instance.node, []).append(instance.name)
         if not known:
             raise UserError(f"{self.name} has no {what}: no node {mark}")
         names = ", ".join(known)

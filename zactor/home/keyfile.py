@@ -20,7 +20,7 @@ from zactor.live.net.book_client import Inquiry
 from zactor.live.net.curve import KeyPair
 from zactor.live.net.sockets import BESIDE
 from zactor.live.world import Book
-from zactor.topology.model import Instance, Process, Topology
+from zactor.topology.model import Instance, Process, Topology, node_name
 from zactor.values.text import decode_text
 
 FIRST_S = 5.0
@@ -96,7 +96,7 @@ class KeyHome(Home):
             instances = []
             for node, process_of_node in book.nodes.items():
                 if process_of_node == process:
-                    kind, machine = book.kinds.get(node.partition("/")[0], ("", ""))
+                    kind, machine = book.kinds.get(node_name(node), ("", ""))
                     instances.append(self._instance(node, kind, machine))
             processes.append(Process(process, entry.number, "tcp", tuple(instances), entry.host))
         # Placeholders for the nodes behind other nodes: only their kinds are known, and the client cannot ask them.
@@ -107,7 +107,7 @@ class KeyHome(Home):
     def _instance(self, name: str, kind: str, machine: str = "") -> Instance:
         settings = {"machine": machine} if machine else {}
         links = self._key.behind.get(kind, {})
-        return Instance(name, name.partition("/")[0], kind, str(self._folder), settings, links, None)
+        return Instance(name, node_name(name), kind, str(self._folder), settings, links, None)
 
 
 class ReceivedBooks:

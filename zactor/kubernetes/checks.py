@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
+from zactor.home.folders import command_name
 from zactor.kubernetes.inside import Speaks
 from zactor.kubernetes.kubectl import Declined, Kubectl, is_ready
-from zactor.kubernetes.layout import LAUNCHER
+from zactor.kubernetes.layout import LAUNCHER, name_of, sets_of
 from zactor.kubernetes.manifests import SPEAKS, Manifests, Object
+from zactor.topology.model import Topology, node_name
 from zactor.units import format_size
+from zactor.values.phrases import plural
 
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 OLDER_DEFAULT_CLASS = "storageclass.beta.kubernetes.io/is-default-class"
@@ -89,26 +92,27 @@ def of_quorums(made: Manifests, wanted: list[Object], applied: list[Object], pod
     An update replaces the highest pod of a set without looking at the other pods, and ignores disruption budgets. An
     update is safe where an earlier update is stuck at the highest pods, since those pods are replaced first.
     """
-    sets, live = (
-        {each["metadata"]["name"]: each for each in found if each["kind"] == "StatefulSet"}
-        for found in (wanted, applied)
-    )
-    by_name = {each["metadata"]["name"]: each for each in pods}
+    sets = _by_name(each for each in wanted if each["kind"] == "StatefulSet")
+    live = _by_name(each for each in applied if each["kind"] == "StatefulSet")
+    by_name = _by_name(pods)
+
+    def is_changed(name: str) -> bool:
+        new, old = sets[name]["spec"], live[name]["spec"]
+        return not all(_is_part(new[key], old.get(key)) for key in ("replicas", "template"))
+
     for quorum in made.quorums:
         names = [name for name in map(made.name, quorum.components) if name in live]
-        changed = [
-            name
-            for name in names
-            if not all(
-                _is_part(sets[name]["spec"][key], live[name]["spec"].get(key)) for key in ("replicas", "template")
-            )
-        ]
+        changed = list(filter(is_changed, names))
         down = [pod for name in names for pod in _down(live[name], by_name, is_replaced=changed == [name])]
         if changed and down:
             yield (
-                f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not ready, and this change takes one more of "
+                f"{', '.join(down)} {plural(len(down), 'is', 'are')} not ready, and this change takes one more of "
                 f"the {quorum.who}: its loss {quorum.otherwise}; wait until all are ready, or accept it with --yes"
             )
+
+
+def _by_name(objects: Iterable[Object]) -> dict[str, Object]:
+    return {each["metadata"]["name"]: each for each in objects}
 
 
 def _down(applied: Object, pods: dict[str, Object], *, is_replaced: bool) -> list[str]:
@@ -176,3 +180,31 @@ def _keeps_away(taint: Object) -> bool:
 def _number(quantity: str) -> float:
     suffix = re.sub(r".*[0-9.]", "", quantity)
     return float(quantity.removesuffix(suffix)) * _FACTORS[suffix]
+
+
+def going_instances(topology: Topology, kubectl: Kubectl) -> list[str]:
+    """Return the instances of sharded nodes that the cluster has and the topology lacks. Raises `Declined`."""
+    nodes = {}  # by the name of their StatefulSet
+    for pods in sets_of(topology):
+        node = topology.nodes.get(node_name(pods.processes[0].name))
+        if node is not None and node.sharding and node.replicas:
+            nodes[pods.name] = node
+    going = []
+    for applied in kubectl.get("statefulsets", *nodes) if nodes else ():
+        node = nodes[applied["metadata"]["name"]]
+        going += [f"{node.name}/{number}" for number in range(len(node.instances()), applied["spec"]["replicas"])]
+    return going
+
+
+def why_not_drained(topology: Topology, kubectl: Kubectl, names: list[str], namespace: str) -> str:
+    """Return why the pods of these instances must stay; "" if they were drained. Kubernetes itself asks nobody."""
+    launcher = f"deployment/{name_of(topology.name, LAUNCHER)}"
+    try:
+        kubectl.run("exec", launcher, "--container=zactor", "--", "zactor", "state", "drain", "--check", *names)
+    except Declined:
+        target = f"kubernetes:{f'{namespace}/' if namespace else ''}{topology.name}"
+        return (
+            f"{', '.join(names)} would go with copies of shards; drain first: "
+            f"{command_name()} state drain {' '.join(names)} -t {target}"
+        )
+    return ""

@@ -18,13 +18,11 @@ from zactor.topology.model import Process, Topology
 
 def drainers_of(process: Process, topology: Topology) -> dict[str, tuple[str, ...]]:
     """Return the balancers in other processes that send work to this process, each with its workers here."""
-    own = [instance.name for instance in process.instances]
-    found = {
-        instance.name: tuple(name for name in own if any(name in targets for targets in instance.links.values()))
-        for other in topology.processes
-        for instance in other.instances
-        if other.name != process.name and instance.node in topology.nodes and topology.nodes[instance.node].only_drains
-    }
+    found = {}
+    for instance in topology.instances:
+        node = topology.nodes.get(instance.node)
+        if node is not None and node.only_drains and instance.name not in process.instance_names:
+            found[instance.name] = tuple(name for name in process.instance_names if name in instance.targets)
     return {name: going for name, going in found.items() if going}
 
 

@@ -67,12 +67,11 @@ def sets_of(topology: Topology) -> list[PodSet]:
 
     Raises `UserError` with a line for each name that Kubernetes would refuse.
     """
-    left = {process.name: process for process in topology.processes}
-    found = [
-        (node.name, tuple(left.pop(name) for name in node.instances()))
-        for node in topology.nodes.values()
-        if left.keys() >= set(node.instances())
-    ]
+    left = topology.processes_by_name()
+    found = []
+    for node in topology.nodes.values():
+        if left.keys() >= set(node.instances()):
+            found.append((node.name, tuple(map(left.pop, node.instances()))))
     taken = {name_of(topology.name, LAUNCHER): "the launcher"}
     taken |= {
         f"{topology.name}-{node.name}{GATEWAY}".replace("_", "-"): f"the gateway of {node.name}"

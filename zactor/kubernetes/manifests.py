@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import io
 import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
+from ruamel.yaml import YAML
+from ruamel.yaml.scalarstring import DoubleQuotedScalarString, LiteralScalarString, SingleQuotedScalarString
 
 from zactor.errors import UserError
 from zactor.kernel.connections.rights import Rights
@@ -19,12 +22,11 @@ from zactor.kubernetes.gateways import GatewayPort, gateways_of, unreachable
 from zactor.kubernetes.inside import CODE, FILE, KEYS, RELEASED, SECRETS, TOKENS, Keys, Speaks
 from zactor.kubernetes.layout import LAUNCHER, PodSet, Quorum, name_of
 from zactor.kubernetes.mounts import Mounts
-from zactor.kubernetes.yamltext import as_yaml as as_yaml
 from zactor.launchers.remote.agent import seconds_to_stop
 from zactor.launchers.remote.shipping import Gap, nodes_of, warnings_of
 from zactor.launchers.remote.sources import may_read_data, sources_of
 from zactor.live.http import HEALTH, READY
-from zactor.topology.model import Instance, Resources, Topology
+from zactor.topology.model import Instance, Resources, Topology, node_name
 from zactor.topology.resources import resources_of
 from zactor.tracing.variables import SETUP
 from zactor.units import format_size
@@ -63,6 +65,12 @@ GRACE_S = 5
 
 IMPORT_S_MAX = 600
 """Seconds for a new pod to import the topology's code. Only after that does the pod answer probes."""
+
+WIDTH_MAX = 1 << 30
+"""A line width that is never reached, since ruamel.yaml adds a blank where it folds a quoted text after an escape."""
+
+_PLAIN = re.compile(r"[A-Za-z/][\w./:@=-]*(?<!:)|--[\w-]+|-P|-m|[0-9]+(m|Mi|Gi)", re.ASCII)
+_NO_TEXTS = ("y", "n", "yes", "no", "on", "off", "true", "false", "null")
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -165,12 +173,7 @@ class Manifests:
 
     def _config(self, component: str, files: dict[str, bytes]) -> Object:
         """Return a ConfigMap. A file that is no plain text is in Base64."""
-        texts = {
-            key: text
-            for key, content in files.items()
-            if (text := content.decode(errors="replace")).encode() == content
-            and re.sub("[\t\r\n]", "", text).isprintable()
-        }
+        texts = {key: content.decode() for key, content in files.items() if _is_plain_text(content)}
         rest = {key: _base64(content) for key, content in files.items() if key not in texts}
         return self._object("v1", "ConfigMap", component, **_given({"data": texts, "binaryData": rest}))
 
@@ -391,7 +394,7 @@ def _lasting(instance: Instance) -> Instance:
     """Return the part of an instance whose change replaces the pod: all but the targets of links with `follow`."""
     followed = {name for role in instance.follows or () for name in instance.links.get(role, ())}
     links = {role: targets for role, targets in instance.links.items() if role not in (instance.follows or ())}
-    overflow = {name.partition("/")[0] if name in followed else name: each for name, each in instance.overflow.items()}
+    overflow = {node_name(name) if name in followed else name: each for name, each in instance.overflow.items()}
     return msgspec.structs.replace(instance, folder="", links=links, overflow=overflow)
 
 
@@ -424,9 +427,37 @@ def _key(path: str) -> str:
     return key if is_allowed else hashlib.blake2b(key.encode(), digest_size=16).hexdigest()
 
 
+def _is_plain_text(content: bytes) -> bool:
+    text = content.decode(errors="replace")
+    return text.encode() == content and re.sub("[\t\r\n]", "", text).isprintable()
+
+
 def _base64(content: bytes) -> str:
     return base64.b64encode(content).decode()
 
 
 def _given(values: Object) -> Object:
     return {key: value for key, value in values.items() if value}
+
+
+def as_yaml(objects: list[dict[str, Any]]) -> str:
+    """Return objects as YAML documents."""
+    yaml = YAML()
+    yaml.explicit_start = True
+    yaml.width = WIDTH_MAX
+    text = io.StringIO()
+    yaml.dump_all(map(_styled, objects), text)
+    return text.getvalue()
+
+
+def _styled(value: Any) -> Any:
+    """Return a copy in which files are blocks of lines, and texts stay texts for kubectl, which reads YAML 1.1."""
+    if isinstance(value, dict):
+        return {_styled(key): _styled(each) for key, each in value.items()}
+    if isinstance(value, list):
+        return [_styled(each) for each in value]
+    if not isinstance(value, str) or (_PLAIN.fullmatch(value) and value.lower() not in _NO_TEXTS):
+        return value
+    if value == value.strip() + "\n" and value != "\n" and value.replace("\n", "").isprintable():
+        return LiteralScalarString(value)
+    return SingleQuotedScalarString(value) if value.isprintable() else DoubleQuotedScalarString(value)

@@ -21,7 +21,7 @@ from zactor.topology import source
 from zactor.topology.compose import as_text, escaped
 from zactor.topology.diagnostics import Diagnostics
 from zactor.topology.environment import Environments
-from zactor.topology.model import NodeSpec, Topology
+from zactor.topology.model import NodeSpec, Process, Topology
 
 INCLUDED = ".secrets.yaml"
 
@@ -34,13 +34,8 @@ class Mounts:
 
     def __init__(self, topology: Topology) -> None:
         self._topology = topology
-        self._secrets = {
-            text
-            for node in topology.nodes.values()
-            for name in node.secrets
-            for text in texts_in(node.settings.get(name))
-            if len(text) >= SECRET_LENGTH_MIN
-        }
+        values = [node.settings.get(name) for node in topology.nodes.values() for name in node.secrets]
+        self._secrets = {text for value in values for text in texts_in(value) if len(text) >= SECRET_LENGTH_MIN}
         shipment = gathered_in(topology)
         self.gaps = [*shipping.gaps(shipment, topology.nodes.values(), topology), *_only_here(shipment, topology)]
         self.gaps += shipping.unset(shipment, topology.processes, is_certain=True)
@@ -161,17 +156,18 @@ def _layers(
     for group in ("processes", "nodes"):
         for name, entries in tree.get(group, {}).items():
             written = entries.get("env_file", [])
-            names = [
-                each for file in ([written] if isinstance(written, str) else written) for each, *_ in files.read(file)
-            ]
-            found = [
-                {each: process.environment[each] for each in names}
-                for process in (topology.processes if names else ())
-                if name == (process.name if group == "processes" else process.instances[0].node)
-            ] or [{}]
+            listed = [written] if isinstance(written, str) else written
+            names = [each for file in listed for each, *_ in files.read(file)]
+            own = [each for each in topology.processes if name == _owner(each, group)]
+            found = [{each: process.environment[each] for each in names} for process in own] or [{}]
             if any(each != found[0] for each in found):
                 raise UserError(f"nodes.{name}.env_file gives its replicas different values; write it for each process")
             yield (group, name), entries, found[0]
+
+
+def _owner(process: Process, group: str) -> str:
+    """Return the key under which `processes` or `nodes` has the `env_file` of a process."""
+    return process.name if group == "processes" else process.instances[0].node
 
 
 def _in_order(public: dict[str, Any], private: dict[str, Any]) -> dict[str, Any]:

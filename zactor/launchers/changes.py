@@ -17,9 +17,10 @@ from zactor.errors import UserError
 from zactor.message import CLIENT_NUMBER
 from zactor.plugins.registry import did_you_mean
 from zactor.supervision import Supervision
-from zactor.topology.model import Instance, Process, Restart, Topology
+from zactor.topology.model import Instance, Process, Restart, Topology, node_name
 from zactor.topology.resizes import placed
 from zactor.units import format_duration
+from zactor.values.phrases import first_few, shortened
 from zactor.values.text import common_length
 
 VALUE_LENGTH_MAX = 60
@@ -45,19 +46,8 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
     before = placed(running)
     after = placed(wanted)
     changes = [NodeChange("-", name) for name in before if name not in after]
-    reloaded = {  # only a new process has new code
-        process.name: [f"its process loads the new code of {name}"]
-        for name, (process, instance) in after.items()
-        if name in before
-        and _code(running, before[name].instance) != _code(wanted, instance)
-        and before[name].instance.kind == instance.kind
-    }
-    done = {process.name: process.reload for process in running.processes}
-    reloads = {
-        each.name: [each.reload.because]
-        for each in wanted.processes
-        if each.reload and each.reload != done.get(each.name)
-    }
+    of_classes = _of_classes(running, wanted)
+    orders = _new_reloads(running, wanted)
     of_processes: dict[tuple[str, str], tuple[list[str], list[str]]] = {}  # computed once for all nodes of a process
     following: dict[NodeChange, None] = {}
     for name, (process, instance) in after.items():
@@ -69,14 +59,11 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
         if pair not in of_processes:
             of_processes[pair] = _of_processes(old_process, process, running, wanted)
         common, recording = of_processes[pair]
-        nodes = (each.nodes.get(instance.node) for each in (running, wanted))
-        secrets = {setting for node in nodes if node is not None for setting in node.secrets}
-        texts = [
-            *reloads.get(process.name, ()),
-            *common,
-            *(() if old == instance else _of_instance(old, instance, secrets)),
-        ]
-        texts = texts or list(recording or reloaded.get(process.name, []))
+        texts = [*orders.get(process.name, ()), *common]
+        if old != instance:
+            texts += _of_instance(old, instance, _secrets(instance.node, running, wanted))
+        if not texts:  # these restart all nodes of a process, and are named only where a node has no other cause
+            texts += recording or of_classes.get(process.name, ())
         if running.peer_timeout_ns != wanted.peer_timeout_ns:
             ends = (format_duration(each.peer_timeout_ns) for each in (running, wanted))
             texts.append(f"peer_timeout {' -> '.join(ends)}")
@@ -88,6 +75,28 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
     return [*changes, *following]
 
 
+def _of_classes(running: Topology, wanted: Topology) -> dict[str, list[str]]:
+    """Return the cause for each process in which a node's class has changed. Only a new process has new code."""
+    before = {each.name: each for each in running.instances}
+    found = {}
+    for name, (process, instance) in placed(wanted).items():
+        old = before.get(name)
+        if old is not None and old.kind == instance.kind and _code(running, old) != _code(wanted, instance):
+            found[process.name] = [f"its process loads the new code of {name}"]
+    return found
+
+
+def _new_reloads(running: Topology, wanted: Topology) -> dict[str, list[str]]:
+    """Return the cause for each process with an order to restart that it has not obeyed yet."""
+    done = {process.name: process.reload for process in running.processes}
+    new = (each for each in wanted.processes if each.reload != done.get(each.name))
+    return {each.name: [each.reload.because] for each in new if each.reload}
+
+
+def _secrets(node: str, *topologies: Topology) -> set[str]:
+    return {setting for each in topologies if node in each.nodes for setting in each.nodes[node].secrets}
+
+
 def chosen(wanted: Collection[str], known: Collection[str]) -> list[str]:
     """Return the `known` instances that match `wanted`, each once. Raises `UserError` if a word matches none.
 
@@ -96,7 +105,7 @@ def chosen(wanted: Collection[str], known: Collection[str]) -> list[str]:
     found: dict[str, None] = {}
     meanings: dict[str, list[str]] = {}
     for name in known if wanted else ():
-        for word in {name, name.partition("/")[0]}:
+        for word in {name, node_name(name)}:
             meanings.setdefault(word, []).append(name)
     for word in wanted:
         fitting = meanings.get(word) or [name for name in known if fnmatch.fnmatchcase(name, word)]
@@ -117,8 +126,7 @@ def is_named(topology: Topology, node: str, words: Collection[str]) -> bool:
 
 def listing(names: Collection[str]) -> str:
     """Join names with commas. After `NAMES_MAX` names, only count the rest."""
-    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
-    return ", ".join(list(names)[:NAMES_MAX]) + more
+    return first_few(list(names), NAMES_MAX)
 
 
 def check_hosts(running: Topology, wanted: Topology) -> None:
@@ -174,7 +182,7 @@ def renumbered(topology: Topology, numbers: Mapping[str, int]) -> Topology:
         if number is None:
             raise UserError(f"this run has had {len(used)} processes, and has no number for more: bring it down and up")
         processes.append(msgspec.structs.replace(process, number=number))
-    return msgspec.structs.replace(topology, processes=tuple(processes))
+    return topology.with_processes(processes)
 
 
 def _code(topology: Topology, instance: Instance) -> tuple[object, ...]:
@@ -287,10 +295,11 @@ def _of_sharding(before: Instance, after: Instance) -> Iterator[str]:
 
 def _of_overflow(before: Instance, after: Instance) -> Iterator[str]:
     """Yield the differences of `overflow`. A new replica is compared with the other replicas of its node."""
-    old, new = ({target for targets in each.links.values() for target in targets} for each in (before, after))
-    known = {target.partition("/")[0]: said for target, said in before.overflow.items()}
+    old = set(before.targets)
+    new = set(after.targets)
+    known = {node_name(target): said for target, said in before.overflow.items()}
     for target in sorted((before.overflow.keys() | after.overflow.keys()) - (old - new)):
-        had = before.overflow.get(target) if target in old else known.get(target.partition("/")[0])
+        had = before.overflow.get(target) if target in old else known.get(node_name(target))
         if had != after.overflow.get(target):
             yield f"overflow of {target} {had or 'default'} -> {after.overflow.get(target, 'default')}"
 
@@ -329,7 +338,7 @@ def _difference(old: str, new: str) -> str:
 
 
 def _short(text: str) -> str:
-    return text if len(text) <= VALUE_LENGTH_MAX else text[: VALUE_LENGTH_MAX - 3] + "..."
+    return shortened(text, VALUE_LENGTH_MAX)
 
 
 def _policy(restart: Restart | None) -> str:

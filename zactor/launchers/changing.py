@@ -27,7 +27,7 @@ from zactor.launchers.rolling import (
 )
 from zactor.launchers.state.memory import Consent
 from zactor.launchers.state.plan import StatePlan, Wish
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
 from zactor.topology.resizes import Resize, placed, predecessors, resizes, widened
 from zactor.topology.staying import staying
 
@@ -110,7 +110,7 @@ class Changing:
         outcome = await self._take_in_turns(step)
         self._note_leaving(self._going, are_leaving=False)
         for name in sharded(step.state.relocations, self._wanted):  # the instance's folder has stayed behind
-            node = name.partition("/")[0]
+            node = node_name(name)
             coming[node] = (*coming.get(node, ()), name)
         started = {node: [name for name in names if name not in outcome.failed] for node, names in coming.items()}
         return outcome.and_then(await self._welcome(started))
@@ -126,8 +126,8 @@ class Changing:
     async def _check_turns(self, step: ChangeStep) -> None:
         """Raise `UserError` if a restart would cost a shard its majority, and no other change could repair that."""
         held = [name for turn in self._turns(step).values() for name in turn]
-        helped = {change.node.partition("/")[0] for change in step.changes if change.node not in held}
-        asked = [name for name in sharded(held, self._run.topology) if name.partition("/")[0] not in helped]
+        helped = {node_name(change.node) for change in step.changes if change.node not in held}
+        asked = [name for name in sharded(held, self._run.topology) if node_name(name) not in helped]
         for name, because in (await self._asking.step_aside(asked, only_asks=True)).failed.items():
             raise UserError(f"nothing was changed: {name} has to be restarted\n  {because.partition(': ')[2]}")
 
@@ -156,7 +156,7 @@ class Changing:
     async def _take_turn(self, names: list[str], topology: Topology, changes: list[NodeChange]) -> RequestOutcome:
         """Restart one process after it has handed its shards over. With too few copies, its shards first move away."""
         emptied = to_empty(names, self._run.topology, topology)
-        nodes = {name.partition("/")[0]: (name,) for name in emptied}
+        nodes = {node_name(name): (name,) for name in emptied}
         self._note_leaving(emptied, are_leaving=True)
         outcome = await self._asking.let_go({node: Resize(going, ()) for node, going in nodes.items()})
         if not outcome.failed:
@@ -174,11 +174,14 @@ class Changing:
         renamed = running.keys() - there.keys() - set(self._going)
         heirs = {there[name].instance.node for former, name in predecessors(wanted) if former in renamed}
         guests = {name for name, (_, instance) in there.items() if name not in running and instance.node not in heirs}
-        early = {node: [each for each in names if each in running or each in guests] for node, names in coming.items()}
+        # A renamed node starts only in the last step, when its former actors have stopped.
+        present = running.keys() | guests
+        early = {node: [each for each in names if each in present] for node, names in coming.items()}
         if not any(early.values()):
             return RequestOutcome()
         between = widened(run.topology, wanted, guests, self._resizes.keys() & run.topology.nodes.keys())
-        if changes := [each for each in run.plan(between) if each.sign != "+" or each.node in guests]:
+        changes = [each for each in run.plan(between) if each.sign != "+" or each.node in guests]
+        if changes:
             outcome = await run.take_step(await self._step(between, changes, guests), self._timeout_s)
             self._discard -= guests
             self._adopt -= guests

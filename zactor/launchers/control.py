@@ -30,14 +30,13 @@ from zactor.launchers.changes import NodeChange
 from zactor.launchers.changes import chosen as chosen
 from zactor.launchers.faults import between
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.releases.process_code import keeps_code, with_code
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.process import encode_line
 from zactor.storage.statefolder import STATE_FORMAT
 from zactor.system.processes import Pidfd, ProcessById, is_stopped, open_process
 from zactor.system.sockets import end_output, peer_pid, reachable
-from zactor.topology.model import Process, Topology
+from zactor.topology.model import Process, Topology, keeps_code, with_code
 from zactor.units import format_size
 
 if TYPE_CHECKING:

@@ -38,7 +38,10 @@ class RunFaults:
         """Cause a fault in the processes `homes` for `for_s` (0: until undone), and wait until the fault has begun."""
         self._number += 1
         fault = msgspec.structs.replace(fault, number=self._number)
-        refused = {member: why for member in _each(homes) if (why := self._add(member, fault, because)) is not None}
+        refused = {}
+        for member in _each(homes):
+            if (why := self._add(member, fault, because)) is not None:
+                refused[member] = why
         done = [member for member in _each(homes) if member not in refused]
         word = str(fault)
         if for_s and done:

@@ -30,7 +30,6 @@ from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
 from zactor.launchers.releases.dropped import with_dropped_of, without_revived
 from zactor.launchers.releases.gathering import present_code
-from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.releases.store import ReleaseStore
 from zactor.launchers.terminal.node_output import showing_output
@@ -42,6 +41,7 @@ from zactor.system.support import require_linux_or_macos
 from zactor.topology import build, model, read
 from zactor.topology.hosts import off_hosts
 from zactor.topology.imports import with_import_path
+from zactor.topology.model import with_code
 from zactor.topology.placement import is_inline
 from zactor.units import to_seconds
 from zactor.values.text import harmless

@@ -45,7 +45,7 @@ from zactor.live.book import Book, BookEntry
 from zactor.live.process import Assignment, ProcessReport
 from zactor.live.stamps import Expected
 from zactor.supervision import Restarts
-from zactor.topology.following import followed_links
+from zactor.topology.links import followed_links
 from zactor.topology.model import Instance, Process, Topology
 
 STARTUP_S = 30.0
@@ -122,9 +122,7 @@ class Processes:
     async def start(self, startup_s: float = STARTUP_S) -> None:
         """Start all processes, and wait until every node is ready. Raises `StartFailed`; then call `stop`."""
         async with self._turn:
-            self._files.write("run.json", self._topology)
-            self._files.write(MARKS_FILE, marks_of_environment())
-            self._keep_hold()
+            self._open_run()
             coming = [member for member in self._members.values() if member.gone is None]
             for member in coming:
                 self._launch(member)
@@ -167,9 +165,7 @@ class Processes:
                 member.nodes[node].wanted = False
                 member.nodes[node].because = book.stopped[node]
         async with self._turn:
-            self._files.write("run.json", self._topology)
-            self._files.write(MARKS_FILE, marks_of_environment())
-            self._keep_hold()
+            self._open_run()
             coming = [member for member in self._members.values() if member.gone is None and member.wanted()]
             for member in coming:
                 self._launch(member)
@@ -177,6 +173,11 @@ class Processes:
                 async with asyncio.timeout(startup_s):
                     await self._until(lambda: all(each.endpoint or each.gone or self._is_away(each) for each in coming))
             self._publish()
+
+    def _open_run(self) -> None:
+        self._files.write("run.json", self._topology)
+        self._files.write(MARKS_FILE, marks_of_environment())
+        self._keep_hold()
 
     def held_nodes(self) -> list[str]:
         """Return the nodes that may not run, because the topology is held."""
@@ -223,18 +224,18 @@ class Processes:
             if member.gone not in (None, ON_HOLD):
                 found[name] = member.gone
                 continue
-            stopped = (node for node, state in member.nodes.items() if state.state == "stopped" and state.wanted)
-            found |= {node: because for node in stopped if (because := member.failure(node)) is not None}
+            for node, state in member.nodes.items():
+                if state.state == "stopped" and state.wanted and (because := member.failure(node)) is not None:
+                    found[node] = because
         return found
 
     async def ended(self) -> None:
         """Wait until no process is left, and neither a policy nor a command is expected to start one again."""
-        await self._until(
-            lambda: (
-                all(member.gone is not None for member in self._members.values())
-                and all(node.wanted for node in self.nodes.values())
-            )
-        )
+        await self._until(self._has_ended)
+
+    def _has_ended(self) -> bool:
+        are_gone = all(member.gone is not None for member in self._members.values())
+        return are_gone and all(node.wanted for node in self.nodes.values())
 
     async def stop(self) -> None:
         """Stop all processes in order, kill those that are late, and close the run's files."""
@@ -291,11 +292,7 @@ class Processes:
             if (member := self._members.get(process.name)) is not None:
                 going = () if restarts else {name for name, node in member.nodes.items() if node.runs}
                 given = {each.name: each for each in process.instances if each.name not in going}
-                instances = tuple(
-                    msgspec.structs.replace(each, settings=new.settings, dropped_fields=new.dropped_fields)
-                    for each in member.process.instances
-                    for new in [given.get(each.name, each)]
-                )
+                instances = tuple(_renewed(each, given.get(each.name, each)) for each in member.process.instances)
                 environment = process.environment if member.runs_only(given) else member.process.environment
                 member.install(msgspec.structs.replace(member.process, instances=instances, environment=environment))
         self._note_processes()
@@ -388,8 +385,8 @@ class Processes:
         for name, member in self._homes(names).items():
             if name not in ready:
                 node = member.nodes[name]
-                targets = {each for targets in node.instance.links.values() for each in targets}
-                links = sorted({each for target in targets for each in self._topology.behind(target)} - ready - {name})
+                linked = {each for target in node.instance.targets for each in self._topology.behind(target)}
+                links = sorted(linked - ready - {name})
                 why = f"its links {', '.join(links)}" if links else "its on_start"
                 missing[name] = f"{name} waits for {why} ({member.because or node.state})"
         return missing
@@ -552,7 +549,7 @@ class Processes:
         """Restart a process whose host was off, unless it was told to stop. The policy does not count this restart."""
         name = member.process.name
         because = f"host {member.process.host} was off, or had no launcher for too long"
-        if any(host.pod for host in self._topology.hosts.values()):
+        if self._topology.has_pods:
             because = f"pod {member.process.host} has ended"
         ending = member.ending
         member.end(because)
@@ -639,6 +636,10 @@ class Processes:
             fetch(msgspec.structs.replace(topology, hosts=there), home.folder.parent, home.run_folder(self.id))
 
         self._reporter.crashed(fetch_files if topology.hosts else None)
+
+
+def _renewed(instance: Instance, new: Instance) -> Instance:
+    return msgspec.structs.replace(instance, settings=new.settings, dropped_fields=new.dropped_fields)
 
 
 def file_stem(process: str) -> str:

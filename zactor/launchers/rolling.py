@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from zactor.launchers.process_state import RequestOutcome
-from zactor.topology.model import Instance, Topology
+from zactor.topology.model import Topology
 from zactor.topology.resizes import placed
 
 if TYPE_CHECKING:
@@ -38,13 +38,13 @@ def turns_of(run: Run, names: Collection[str], wanted: Topology) -> Turns:
             continue
         old, instance = before[name]
         new, coming = after[name]
-        is_alike = old.name == new.name and _names(old.instances) == _names(new.instances)
+        is_alike = old.name == new.name and set(old.instance_names) == set(new.instance_names)
         is_shard = instance.sharding and coming.sharding and len(homes[coming.node]) > 1
         is_worker = old.host == new.host and any(name in workers for workers in balancers.values())
         if is_alike and (is_shard or is_worker):
             host = run.topology.hosts.get(old.host)
             if old.host not in run.book.away and wanted.hosts.get(old.host, host) == host:
-                turns[old.name] = [each.name for each in old.instances if each.name in names]
+                turns[old.name] = [each for each in old.instance_names if each in names]
     return turns
 
 
@@ -57,14 +57,14 @@ def balancers_of(run: Run, names: Collection[str]) -> dict[str, tuple[str, ...]]
         node = topology.nodes.get(instance.node)
         if node is None or not node.only_drains or name in restarted or run.nodes[name].state != "ready":
             continue
-        if workers := tuple(each for targets in instance.links.values() for each in targets if each in restarted):
+        if workers := tuple(each for each in instance.targets if each in restarted):
             found[name] = workers
     return found
 
 
 def drain_s(process: str, topology: Topology) -> float:
     """Return how long a rolling restart waits for the requests of a process's workers: its `stop_timeout`."""
-    return next(each.stop_timeout_ns for each in topology.processes if each.name == process) / 1e9
+    return topology.processes_by_name()[process].stop_timeout_ns / 1e9
 
 
 def sharded(names: Iterable[str], topology: Topology) -> list[str]:
@@ -79,9 +79,8 @@ def holding_back(running: Topology, wanted: Topology, processes: Collection[str]
         return wanted
     old = {process.name: process for process in running.processes if process.name in processes}
     hosts = {process.host: running.hosts[process.host] for process in old.values() if process.host}
-    return replace(
-        wanted, processes=tuple(old.get(each.name, each) for each in wanted.processes), hosts=wanted.hosts | hosts
-    )
+    mixed = tuple(old.get(each.name, each) for each in wanted.processes)
+    return replace(wanted, processes=mixed, hosts=wanted.hosts | hosts)
 
 
 def to_empty(names: Iterable[str], running: Topology, wanted: Topology) -> list[str]:
@@ -92,24 +91,18 @@ def to_empty(names: Iterable[str], running: Topology, wanted: Topology) -> list[
     """
     before = placed(running)
     after = placed(wanted)
-    return [
-        name
-        for name in names
-        if (sharding := before[name].instance.sharding)
-        and sharding.copies < min(3, len(wanted.nodes[after[name].instance.node].instances()))
-        and before[name].process.host != after[name].process.host
-        and before[name].instance.version == after[name].instance.version
-    ]
+    found = []
+    for name in names:
+        old_process, old = before[name]
+        new_process, new = after[name]
+        is_moved = old_process.host != new_process.host and old.version == new.version
+        if is_moved and old.sharding and old.sharding.copies < min(3, len(wanted.nodes[new.node].instances())):
+            found.append(name)
+    return found
 
 
 def not_restarted(turns: Mapping[str, list[str]], outcome: RequestOutcome) -> RequestOutcome:
     """Return the outcome with a failure added for each node that a failed rolling restart has not reached."""
-    waiting = (name for names in turns.values() for name in names)
-    failed = dict.fromkeys(waiting, f"it runs as before, since {next(iter(outcome.failed))} was not restarted well")
-    return replace(
-        outcome, failed=outcome.failed | {name: failed[name] for name in failed if name not in outcome.failed}
-    )
-
-
-def _names(instances: Iterable[Instance]) -> set[str]:
-    return {each.name for each in instances}
+    waiting = (name for names in turns.values() for name in names if name not in outcome.failed)
+    because = f"it runs as before, since {next(iter(outcome.failed))} was not restarted well"
+    return replace(outcome, failed=outcome.failed | dict.fromkeys(waiting, because))

@@ -16,7 +16,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.home.folders import Busy as Busy
 from zactor.home.folders import Home, command_name
-from zactor.launchers.backup.hold import ON_HOLD, is_durable, note_hold
+from zactor.launchers.backup.hold import ON_HOLD, note_hold
 from zactor.launchers.changes import NodeChange, check_hosts, check_moves, differences, renumbered
 from zactor.launchers.changing import ChangeStep, Changing
 from zactor.launchers.local import Engine
@@ -142,17 +142,17 @@ class Run(Processes):
         The mark of the hold stays if such a process could not be restarted, so that the release can be repeated.
         """
         async with self._one_at_a_time(timeout_s) as deadline_s:
-            held = [name for name, node in self.nodes.items() if node.because == ON_HOLD and not node.wanted]
-            members = self._members.values()
-            durable = [each for each in members if any(is_durable(one.instance) for one in each.nodes.values())]
-            again = [name for each in durable for name, node in each.nodes.items() if node.wanted or name in held]
+            nodes = self.nodes
+            held = [name for name, node in nodes.items() if node.because == ON_HOLD and not node.wanted]
+            durable = {name for name, node in nodes.items() if node.instance.has_durable_state}
+            beside = [name for each in self._members.values() if durable & each.nodes.keys() for name in each.nodes]
+            again = [name for name in beside if nodes[name].wanted or name in held]
             self._check_startable([*held, *again])
             self.is_on_hold = False
             # First the others, which would miss what the durable nodes publish.
             started = await self._start([name for name in held if name not in again], deadline_s)
-            deadline_s = asyncio.get_running_loop().time() + timeout_s
-            restarted = await self._restart_in_turns(again, "the hold ends", timeout_s, deadline_s)
-            if not any(is_durable(self.nodes[name].instance) for name in restarted.failed if name in self.nodes):
+            restarted = await self._restart_in_turns(again, "the hold ends", timeout_s, _deadline_s(timeout_s))
+            if durable.isdisjoint(restarted.failed):
                 note_hold(self._home, is_on=False)
                 self.note("the hold has ended")
             words = dict.fromkeys(again, "restarted") | dict.fromkeys(held, "started")
@@ -172,8 +172,7 @@ class Run(Processes):
                 outcome = await resizer.step_aside(sharded(turns[process], self._topology))
                 if not outcome.failed:
                     async with resizer.drained(balancers_of(self, turns[process]), drain_s(process, self._topology)):
-                        deadline_s = asyncio.get_running_loop().time() + timeout_s
-                        outcome = await self._restart(turns.pop(process), because, deadline_s, code)
+                        outcome = await self._restart(turns.pop(process), because, _deadline_s(timeout_s), code)
                 if outcome.failed:
                     return not_restarted(turns, outcome)
             return RequestOutcome()
@@ -240,12 +239,11 @@ class Run(Processes):
         if self.custodian is None:
             check_moves(self._topology, wanted, [name for name, node in self.nodes.items() if node.keeps])
         check_hosts(self._topology, wanted)
-        idle = {
-            name: member.gone or node.because
-            for member in self._members.values()
-            for name, node in member.nodes.items()
-            if not node.wanted or member.gone is not None or member.failure(name) is not None
-        }
+        idle = {}
+        for member in self._members.values():
+            for name, node in member.nodes.items():
+                if not node.wanted or member.gone is not None or member.failure(name) is not None:
+                    idle[name] = member.gone or node.because
         for name in self.held_nodes():
             idle.pop(name, None)
         return differences(self._topology, wanted, idle)
@@ -293,7 +291,7 @@ class Run(Processes):
         """Wait for the nodes that are being started, since the run matches its file only when they are ready."""
         members = [each for each in self._members.values() if each.gone is None and not self._is_away(each)]
         names = [name for each in members for name, node in each.nodes.items() if node.runs and node.state == "created"]
-        return await self._start(names, asyncio.get_running_loop().time() + timeout_s) if names else RequestOutcome()
+        return await self._start(names, _deadline_s(timeout_s)) if names else RequestOutcome()
 
     async def finish_launch(
         self, wanted: Topology, resizes: Mapping[str, Resize], forced: Collection[str], timeout_s: float
@@ -381,7 +379,7 @@ class Run(Processes):
             is_renaming = any(record.becomes for record in records.values())
             self._held_back |= {name for name in step.stops if is_renaming or records.get(name) != before.get(name)}
             again = [name for name in ran if name not in self._held_back and name not in stopped.failed]
-            await self._start(again, asyncio.get_running_loop().time() + timeout_s)
+            await self._start(again, _deadline_s(timeout_s))
             idle = ", ".join(name for name in ran if name in self._held_back)
             rest = f"{idle} stay stopped" if idle else "the nodes run as before"
             raise UserError(f"{problem}\n  no state is lost, and {rest}; call `up` again when that is fixed") from None
@@ -421,7 +419,7 @@ class Run(Processes):
     @contextlib.asynccontextmanager
     async def _one_at_a_time(self, timeout_s: float) -> AsyncIterator[float]:
         """Hold the lock for changes during the block, and yield the deadline. Raises `Busy` after `timeout_s`."""
-        deadline_s = asyncio.get_running_loop().time() + timeout_s
+        deadline_s = _deadline_s(timeout_s)
         try:
             async with asyncio.timeout_at(deadline_s):
                 await self.prepared.wait()
@@ -545,3 +543,7 @@ class Run(Processes):
         self._topology = wanted
         self._engine.use(wanted)
         self._files.write("run.json", wanted)
+
+
+def _deadline_s(timeout_s: float) -> float:
+    return asyncio.get_running_loop().time() + timeout_s

@@ -160,10 +160,9 @@ class SystemdService:
             return not found.st_mode & (stat.S_IXGRP if found.st_gid in groups else stat.S_IXOTH)
 
         paths = [Path(each) for each in (os.path.realpath(sys.executable), file_of(self._topology), *self._written())]
-        closed = {each: None for path in paths for each in path.parents if os.path.isdir(each) and is_closed(each)}
-        return [
-            f"{self._user} cannot enter {each}, so the unit would not start; open it, or use another" for each in closed
-        ]
+        above = dict.fromkeys(each for path in paths for each in path.parents if os.path.isdir(each))
+        advice = "so the unit would not start; open it, or use another"
+        return [f"{self._user} cannot enter {each}, {advice}" for each in above if is_closed(each)]
 
     def steps(self) -> list[str]:
         """Return the commands that start the unit now and at each boot."""

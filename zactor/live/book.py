@@ -53,7 +53,7 @@ class Book(msgspec.Struct, frozen=True):
     durable: tuple[str, ...] = ()
     """The durable nodes, which clients ask in a session."""
     links: dict[str, dict[str, tuple[str, ...]]] = {}
-    """The targets of the links that follow replicas, by node and role: see `zactor.topology.following`."""
+    """The targets of the links that follow replicas, by node and role: see `zactor.topology.links`."""
     gateway_curve: str = ""
     """The topology's secret key for its gateways, while clients have keys. A run without hosts has no `curve`."""
     sharded: dict[str, bool] = {}

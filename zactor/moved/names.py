@@ -42,6 +42,11 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "nodes.files.metaserver.comparing": "Comparison",
         "nodes.files.metaserver.known_servers": "KnownServer",
     },
+    "nodes.files.s3.connection": {
+        "zactor.servers.http.connection": "Connection=HttpConnection",
+        "zactor.servers.http.rules": "HEAD_BYTES_MAX PIPELINE_MAX",
+        "zactor.servers.http.server": "ACCEPTS_AT_ONCE FILES_SPARE",
+    },
     "nodes.files.s3.objects": {
         "nodes.files.s3.reads": "get_object get_object_tagging head_object",
         "nodes.files.s3.copies": "copy_object source store_copy",
@@ -273,9 +278,8 @@ RENAMED: dict[str, dict[str, str]] = {
     "nodes.files.s3.calls": {"Call": "S3Call"},
     "nodes.files.s3.checksums": {"of_nothing": "checksum_of_empty", "summer": "new_hasher"},
     "nodes.files.s3.cli": {"STANDARD": "STANDARD_INPUT"},
-    "nodes.files.s3.connection": {"HttpServer": "S3HttpServer", "Connection": "HttpConnection"},
     "nodes.files.s3.folderkeys": {"describe": "store_headers", "described": "with_headers", "forget": "remove_headers"},
-    "nodes.files.s3.gateway": {"LOOK_S": "RELOAD_EVERY_S", "Door": "S3Gateway"},
+    "nodes.files.s3.gateway": {"LOOK_S": "RELOAD_EVERY_S", "Door": "S3Gateway", "HttpServer": "S3HttpServer"},
     "nodes.files.s3.head": {"Head": "RequestHead"},
     "nodes.files.s3.objects": {
         "EMPTY": "EMPTY_ETAG",

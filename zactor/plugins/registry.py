@@ -35,7 +35,6 @@ from zactor.plugins import import_path, kept_code, main_file, shipped, unimporte
 from zactor.plugins.apart import before_import, import_failed
 from zactor.plugins.loaded_code import note_code, note_modules, note_package
 from zactor.plugins.module_names import folders_for, module_names, needs_package
-from zactor.plugins.nearest import missing_file, missing_module
 from zactor.replication.statemachine import StateMachine
 from zactor.units import Unit
 from zactor.values.text import did_you_mean as did_you_mean
@@ -253,7 +252,8 @@ def class_beside(name: str, what: str, is_one: Callable[[Any], bool]) -> Any:
     """
     file = name.rpartition(":")[0]
     bases = [*reversed(_bases)]
-    base = next((each for each in bases if kept_code.is_file(each / file)), bases[0] if bases else None)
+    having = [each for each in bases if kept_code.is_file(each / file)]
+    base = next(iter(having or bases), None)  # without the file, the error names the latest topology's folder
     found, path = _in_file(name, base, what, is_one)
     if not is_one(found):
         raise UserError(f"{name.rpartition(':')[2]!r} in {path} is no {what}")
@@ -647,3 +647,35 @@ def place_of(error: BaseException, folder: Path | None = None) -> str:
     beside = [frame for frame in frames if folder is not None and folder in Path(frame.filename).parents]
     chosen = (beside or frames)[-1:]
     return "".join(f"{frame.filename}:{frame.lineno}: " for frame in chosen)
+
+
+def missing_module(module: str, missing: str, name: str, base: Path | None) -> str:
+    """Return the error for the kind `module:name`. `missing` is the module itself, or a missing package above it.
+
+    `base` is the folder of the topology: people put files there, and then name them like modules.
+    """
+    text = f"there is no module {missing!r}"
+    file = f"{module.replace('.', '/')}.py"
+    if base is not None and os.path.isfile(base / file):
+        return f"{text} in this Python; for the file beside the topology write ./{file}:{name}"
+    package, dot, last = missing.rpartition(".")
+    folders = getattr(sys.modules.get(package), "__path__", []) if package else None
+    there = [each.name for each in pkgutil.iter_modules(folders)]
+    if did_you_mean(last, there):
+        rest = module.removeprefix(missing)
+        return f"{text}.{did_you_mean(module, [f'{package}{dot}{each}{rest}' for each in there])}"
+    if package:
+        return f"{text}. {package} has: {', '.join(sorted(there)) or 'no modules'}."
+    return f"{text}: install its package for {sys.executable}, or name a file, as in ./{file}:{name}"
+
+
+def missing_file(path: Path) -> str:
+    """Return the error for a kind whose file is not there."""
+    text = f"there is no file {str(path)!r}"
+    try:
+        there = [name.removesuffix(".py") for name in os.listdir(path.parent) if name.endswith(".py")]
+    except (OSError, ValueError):
+        return text
+    if not did_you_mean(path.stem, there):  # without the suffix, which makes all short names look alike
+        return text
+    return f"{text}.{did_you_mean(path.name, [f'{name}.py' for name in there])}"

@@ -15,6 +15,7 @@ from types import FrameType
 from zactor.plugins import searches
 from zactor.plugins.kept_code import KeptCode
 from zactor.plugins.loaded_code import is_of_library, note_file
+from zactor.values.phrases import first_few
 
 FILES_MAX = 100
 """Most files that are noted. A handler may load a file for each message."""
@@ -82,8 +83,7 @@ def warning() -> str:
         (list(_elsewhere), "to keep such a file, name its folder in `files` of the topology"),
     ):
         if files:
-            more = f" and {len(files) - NAMED_MAX} more" if len(files) > NAMED_MAX else ""
-            texts.append(f"{', '.join(files[:NAMED_MAX])}{more} came from the disk, and not from the release; {way_on}")
+            texts.append(f"{first_few(files, NAMED_MAX)} came from the disk, and not from the release; {way_on}")
     return "; ".join(texts)
 
 

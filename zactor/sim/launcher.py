@@ -20,9 +20,9 @@ from zactor.sim.heap import MILLISECOND_NS, IntegerRng
 from zactor.sim.world import ProcessWorld, Simulation
 from zactor.storage.statefolder import PLAIN_FORMAT, StateNote
 from zactor.supervision import Restarts, Supervision
-from zactor.topology.following import followed_links
 from zactor.topology.hosts import at_place
 from zactor.topology.instances import add_instance
+from zactor.topology.links import followed_links
 from zactor.topology.model import Instance, Process, Topology
 
 STOPPED = "it was stopped"

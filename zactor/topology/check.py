@@ -15,7 +15,7 @@ from zactor.topology.diagnostics import Diagnostics, join
 from zactor.topology.facts import asked_of, secrets_of
 from zactor.topology.imports import Imports
 from zactor.topology.links import Links, expand
-from zactor.topology.model import NodeSpec
+from zactor.topology.model import NodeSpec, node_name
 from zactor.topology.settings import SettingProblem, convert_settings
 from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import check_topics
@@ -70,7 +70,7 @@ def _mixed(nodes: dict[str, NodeSpec], homes: Mapping[str, str]) -> set[str]:
     """Return the users' kinds that share a process with another kind of a user."""
     together: dict[str, set[str]] = {}
     for instance, home in homes.items():
-        node = nodes.get(instance.partition("/")[0])
+        node = nodes.get(node_name(instance))
         if node is not None and registry.is_by_class(node.kind):
             together.setdefault(home, set()).add(node.kind)
     return {kind for kinds in together.values() if len(kinds) > 1 for kind in kinds}
@@ -151,7 +151,7 @@ def placed_nodes(nodes: dict[str, NodeSpec], kinds: dict[str, type[Actor]]) -> d
     placed = {name: _placed(node, kinds[name], nodes) for name, node in nodes.items()}
     for node in placed.values():
         for role, targets in node.links.items():
-            names = dict.fromkeys(target.partition("/")[0] for target in targets)
+            names = dict.fromkeys(node_name(target) for target in targets)
             node.linked[role] = tuple(placed[target] for target in names if target in placed)
     return placed
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from zactor.actor import Need
 from zactor.topology.hosts import zone_of
 from zactor.topology.model import Host, Topology
+from zactor.values.phrases import plural
 
 
 def costs(topology: Topology) -> list[str]:
@@ -39,9 +40,7 @@ def differences(topology: Topology) -> Iterator[str]:
 
 def without_effect(topology: Topology) -> Iterator[str]:
     """Yield a warning for each setting that has no effect, and for each limit to which no link leads."""
-    linked = {
-        target.partition("/")[0] for node in topology.nodes.values() for each in node.links.values() for target in each
-    }
+    linked = {name for node in topology.nodes.values() for name in node.linked_nodes}
     for name, node in topology.nodes.items():
         yield from (f"warning: {name}: {line}" for line in node.idle_settings or ())
         if node.kind == "entities.limit" and name not in linked:
@@ -60,16 +59,18 @@ def _of_copies(topology: Topology, name: str) -> Iterator[str]:
         yield f"2 copies need each other: the loss of one process {stops}; write `copies: 3`"
         return
     yield f"{copies} copies: the loss of {fatal} of its processes {stops}"
-    on_host = Counter(each.host for each in topology.processes for one in each.instances if one.node == name)
     if len(topology.hosts) < 2:
         return
+    on_host = Counter(each.host for each in topology.processes for one in each.instances if one.node == name)
     zones = {host: zone_of(host, topology.hosts[host]) for host in on_host}
     in_zone = Counter(zone for host, zone in zones.items() for _ in range(on_host[host]))
     # The copies of a shard are spread over the zones as evenly as their processes allow.
     most = next(most for most in range(1, copies + 1) if sum(min(each, most) for each in in_zone.values()) >= copies)
     for zone, count in in_zone.items():
         hosts = [host for host in on_host if zones[host] == zone and min(on_host[host], most) >= fatal]
-        places = {f"on {host}": on_host[host] for host in hosts} or ({f"in {zone}": count} if len(in_zone) > 1 else {})
+        places = {f"on {host}": on_host[host] for host in hosts}
+        if not places and len(in_zone) > 1:  # no single host is fatal, but the zone may be
+            places = {f"in {zone}": count}
         for place, held in places.items():
             if min(held, most) >= fatal:
                 yield f"up to {min(held, most)} of {copies} copies are {place}: its loss {stops}"
@@ -103,4 +104,4 @@ def _line(need: Need, places: Mapping[str, str], hosts: Sequence[str], where: st
     lost = sum(places[name] in hosts for name in need.actors)
     if count == 1 or not lost or count - lost >= need.least:
         return ""
-    return f"{lost} of {count} {need.who} {'is' if lost == 1 else 'are'} {where}: its loss {need.otherwise}"
+    return f"{lost} of {count} {need.who} {plural(lost, 'is', 'are')} {where}: its loss {need.otherwise}"

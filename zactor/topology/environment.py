@@ -188,9 +188,10 @@ def _wrong(name: str, value: str) -> str:
 def shared(environments: Iterable[Mapping[str, str]]) -> tuple[dict[str, str], list[str]]:
     """Merge environments for an inline process. Return the agreed variables, and the names whose values differ."""
     found: dict[str, str] = {}
-    differing = {
-        name: None for each in environments for name, value in each.items() if found.setdefault(name, value) != value
-    }
+    differing: dict[str, None] = {}
+    for environment in environments:
+        differing |= {name: None for name, value in environment.items() if found.get(name, value) != value}
+        found |= environment
     return {name: value for name, value in found.items() if name not in differing}, list(differing)
 
 

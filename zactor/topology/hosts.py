@@ -146,7 +146,8 @@ def zone_of(name: str, host: Host) -> str:
 def at_place(topology: Topology, place: str) -> list[Process]:
     """Return the processes on a host or in a zone, by a name such as `host:b` or `zone:rack-2`."""
     what, _, name = place.partition(":")
-    hosts = [each for each, host in topology.hosts.items() if name == (each if what == "host" else zone_of(each, host))]
+    in_zone = [each for each, host in topology.hosts.items() if zone_of(each, host) == name]
+    hosts = topology.hosts.keys() & [name] if what == "host" else in_zone
     return [process for process in topology.processes if process.host in hosts]
 
 

@@ -22,8 +22,7 @@ DURABLE_NOW = "durable now"
 def workflows_in(topology: Topology) -> dict[str, Instance]:
     """Return the first instance of each workflow, by the name of its node."""
     nodes = {name for name, node in topology.nodes.items() if node.is_workflow}
-    instances = [each for process in topology.processes for each in process.instances if each.node in nodes]
-    return {each.node: each for each in reversed(instances)}
+    return {each.node: each for each in reversed(topology.instances) if each.node in nodes}
 
 
 def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None) -> dict[str, type[Actor]]:
@@ -77,7 +76,7 @@ def add_instance(
 def change_of(kind: type[Actor], instance: Instance) -> str:
     """Return how a class has changed in being durable or keyed since the topology's check, as "keyed now"; or ""."""
     if kind._durability is None:
-        return "no longer durable" if instance.durable or instance.sharding else ""
+        return "no longer durable" if instance.has_durable_state else ""
     if kind._durability.is_keyed == bool(instance.keyed):
-        return "" if instance.durable or instance.sharding else DURABLE_NOW
+        return "" if instance.has_durable_state else DURABLE_NOW
     return "no longer keyed" if instance.keyed else "keyed now"

@@ -19,7 +19,7 @@ from zactor.message import BUILT_IN, Message, Opaque
 from zactor.plugins.loaded_code import namesake
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Diagnostics, join, word
-from zactor.topology.model import NodeSpec
+from zactor.topology.model import NodeSpec, Topology, node_name
 
 if TYPE_CHECKING:  # `down` and `restart` need `expand`, and not the reader of YAML, which is slow to import
     from zactor.topology.source import SourceTree
@@ -125,7 +125,7 @@ class Links:
             wrong = complaint(target, self._nodes, written, self._report.count)
             if wrong is not None:
                 self._complain(node, link.name, *wrong, index=index)
-            name = target.partition("/")[0]
+            name = node_name(target)
             kind = self._kinds.get(name)
             if wrong is not None or kind is None or name not in self._nodes:
                 all_known = False
@@ -147,7 +147,7 @@ class Links:
 
     def _misfit(self, node: NodeSpec, link: ActorLink, target: str) -> tuple[str, str] | None:
         """Return an error and a hint if the type of a link does not fit its target: a limit, keys or copies."""
-        other = self._nodes[target.partition("/")[0]]
+        other = self._nodes[node_name(target)]
         kind = self._kinds[node.name]
         sends = " | ".join(message.__name__ for message in link.messages) or "Any"
         if link.is_limit and f"{BUILT_IN}ExchangePermits" not in self._kinds[other.name]._wires:
@@ -182,7 +182,7 @@ class Links:
         elif left:
             roles = [link.name for link in describe(kind).links.values() if Opaque in link.messages]
             targets = [target for role in roles for target in self._nodes[name].links.get(role, ())]
-            for further in {target.partition("/")[0]: None for target in targets}:
+            for further in {node_name(target): None for target in targets}:
                 if further not in seen:
                     yield from self._unhandled(further, left, seen | {further})
 
@@ -200,3 +200,13 @@ class Links:
 def _listed(names: Sequence[str]) -> str:
     shown = ", ".join(names[:SHOWN_COUNT_MAX])
     return f"{shown}, ..." if len(names) > SHOWN_COUNT_MAX else shown
+
+
+def followed_links(topology: Topology) -> dict[str, dict[str, tuple[str, ...]]]:
+    """Return the targets of the links with `follow`, for the address book. A link to its own node has all replicas."""
+    nodes = topology.nodes
+    return {
+        name: {role: expand(node.links.get(role, ()), node, "", nodes) for role in node.follows}
+        for name, node in nodes.items()
+        if node.follows
+    }

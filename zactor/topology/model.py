@@ -7,7 +7,7 @@ replicas.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Collection, Container, Iterable
 from pathlib import Path
 from typing import Any, Literal
 
@@ -176,6 +176,16 @@ class NodeSpec(msgspec.Struct, frozen=True):
         """Whether the node's class is a workflow."""
         return bool(self.keyed) and GET_RESULT in self.handles
 
+    @property
+    def has_durable_state(self) -> bool:
+        """Whether the node is a durable actor, or has keys or copies."""
+        return bool(self.durable or self.sharding)
+
+    @property
+    def linked_nodes(self) -> set[str]:
+        """The nodes to which the links lead."""
+        return {node_name(target) for targets in self.links.values() for target in targets}
+
     def addresses(self) -> list[str]:
         """Return the targets of a link to this node: the instances, or the node's name for a sharded node."""
         return [self.name] if self.sharding else self.instances()
@@ -231,6 +241,16 @@ class Instance(msgspec.Struct, frozen=True):
     def stop_timeout_ns(self) -> int:
         """How long this instance may work off its mail and run `on_stop`."""
         return STOP_TIMEOUT_NS if self.stop_within_ns is msgspec.UNSET else self.stop_within_ns
+
+    @property
+    def has_durable_state(self) -> bool:
+        """Whether the instance is a durable actor, or has keys or copies."""
+        return bool(self.durable or self.sharding)
+
+    @property
+    def targets(self) -> list[str]:
+        """The targets of all links."""
+        return [target for targets in self.links.values() for target in targets]
 
     @property
     def topics(self) -> Topics:
@@ -295,6 +315,10 @@ class Process(msgspec.Struct, frozen=True):
         """The longest `stop_timeout` of the instances, without the clock."""
         return max((each.stop_timeout_ns for each in self.instances if each.node != CLOCK), default=STOP_TIMEOUT_NS)
 
+    def with_instances(self, instances: Iterable[Instance]) -> Process:
+        """Return a copy of the process that has these instances instead."""
+        return replace(self, instances=tuple(instances))
+
 
 class Topology(msgspec.Struct, frozen=True):
     """A checked and placed topology. `file` is the path as given, `folder` is absolute, `try_` has commands to suggest.
@@ -335,6 +359,20 @@ class Topology(msgspec.Struct, frozen=True):
         """The instances of all processes."""
         return [each for process in self.processes for each in process.instances]
 
+    @property
+    def has_pods(self) -> bool:
+        """Whether the topology runs in Kubernetes, where code and secrets come with an export."""
+        return any(host.pod for host in self.hosts.values())
+
+    @property
+    def has_durable_state(self) -> bool:
+        """Whether any node is a durable actor, or has keys or copies."""
+        return any(node.has_durable_state for node in self.nodes.values())
+
+    def homes(self) -> dict[str, str]:
+        """Return the name of each instance's process."""
+        return {each.name: process.name for process in self.processes for each in process.instances}
+
     def processes_by_name(self) -> dict[str, Process]:
         """Return the processes by their names."""
         return {process.name: process for process in self.processes}
@@ -364,13 +402,18 @@ class Topology(msgspec.Struct, frozen=True):
         nodes = {name: replace(node, record=record) for name, node in self.nodes.items()}
         return replace(self.with_instances(lambda each: replace(each, record=record)), nodes=nodes)
 
-    def with_processes(self, change: Callable[[Process], Process]) -> Topology:
-        """Return a copy of the topology in which `change` has replaced each process."""
-        return replace(self, processes=tuple(map(change, self.processes)))
+    def with_processes(self, processes: Iterable[Process]) -> Topology:
+        """Return a copy of the topology that has these processes instead."""
+        return replace(self, processes=tuple(processes))
 
     def with_instances(self, change: Callable[[Instance], Instance]) -> Topology:
         """Return a copy of the topology in which `change` has replaced each instance."""
-        return self.with_processes(lambda process: replace(process, instances=tuple(map(change, process.instances))))
+        return self.with_processes(each.with_instances(map(change, each.instances)) for each in self.processes)
+
+    def cut_to(self, names: Container[str]) -> tuple[Process, ...]:
+        """Return the processes that have any of these instances, each with only those."""
+        chosen = self.processes_with(names)
+        return tuple(each.with_instances(one for one in each.instances if one.name in names) for each in chosen)
 
 
 def node_name(name: str) -> str:
@@ -387,3 +430,15 @@ def file_and_class(path: Path) -> tuple[Path, str]:
 def path_in(folder: str | Path, name: str) -> Path:
     """Return the path of a file that a topology in this folder names. `~/` is the user's home."""
     return Path.home() / name[2:] if name.startswith("~/") else Path(folder, name)
+
+
+def keeps_code(running: Topology) -> bool:
+    """Return whether a running topology has releases. One that runs inline, in pods or by an older zactor has none."""
+    return any(process.code is not msgspec.UNSET for process in running.processes)
+
+
+def with_code(topology: Topology, code: str, processes: Collection[str] | None = None) -> Topology:
+    """Return a topology in which these processes, or all, have the code with this id."""
+    chosen = topology.processes_by_name() if processes is None else processes
+    changed = (replace(each, code=code) if each.name in chosen else each for each in topology.processes)
+    return topology.with_processes(changed)

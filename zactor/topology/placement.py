@@ -27,6 +27,7 @@ from zactor.topology.model import (
     Topics,
     Topology,
     Transport,
+    node_name,
 )
 from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import subscriptions_of
@@ -152,11 +153,11 @@ def with_replicas(topology: Topology, counts: dict[str, int]) -> Topology:
         name: msgspec.structs.replace(node, replicas=counts[name]) if name in counts else node
         for name, node in topology.nodes.items()
     }
-    homes = {each.name: process.name for process in topology.processes for each in process.instances}
+    homes = topology.homes()
     transports = {process.name: process.transport for process in topology.processes}
     groups = [Group(process.name, process.transport, ()) for process in topology.processes]
     placed = [each for each in place(nodes, groups, homes, topology.folder, topology.transport) if each.instances]
-    before = {process.name: process for process in topology.processes}
+    before = topology.processes_by_name()
     of_node = {each.node: process for process in topology.processes for each in process.instances}
     for index, process in enumerate(placed):
         like = before.get(process.name) or of_node[process.instances[0].node]
@@ -212,7 +213,7 @@ def _instances(nodes: dict[str, NodeSpec], folder: str) -> Iterator[Instance]:
                 target: said
                 for targets in links.values()
                 for target in targets
-                if (said := nodes[target.partition("/")[0]].overflow)
+                if (said := nodes[node_name(target)].overflow)
             }
             topics = Topics(wanted[name], subscribers[name], node.keep)
             pubsub = msgspec.UNSET if topics == Topics() else topics

@@ -193,6 +193,7 @@ def _own_classes(names: dict[str, object]) -> list[type[Actor]]:
     return [
         value
         for name, value in names.items()
+        # `isinstance` alone would read `__class__`, at which a lazy proxy runs its code.
         if issubclass(type(value), type) and isinstance(value, type) and issubclass(value, Actor)
         if value.__module__ == module and value.__name__ == name and not name.startswith("_")
     ]

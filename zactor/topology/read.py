@@ -47,6 +47,7 @@ from zactor.topology.model import (
     Topology,
     Transport,
     file_and_class,
+    node_name,
 )
 from zactor.topology.moved_trials import present_path
 from zactor.topology.placement import Group
@@ -268,7 +269,7 @@ def _clock(
         wrong = complaint(name, nodes, written)
         if wrong is not None:
             report.add(source.at, "clock.source", *wrong)
-        elif not _tells_the_time(nodes.get(name.partition("/")[0]), folder):
+        elif not _tells_the_time(nodes.get(node_name(name)), folder):
             report.add(source.at, "clock.source", f"{name} does not tell the time; a node of kind ntp.server does")
     return tuple(names)
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from zactor.errors import UserError
 from zactor.topology.links import expand
-from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology
+from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology, node_name
 from zactor.topology.statekinds import state_kind
 
 
@@ -80,12 +80,11 @@ def resizes(before: Topology, after: Topology, leaving: Collection[str] = ()) ->
     news = _circles(after, asked)
     had = placed(before)
     has = placed(after)
-    renames = {
-        former: name
-        for former, name in predecessors(after)
-        if former in had and former not in has and name not in had
-        if can_be_renamed(after.nodes[name.partition("/")[0]], former, name)
-    }
+    renames = {}
+    for former, name in predecessors(after):
+        is_replaced = former in had and former not in has and name not in had
+        if is_replaced and can_be_renamed(after.nodes[node_name(name)], former, name):
+            renames[former] = name
     found = {}
     for name, former in asked.items():
         kept = {renames.get(each, each) for each in olds[former] if each not in leaving}
@@ -101,11 +100,11 @@ def resizes(before: Topology, after: Topology, leaving: Collection[str] = ()) ->
 
 def _circles(topology: Topology, nodes: Collection[str]) -> dict[str, dict[str, None]]:
     circles: dict[str, dict[str, None]] = {name: {} for name in nodes}
-    for _, instance in placed(topology).values():
+    for instance in topology.instances:
         if instance.node in circles:
             circles[instance.node][instance.name] = None
-            for targets in () if instance.sharding else instance.links.values():
-                circles[instance.node] |= {each: None for each in targets if not _is_sharded(each, topology)}
+            if not instance.sharding:
+                circles[instance.node] |= {each: None for each in instance.targets if not _is_sharded(each, topology)}
     return circles
 
 
@@ -120,12 +119,8 @@ def circles_of(topology: Topology) -> Topology:
     """
     circles = _circles(topology, [name for name, node in topology.nodes.items() if node.asked])
     names = {name for circle in circles.values() for name in circle}
-    processes = tuple(
-        replace(process, instances=instances)
-        for process in topology.processes
-        if (instances := tuple(each for each in process.instances if each.name in names))
-    )
-    kept = {name.partition("/")[0] for name in names}
+    processes = topology.cut_to(names)
+    kept = set(map(node_name, names))
     nodes = {name: node for name, node in topology.nodes.items() if name in kept}
     return Topology(topology.name, topology.file, topology.folder, nodes, processes, (), hosts=topology.hosts)
 
@@ -136,9 +131,9 @@ def widened(base: Topology, other: Topology, guests: Collection[str], asked: Col
     The links of the nodes in `asked` lead to their targets in both topologies. Nothing else of `base` changes.
     """
     there = placed(base).keys() | set(guests)
-    present = {name.partition("/")[0] for name in there}
+    present = set(map(node_name, there))
     there |= {name for name in present if _is_sharded(name, base if name in base.nodes else other)}
-    guest_nodes = {name.partition("/")[0] for name in guests} - {CLOCK}
+    guest_nodes = set(map(node_name, guests)) - {CLOCK}
     nodes = dict(base.nodes)
     for name in guest_nodes:
         # A name without a number must go on meaning that one actor.
@@ -153,20 +148,16 @@ def widened(base: Topology, other: Topology, guests: Collection[str], asked: Col
             links[role] = tuple(each for each in targets if each != instance.name or each in links.get(role, ()))
         return replace(instance, links=links, folder=base.folder)
 
-    crews = {process.name: process for process in base.processes}
+    crews = base.processes_by_name()
     hosts = dict(base.hosts)
-    for process in other.processes:
-        instances = tuple(each for each in process.instances if each.name in guests)
-        if not instances:
-            continue
-        host = (process.host or next(iter(hosts))) if hosts else ""
+    for process in other.cut_to(guests):
+        host = (process.host or next(iter(hosts))) if hosts else ""  # a guest from the time before the hosts
         if host and host not in hosts:
             hosts[host] = other.hosts[host]
         name = _crew_for(process.name, host, crews)
         crew = crews.get(name) or replace(process, name=name, host=host, instances=())
-        crews[name] = replace(crew, instances=(*crew.instances, *instances))
-    processes = tuple(replace(each, instances=tuple(map(linked, each.instances))) for each in crews.values())
-    return replace(base, nodes=nodes, processes=processes, hosts=hosts)
+        crews[name] = crew.with_instances((*crew.instances, *process.instances))
+    return replace(base, nodes=nodes, processes=tuple(crews.values()), hosts=hosts).with_instances(linked)
 
 
 def _crew_for(name: str, host: str, crews: dict[str, Process]) -> str:

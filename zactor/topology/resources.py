@@ -56,8 +56,9 @@ def resources_of(topology: Topology, processes: Iterable[Process]) -> Resources:
     asked = [topology.nodes[name].resources for name in names]
     unnamed = [name for name, each in zip(names, asked, strict=True) if not each.disk_bytes]
     disk = sum(topology.nodes[name].room_bytes for name in unnamed) + (DISK_BYTES if unnamed else 0)
+    memories = [each.memory_bytes for each in asked]
     return Resources(
         millicores=sum(each.millicores for each in asked),
-        memory_bytes=sum(each.memory_bytes for each in asked) if all(each.memory_bytes for each in asked) else 0,
+        memory_bytes=sum(memories) if all(memories) else 0,
         disk_bytes=disk + sum(each.disk_bytes for each in asked),
     )

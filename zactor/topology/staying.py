@@ -18,23 +18,29 @@ def staying(wanted: Topology, last: Topology | None) -> Topology:
     if last is None or not wanted.hosts:
         return wanted
     before = {process.name: process.host for process in last.processes}
-    there = {process.name: process for process in wanted.processes}
+    there = wanted.processes_by_name()
     moved: dict[str, Process] = {}
     for node in wanted.nodes.values():
-        own = [there[name] for name in node.instances() if name in there] if node.sharding and node.hosts else []
-        own = [each for each in own if all(one.name == each.name or one.node == CLOCK for one in each.instances)]
+        if not node.sharding or not node.hosts:
+            continue
+        own = [there[name] for name in node.instances() if name in there and _is_alone(there[name])]
         free = [process.host for process in own]
         hosts = {}
+        # First each process gets its former host, then the host that the file says, and last any that is left.
         for choices in (before, {process.name: process.host for process in own}):
             for process in own:
                 if process.name not in hosts and choices.get(process.name) in free:
-                    hosts[process.name] = free.pop(free.index(choices[process.name]))
+                    hosts[process.name] = choices[process.name]
+                    free.remove(choices[process.name])
         for process in own:
             host = hosts.get(process.name) or free.pop(0)
             if host != process.host:
                 moved[process.name] = _on_host(process, host, wanted)
-    processes = tuple(moved.get(process.name, process) for process in wanted.processes)
-    return replace(wanted, processes=processes) if moved else wanted
+    return wanted.with_processes((there | moved).values()) if moved else wanted
+
+
+def _is_alone(process: Process) -> bool:
+    return all(each.name == process.name or each.node == CLOCK for each in process.instances)
 
 
 def _on_host(process: Process, host: str, topology: Topology) -> Process:

@@ -15,7 +15,7 @@ from zactor.plugins.registry import did_you_mean
 from zactor.topics import EACH_KEY, INTERESTS_MAX, KEPT_MAX, PATTERN_LENGTH_MAX, Interest, Interests, Keep
 from zactor.topology.diagnostics import Diagnostics, join, word
 from zactor.topology.links import complaint
-from zactor.topology.model import NodeSpec, Topology
+from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 
@@ -62,7 +62,7 @@ def check_topics(
             complain("keep", topic, *error)
     for source, patterns in node.subscribe.items():
         publisher, _, topic = source.partition(".")
-        name = publisher.partition("/")[0]
+        name = node_name(publisher)
         wrong = complaint(publisher, nodes, tree.entries())
         if wrong is not None:
             complain("subscribe", source, *wrong)

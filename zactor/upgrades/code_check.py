@@ -15,11 +15,11 @@ from zactor.kernel.formats.layouts import Layout, misfit
 from zactor.kernel.versions import layouts_of
 from zactor.plugins.apart import apart
 from zactor.topology.interfaces import KindInterface, interface_of
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
+from zactor.upgrades.deploy_steps import Interfaces, rolling_nodes
 from zactor.upgrades.imports import check_fit, import_code
 from zactor.upgrades.new_code import CodeSurvey
 from zactor.upgrades.unknown_messages import UnknownMessage
-from zactor.upgrades.waves import rolling_nodes
 
 SIDE_BY_SIDE = "old and new code run side by side in this restart"
 
@@ -94,7 +94,7 @@ def advice_for_up(unknown: UnknownMessage, _names: Collection[str]) -> str:
 
 def advice_for_restart(unknown: UnknownMessage, names: Collection[str]) -> str:
     """Return the refusal for a message that would have no handler after a restart of these instances."""
-    restarted = {name.partition("/")[0] for name in names}
+    restarted = set(map(node_name, names))
     message = unknown.message.rpartition(".")[2]
     both = f"{command_name()} restart --changed"
     if unknown.receiver not in restarted:
@@ -156,17 +156,19 @@ def _is_parked(
 ) -> bool:
     """Return whether a durable node sends a message between the new code and a process, and the reader refuses it."""
     _, own = new.layouts[wire]
-    there = {each.name for one in topology.processes if one.name == process for each in one.instances}
+    there = topology.processes_by_name()[process].instance_names
     old = {name: interface for name, interface in running.items() if name in there}
-    for senders, receivers, because in (
-        (new.interfaces, old, misfit(own, other)),
-        (old, new.interfaces, misfit(other, own)),
-    ):
-        nodes = {name.partition("/")[0] for name in receivers}
-        for name, interface in senders.items() if because else ():
-            node = topology.nodes.get(name.partition("/")[0])
-            if node is not None and (node.durable or node.sharding):
-                roles = (role for role, wires in interface.sends.items() if wire in wires)
-                if any(each.partition("/")[0] in nodes for role in roles for each in node.links.get(role, ())):
-                    return True
+    if misfit(own, other) and _sends_durably(topology, wire, new.interfaces, old):
+        return True
+    return bool(misfit(other, own)) and _sends_durably(topology, wire, old, new.interfaces)
+
+
+def _sends_durably(topology: Topology, wire: str, senders: Interfaces, receivers: Interfaces) -> bool:
+    nodes = set(map(node_name, receivers))
+    for name, interface in senders.items():
+        node = topology.nodes.get(node_name(name))
+        if node is not None and node.has_durable_state:
+            roles = (role for role, wires in interface.sends.items() if wire in wires)
+            if any(node_name(each) in nodes for role in roles for each in node.links.get(role, ())):
+                return True
     return False

@@ -1,7 +1,7 @@
 """The order of a deploy or a restart: a row of topologies from the running one to the wanted one. Pure.
 
 Between two steps, and within a rolling restart, old and new code run side by side. At each such moment every link must
-have its target, and every message its handler. Receivers come first where they can (`waves.py`). But where a message
+have its target, and every message its handler. Receivers come first where they can (`waves_of`). But where a message
 goes away, as in a return, its sender has to come first. So each step takes the first group of processes that is safe.
 
 Nodes whose processes, replicas or names change are one group, since the launcher has to see such a change whole.
@@ -16,9 +16,8 @@ from msgspec.structs import replace
 
 from zactor.launchers.changes import NodeChange
 from zactor.topology.interfaces import KindInterface
-from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology
+from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology, node_name
 from zactor.upgrades.unknown_messages import NodeVersion, UnknownMessage, unknown_among
-from zactor.upgrades.waves import rolling_nodes, waves_of
 
 Interfaces = Mapping[str, KindInterface]
 """The interfaces of instances, by name."""
@@ -53,7 +52,7 @@ def steps_of(
     order = _Order(running, wanted, changes, old, new)
     has_same_frame = (running.hosts, running.peer_timeout_ns) == (wanted.hosts, wanted.peer_timeout_ns)
     waiting = order.groups() if has_same_frame and not is_one_step else [order.everything]
-    known = order.unknown(set(), set())
+    known = order.unknown(set(), set())  # a message that has no handler already is not the fault of this change
     lasting = [each for each in order.unknown(order.everything, set()) if each not in known]
     known += lasting
     done: set[str] = set()
@@ -61,8 +60,7 @@ def steps_of(
     left = list(dict.fromkeys(each.node for each in changes if each.sign != "="))
     passing: list[UnknownMessage] = []
     while waiting:
-        whole = [each for each in waiting if order.has_all_targets(done | each)]
-        group = next((each for each in whole if set(order.unknown(done, each)).issubset(known)), None)
+        group = next((each for each in waiting if order.is_safe(done, each, known)), None)
         if group is None and len(waiting) > 1:  # a ring: its nodes may be able to restart together
             waiting[:2] = [waiting[0] | waiting[1]]
             continue
@@ -90,28 +88,28 @@ class _Order:
         self._wanted = wanted
         self._old = old
         self._new = new
-        self._before = {process.name: process for process in running.processes}
-        self._after = {process.name: process for process in wanted.processes}
+        self._before = running.processes_by_name()
+        self._after = wanted.processes_by_name()
+        self._processes = (*running.processes, *wanted.processes)
         self.everything = self._before.keys() | self._after.keys()
 
     def instances_in(self, group: set[str]) -> set[str]:
         """Return the instances that some processes have before or after the change."""
-        processes = (*self._running.processes, *self._wanted.processes)
-        return {each.name for process in processes if process.name in group for each in process.instances}
+        return {name for process in self._processes if process.name in group for name in process.instance_names}
 
     def groups(self) -> list[set[str]]:
         """Return the processes that change, in groups and in the usual order. Removed nodes are the last."""
-        homes = {each.name: process.name for process in self._wanted.processes for each in process.instances}
+        homes = self._wanted.homes()
         starting = dict.fromkeys(name for name in self._starting if name in homes)
         moving = self._moving()
         groups: list[set[str]] = []
         has_moved = not moving
         for wave in waves_of(self._wanted, starting):
             group = {homes[name] for name in wave}
-            if not group.isdisjoint(moving):
+            if not group.isdisjoint(moving):  # they all go with the first wave that has one of them
                 group = group - moving if has_moved else group | moving
                 has_moved = True
-            later = self._losing(group) - moving
+            later = self._losing(group) - moving  # the outboxes get the time of a step to become empty
             groups += [group - later, later]
         if not has_moved:
             groups.append(moving)
@@ -127,7 +125,7 @@ class _Order:
         versions = {each.node: [NodeVersion(self._new[each.name], {})] for _, each in homes if each.name in self._new}
         for node in self._running.nodes.values():
             known = (self._old[name] for name in node.instances() if name in self._old)
-            if (node.durable or node.sharding) and (interface := next(known, None)) is not None:
+            if node.has_durable_state and (interface := next(known, None)) is not None:
                 versions[f"the outbox of {node.name}"] = [NodeVersion(interface, node.links)]
         receivers = {each.receiver for each in unknown_among(versions)}
         return {name for name, each in homes if each.node in receivers}
@@ -136,24 +134,21 @@ class _Order:
         """Return the processes of the nodes that are renamed, resized or placed otherwise, and of their senders."""
         running = self._running
         wanted = self._wanted
-        places = [_places(each) for each in (running, wanted)]
-        nodes = {name for name in places[0].keys() & places[1].keys() if places[0][name] != places[1][name]}
+        old_places = _places(running)
+        new_places = _places(wanted)
+        nodes = {name for name in old_places.keys() & new_places.keys() if old_places[name] != new_places[name]}
         for name, node in wanted.nodes.items():
             if node.was in running.nodes and name not in running.nodes:
                 nodes |= {name, node.was}
-        instances = (each for process in (*running.processes, *wanted.processes) for each in process.instances)
-        nodes |= self._relinked | {each.node for each in instances if not nodes.isdisjoint(_targets(each))}
+        senders = {each.node for each in (*running.instances, *wanted.instances) if nodes & _targets(each)}
+        nodes |= senders | self._relinked
         found = {
             name
             for name in self._before.keys() & self._after.keys()
             if _nodes_of(self._before[name]) != _nodes_of(self._after[name])
         }
-        while True:
-            processes = [
-                each
-                for each in (*running.processes, *wanted.processes)
-                if each.name in found or _nodes_of(each) & nodes
-            ]
+        while True:  # a node takes its processes along, and a process its other nodes
+            processes = [each for each in self._processes if each.name in found or _nodes_of(each) & nodes]
             if {each.name for each in processes} == found and all(_nodes_of(each) <= nodes for each in processes):
                 return found
             found = {each.name for each in processes}
@@ -163,21 +158,23 @@ class _Order:
         """Return the topology in which the processes `done` are as wanted, and all others as they run."""
         processes = []
         nodes: dict[str, NodeSpec] = {}
-        for name in (*self._after, *(each for each in self._before if each not in self._after)):
-            source = self._wanted if name in done else self._running
-            if (process := (self._after if name in done else self._before).get(name)) is not None:
-                processes.append(process)
-                own = (each.node for each in process.instances if each.node in source.nodes)
-                nodes |= {node: source.nodes[node] for node in own if name in done or node not in nodes}
-        there = {name for process in processes for each in process.instances for name in (each.name, each.node)}
-        found = (replace(each, instances=tuple(_among(one, there) for one in each.instances)) for each in processes)
-        return replace(self._wanted, nodes=nodes, processes=tuple(found))
+        for name in self._after | self._before:
+            is_done = name in done
+            source, by_name = (self._wanted, self._after) if is_done else (self._running, self._before)
+            if name in by_name:
+                processes.append(by_name[name])
+                own = (each.node for each in by_name[name].instances if each.node in source.nodes)
+                nodes |= {node: source.nodes[node] for node in own if is_done or node not in nodes}
+        between = replace(self._wanted, nodes=nodes, processes=tuple(processes))
+        there = {name for each in between.instances for name in (each.name, each.node)}
+        return between.with_instances(lambda each: _among(each, there))
 
-    def has_all_targets(self, done: set[str]) -> bool:
-        """Return whether all links and subscriptions have their nodes, once the processes `done` have changed."""
-        instances = [each for process in self.after(done).processes for each in process.instances]
+    def is_safe(self, done: set[str], group: set[str], known: list[UnknownMessage]) -> bool:
+        """Return whether `group` can change next: all links keep their nodes, and only `known` messages no handler."""
+        instances = self.after(done | group).instances
         there = {each.node for each in instances}
-        return all(there.issuperset(_targets(each)) for each in instances)
+        has_all_targets = all(_targets(each) <= there for each in instances)
+        return has_all_targets and set(self.unknown(done, group)).issubset(known)
 
     def unknown(self, done: set[str], group: set[str]) -> list[UnknownMessage]:
         """Return the messages without a handler while `group` changes, after the processes `done` have changed."""
@@ -217,8 +214,7 @@ def _places(topology: Topology) -> dict[str, set[tuple[str, str, str]]]:
 
 def _targets(instance: Instance) -> set[str]:
     """Return the nodes to which an instance links or subscribes."""
-    names = (*(name for targets in instance.links.values() for name in targets), *instance.topics.subscriptions)
-    return {name.partition("/")[0] for name in names}
+    return set(map(node_name, (*instance.targets, *instance.topics.subscriptions)))
 
 
 def _among(instance: Instance, there: set[str]) -> Instance:
@@ -228,3 +224,48 @@ def _among(instance: Instance, there: set[str]) -> Instance:
         return instance
     expected = {name: interests for name, interests in subscribers.items() if name in there}
     return replace(instance, pubsub=replace(instance.topics, subscribers=expected))
+
+
+def rolling_nodes(topology: Topology, names: Collection[str]) -> set[str]:
+    """Return the nodes of these instances whose processes restart one at a time."""
+    homes: dict[str, set[str]] = {}
+    for process in topology.processes:
+        for instance in process.instances:
+            if instance.sharding:
+                homes.setdefault(instance.node, set()).add(process.name)
+    chosen = set(map(node_name, names))
+    rolling = {node for node, processes in homes.items() if len(processes) > 1}
+    for node in topology.nodes.values():
+        if node.only_drains and node.name not in chosen:  # a balancer that goes on
+            rolling |= node.linked_nodes
+    return rolling & chosen
+
+
+def waves_of(topology: Topology, names: Collection[str]) -> list[list[str]]:
+    """Return these instances in groups that restart one after the other. No process is split between groups.
+
+    Most nodes are stopped together and then started, so that old and new code never meet. But some processes of
+    `rolling_nodes` serve with old code for a while. So the senders to such nodes restart afterwards.
+    """
+    rolling = rolling_nodes(topology, names)
+    if not rolling:
+        return [list(names)]
+    # A sender reaches all nodes that its receivers reach, so a sender never has a lower rank.
+    nodes = set(map(node_name, names))
+    ranks = {node: (len(_reached_from(topology, node) & rolling), node not in rolling) for node in nodes}
+    waves: dict[tuple[int, bool], list[str]] = {}
+    for process in topology.cut_to(names):
+        rank = max(ranks[node_name(name)] for name in process.instance_names)
+        waves.setdefault(rank, []).extend(process.instance_names)
+    return [waves[rank] for rank in sorted(waves)]
+
+
+def _reached_from(topology: Topology, node: str) -> set[str]:
+    """Return a node, and all nodes to which its links lead, directly or through other nodes."""
+    found = {node}
+    waiting = [node]
+    while waiting:
+        if (spec := topology.nodes.get(waiting.pop())) is not None:
+            waiting += spec.linked_nodes - found
+            found |= spec.linked_nodes
+    return found

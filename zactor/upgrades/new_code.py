@@ -112,7 +112,7 @@ def syntax_errors(paths: Collection[str]) -> Iterator[str]:
 
 
 def _changed_modules(topology: Topology, theirs: dict[str, dict[str, int]]) -> dict[str, list[str]]:
-    import_code(topology, [one.name for each in topology.processes if each.name in theirs for one in each.instances])
+    import_code(topology, [name for name, process in topology.homes().items() if process in theirs])
     return {name: changed_files(checksums) for name, checksums in theirs.items()}
 
 

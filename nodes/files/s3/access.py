@@ -1,8 +1,9 @@
-"""The access keys of an S3 gateway's clients: their secrets and rights, and how they are read from YAML."""
+"""Who may use an S3 gateway: the access keys of clients, and the pages of allowed origins (CORS, Fetch standard)."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -11,6 +12,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
 from zactor.errors import UserError
+from zactor.servers.http.access import AllowedOrigins
 from zactor.servers.http.access import WatchedFiles as WatchedFiles
 from zactor.servers.http.access import read_certificate as read_certificate
 from zactor.topology.compose import read_text
@@ -18,6 +20,11 @@ from zactor.topology.compose import read_text
 from .errors import S3Error
 
 Right = Literal["read", "write", "list"]
+
+CORS_METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
+
+PREFLIGHT_KEEP_S = 600
+"""Seconds for which a browser may cache the answer to a preflight."""
 
 
 class AccessKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -74,3 +81,37 @@ def keys_of(text: str, where: str) -> dict[str, AccessKey]:
         raise UserError(f"{where}:{line}: this is no YAML, or a name is used twice; {form}") from None
     except msgspec.ValidationError as problem:
         raise UserError(f"{where}: {problem}; {form}") from None
+
+
+class Origins(AllowedOrigins):
+    """The origins whose web pages may use the gateway, and the CORS headers for their requests."""
+
+    def headers(self, asked: Mapping[str, str]) -> dict[str, str]:
+        """Return the CORS headers for any answer. `Vary` keeps a cache from giving one origin's answer to another."""
+        if not self:
+            return {}
+        if "origin" not in asked or not self.allows(asked["origin"]):
+            return {"vary": "Origin"}
+        return {"vary": "Origin", "access-control-allow-origin": asked["origin"]}
+
+    def preflight(self, asked: Mapping[str, str]) -> dict[str, str]:
+        """Return the further headers for the answer to a browser's OPTIONS request. Raises `S3Error` to refuse it."""
+        if "origin" not in asked or "access-control-request-method" not in asked:
+            raise S3Error("BadRequest", "OPTIONS is for CORS, and needs Origin and Access-Control-Request-Method")
+        origin = asked["origin"]
+        method = asked["access-control-request-method"]
+        if not self.allows(origin):
+            text = f"CORS is not enabled for {origin}: add it to the setting `origins` of the gateway"
+            raise S3Error("AccessForbidden", text, Method=method)
+        if method not in CORS_METHODS:
+            raise S3Error("AccessForbidden", f"CORS is enabled for {', '.join(CORS_METHODS)}", Method=method)
+        found = {
+            "vary": "Origin, Access-Control-Request-Headers, Access-Control-Request-Method",
+            "access-control-allow-methods": ", ".join(CORS_METHODS),
+            "access-control-max-age": str(PREFLIGHT_KEEP_S),
+        }
+        if "access-control-request-headers" in asked:
+            found["access-control-allow-headers"] = asked["access-control-request-headers"]
+        if "access-control-request-private-network" in asked:
+            found["access-control-allow-private-network"] = "true"
+        return found

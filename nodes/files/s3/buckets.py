@@ -78,9 +78,8 @@ async def _check_configuration(request: S3Request) -> None:
     """
     try:
         body = await request.whole()
-        asked = (
-            [each.tag for each in parsed(body, "CreateBucketConfiguration") if len(each) or each.text] if body else []
-        )
+        elements = parsed(body, "CreateBucketConfiguration") if body else ()
+        asked = [each.tag for each in elements if len(each) or each.text]
     except S3Error as error:
         if error.code not in ("MalformedXML", "MaxMessageLengthExceeded"):
             raise

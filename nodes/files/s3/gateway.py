@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import ssl
 import time
 import traceback
 from collections.abc import Callable
@@ -17,10 +18,11 @@ from pathlib import Path
 from typing import Any
 
 from zactor.errors import Failure, Refused, UserError
+from zactor.servers.http import server as http_server
 from zactor.servers.http.access import cannot_listen, renewing, url_of
 from zactor.servers.http.exchange import HttpExchange
-from zactor.servers.http.readers import Log as Log
-from zactor.servers.http.rules import HttpFault
+from zactor.servers.http.readers import Log
+from zactor.servers.http.rules import FaultKind, HttpFault
 from zactor.servers.request_spans import begin_http, end_http
 from zactor.servers.sidecar import NO_ANSWER
 
@@ -28,10 +30,10 @@ from ..clients.client import FilesClient
 from . import checksums, multipart, signature
 from .access import WatchedFiles, read_certificate, read_keys
 from .calls import CALLS, call_of, check_headers
-from .connection import S3HttpServer, error_of_fault
+from .documents import XML, error_document
 from .errors import STATUS, S3Error, error_of
 from .head import RequestHead, head_of, headers_of, host_of
-from .request import LARGE_AT_ONCE, S3Request
+from .request import LARGE_AT_ONCE, S3Request, new_id
 from .settings import S3Settings, is_loopback
 
 RELOAD_EVERY_S = 1.0
@@ -44,6 +46,17 @@ EVENTS_MAX = 20
 
 Listening = Callable[[str, int], AbstractAsyncContextManager[socket.socket]]
 """A function that gets a host and a port, and provides a listening socket for an `async with` block."""
+
+_FAULT_CODES: dict[FaultKind, str] = {
+    "not_http": "InvalidRequest",
+    "head_too_large": "RequestHeaderSectionTooLarge",
+    "address_too_long": "RequestHeaderSectionTooLarge",
+    "unknown_coding": "NotImplemented",
+    "version": "InvalidRequest",
+    "busy": "SlowDown",
+    "incomplete_body": "IncompleteBody",
+    "timeout": "RequestTimeout",
+}
 
 
 class S3Gateway:
@@ -233,3 +246,23 @@ class S3Gateway:
             except Failure as problem:
                 self._log("warning", "expiry_failed", {"because": str(problem)})
             await asyncio.sleep(min(EXPIRE_EVERY_S, after_ns / 4e9))
+
+
+class S3HttpServer(http_server.HttpServer):
+    """An HTTP server for an ASGI application, which answers malformed requests with an XML error document of S3."""
+
+    def __init__(
+        self, application: Callable[..., Any], tls: ssl.SSLContext | None, log: Log = http_server.no_log
+    ) -> None:
+        super().__init__(application, tls, _fault_answer, log)
+
+
+def _fault_answer(fault: HttpFault) -> tuple[int, str, bytes]:
+    """Return the status, the content type and the body of the answer to a malformed request."""
+    error = error_of_fault(fault)
+    return error.status, XML, error_document(error, "", new_id())
+
+
+def error_of_fault(fault: HttpFault) -> S3Error:
+    """Translate a fault of the HTTP layer, such as a timeout, into the matching error of S3."""
+    return S3Error(_FAULT_CODES[fault.kind], str(fault))

@@ -22,7 +22,9 @@ from ..clients.connect import keep_renewing
 from .settings import S3Settings
 
 if TYPE_CHECKING:
-    from .gateway import Log, S3Gateway
+    from zactor.servers.http.readers import Log
+
+    from .gateway import S3Gateway
 
 Event = tuple[str, str, dict[str, Any]]
 """A log event of the gateway: its level, its name and its fields."""

@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zactor.errors import UserError
-from zactor.servers.http.access import domain_of, host_and_port, listed
+from zactor.servers.http.access import domain_of, domains_in, host_and_port, listed
 from zactor.units import is_loopback as is_loopback
 from zactor.values.secret import BLANK, Secret
 
 if TYPE_CHECKING:
-    from .access import AccessKey
-    from .cors import Origins
+    from .access import AccessKey, Origins
 
 LISTEN = "127.0.0.1:9000"
 EXPIRE_AFTER_NS = 24 * 3600 * 10**9
@@ -65,7 +64,7 @@ class S3Settings(msgspec.Struct, frozen=True):
 
     def pages(self) -> Origins:
         """Return the origins of the web pages that may use the gateway (CORS). Raises `UserError`."""
-        from .cors import Origins
+        from .access import Origins
 
         origins = listed(self.origins)
         if "*" in origins and not self.has_keys:
@@ -74,11 +73,7 @@ class S3Settings(msgspec.Struct, frozen=True):
 
     def names(self) -> tuple[str, ...]:
         """Return the gateway's host names, for addresses such as `BUCKET.NAME`. Raises `UserError`."""
-        found = list(LOCAL_DOMAINS)
-        for each in listed(self.domains):
-            if (name := domain_of(each)) is None:
-                raise UserError(f"expected names such as s3.example.com, found {each!r}")
-            found.append(name)
+        found = [*LOCAL_DOMAINS, *domains_in(self.domains, "s3.example.com")]
         listened = domain_of(self.listen)
         return (*found, listened) if listened else tuple(found)
 

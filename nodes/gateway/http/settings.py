@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from zactor.errors import UserError
-from zactor.servers.http.access import AllowedOrigins, domain_of, host_and_port, listed
+from zactor.servers.http.access import AllowedOrigins, domains_in, host_and_port, listed
 from zactor.units import is_loopback
 
 LISTEN = "127.0.0.1:8000"
@@ -66,7 +66,4 @@ class WebSettings:
 
     def names(self) -> list[str]:
         """Return the host names in the setting `domains`. Raises `UserError`."""
-        for each in listed(self.domains):
-            if domain_of(each) is None:
-                raise UserError(f"expected names such as api.example.com, found {each!r}")
-        return [name for each in listed(self.domains) if (name := domain_of(each))]
+        return domains_in(self.domains, "api.example.com")

@@ -19,7 +19,7 @@ from zactor.launchers.backup.restoring import check_kinds
 from zactor.launchers.changes import listing
 from zactor.launchers.releases.dropped import with_consents
 from zactor.launchers.state.files import StateSurvey, states_in
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
 from zactor.upgrades.state_checks import SaveVerdict, state_checks
 
 
@@ -59,8 +59,8 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
         raise typer.Exit(FAILED)
     if verdict.tried:
         typer.echo(f"the code of {wanted.file} opens the state of {listing(verdict.tried)}")
-    tried = {name.partition("/")[0] for name in verdict.tried}
-    others = {name.partition("/")[0] for name in (*saved.plain, *saved.durable)} - tried
+    tried = {node_name(name) for name in verdict.tried}
+    others = {node_name(name) for name in (*saved.plain, *saved.durable)} - tried
     if plain := sorted(others & wanted.nodes.keys()):
         typer.echo(f"only a start opens the files of {listing(plain)}")
     if idle := sorted(others - wanted.nodes.keys()):
@@ -84,6 +84,6 @@ def _try_code(
         check_kinds(head, folder / STATE, wanted)
     except UserError as problem:
         return SaveVerdict(objections=[str(problem)])
-    if not any(node.durable or node.sharding for node in wanted.nodes.values()):
+    if not wanted.has_durable_state:
         return SaveVerdict()
     return state_checks().try_save(folder / STATE, saved, with_consents(wanted, head.dropped_fields))

@@ -33,4 +33,4 @@ def free_hosts(topology: Topology, home: Home, with_state: Collection[str] = ())
 
 def instances_in(topology: Topology, processes: Collection[str]) -> list[str]:
     """Return the names of the instances that these processes run."""
-    return [each.name for process in topology.processes if process.name in processes for each in process.instances]
+    return [name for name, process in topology.homes().items() if process in processes]

@@ -31,7 +31,8 @@ def check_losses(head: SaveHead, saved: StateSurvey, wanted: Topology, home: Hom
     if doubt := doubt_of_older_save(head, saved, wanted):
         say(doubt)
     lost = uncovered(present, saved, wanted)
-    if is_foreign and (kept := [name for name in lost if not any(is_like(name, each) for each in discard)]):
+    kept = [name for name in lost if not any(is_like(name, each) for each in discard)]
+    if is_foreign and kept:
         consent = shlex.join(word for name in kept for word in ("--discard-state", name))
         raise UserError(
             f"nothing was restored: the save has nothing of {listing(kept)}, whose state would be lost; "
@@ -39,9 +40,8 @@ def check_losses(head: SaveHead, saved: StateSurvey, wanted: Topology, home: Hom
         )
     if lost:
         say(f"the save has nothing of {', '.join(lost)}, whose present state is removed")
-    if empty := [
-        each for each in uncovered([*head.lacks, *with_known_state(wanted)], saved, wanted) if each not in lost
-    ]:
+    lacking = uncovered([*head.lacks, *with_known_state(wanted)], saved, wanted)
+    if empty := [each for each in lacking if each not in lost]:
         say(f"the save has nothing of {', '.join(empty)}, which will be empty")
 
 

@@ -14,7 +14,7 @@ from zactor.launchers.backup.coverage import are_unrelated
 from zactor.launchers.backup.forms import PurgeLists, has_shards, sharded_saves
 from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateSurvey, states_in
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
 from zactor.topology.statekinds import KEYED
 
 _FROM_A_SAVE = "name the newest save with --purges SAVE"
@@ -71,7 +71,7 @@ def all_purges(
         say(f"the present state {_BEGAN_ANEW}, so what was purged since the save comes back; {_FROM_A_SAVE}")
     for node, listed in (of_later_save or {}).items():
         lists.setdefault(node, {}).update(listed)
-    restored = {name.partition("/")[0] for name, found in saved.plain.items() if found.kind.startswith(KEYED)}
+    restored = {node_name(name) for name, found in saved.plain.items() if found.kind.startswith(KEYED)}
     if lists and (unlisted := sorted(restored - lists.keys())):
         say(f"no list of purges was found for {listing(unlisted)}, so what was purged there comes back; {_FROM_A_SAVE}")
     if dropped := sorted(node for node, listed in lists.items() if listed and node not in restored):

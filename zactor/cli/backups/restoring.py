@@ -29,7 +29,8 @@ from zactor.launchers.state.memory import forget, write_memory
 from zactor.storage.atomic import write_whole
 from zactor.storage.setbacks import SETBACK, Setback
 from zactor.storage.statefolder import DURABLE, REHEARSAL, STATE_NOTE
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
+from zactor.values.phrases import plural
 
 _UNITS = (("day", 86_400), ("hour", 3600), ("minute", 60))
 
@@ -107,7 +108,7 @@ def _warn_of_later_consents(store: ReleaseStore, head: SaveHead) -> None:
     """Name each field that a node may drop here, and of which the save may still have values."""
     for node, fields in consents_of(store.accepted_if_whole(), store.consents()).items():
         later = sorted(set(fields) - set(head.dropped_fields.get(node, ())))
-        if later and any(name.partition("/")[0] == node for name in head.nodes):
+        if later and any(node_name(name) == node for name in head.nodes):
             say(
                 f"{node} may drop {', '.join(later)} since an earlier `--drop-field`: code without such a field "
                 "discards the values that this save has of it; to keep them, start code that has the field"
@@ -120,7 +121,7 @@ def _age_of(head: SaveHead) -> str:
         if age_s >= 0:
             unit, unit_s = next((each for each in _UNITS if age_s >= 2 * each[1]), ("second", 1))
             count = max(1, round(age_s / unit_s))
-            return f"{count} {unit}{'' if count == 1 else 's'} old"
+            return f"{count} {plural(count, unit)} old"
     return f"of {head.time}"  # a clock is wrong
 
 
@@ -128,7 +129,7 @@ def _places_of(wanted: Topology, home: Home) -> str:
     if not wanted.hosts:
         return f"{shown(home.state)} on this computer"
     hosts = ", ".join(f"{name} ({host.ssh or host.address})" for name, host in wanted.hosts.items())
-    return f"the {'hosts' if len(wanted.hosts) > 1 else 'host'} {hosts}"
+    return f"the {plural(len(wanted.hosts), 'host')} {hosts}"
 
 
 def _flag_for_code(head: SaveHead, home: Home) -> str:
@@ -156,7 +157,7 @@ def _say_next_start(head: SaveHead, wanted: Topology, home: Home) -> None:
     # Without the folder of a rehearsal, the command would start the real state.
     folder = "" if home.folder == home_of(wanted, None).folder else f" --dir {shlex.quote(shown(home.folder.parent))}"
     held_start = f"{command_name()} up -d --hold{_flag_for_code(head, home)}{file}{folder}"
-    is_durable = any(node.durable or node.sharding for node in wanted.nodes.values())
+    is_durable = wanted.has_durable_state
     if is_durable:
         say("the timers, schedules, steps and messages since the save will happen again")
         say("saved runs, and runs of a Schedule, keep their idempotency keys; other repeated work gets new ones")

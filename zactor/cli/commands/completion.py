@@ -199,7 +199,7 @@ def _topologies(_line: CompletionLine) -> list[str]:
 
 def _instances(line: CompletionLine) -> list[Any]:
     home, lock = _running(line)
-    return [instance for process in home.read_run(lock.run).processes for instance in process.instances]
+    return list(home.read_run(lock.run).instances)
 
 
 def _nodes(line: CompletionLine) -> list[str]:

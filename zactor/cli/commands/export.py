@@ -16,7 +16,7 @@ import typer
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
-from zactor.cli.commands.topology import FileArgument
+from zactor.cli.commands.topology import FileArgument, SetOption
 from zactor.cli.common import (
     DEFAULT_FILE,
     STANDARD,
@@ -39,14 +39,13 @@ from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.folders import make_folder, run_id_after
 from zactor.kubernetes import leftovers
-from zactor.kubernetes.checks import of_quorums, problems
+from zactor.kubernetes.checks import going_instances, of_quorums, problems, why_not_drained
 from zactor.kubernetes.image import advice_on_image
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.layout import LAUNCHER, name_of
 from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options, as_yaml
 from zactor.kubernetes.saves import add_cron_job
-from zactor.kubernetes.scaling import going_instances, why_not_drained
 from zactor.kubernetes.witnesses import released
 from zactor.launchers import systemd as units
 from zactor.launchers.backup.places import check_packages
@@ -69,10 +68,6 @@ app = typer.Typer(no_args_is_help=True)
 NOT_ASKED = "--offline: did not look at the cluster, whether a pod of a quorum is down or the manifests fit"
 
 FolderOption = Annotated[Path | None, typer.Option("-o", metavar="DIR", help="Write files into this folder.")]
-SetOption = Annotated[
-    list[str] | None,
-    typer.Option("--set", metavar="NODE.SETTING=VALUE", help="Change a setting, or VARIABLE=VALUE; repeatable."),
-]
 SaveToOption = Annotated[
     str | None, typer.Option("--save-to", metavar="URL", help="Also save on a schedule, into the folder at this URL.")
 ]
@@ -186,11 +181,13 @@ def kubernetes(
         remember_export(home, topology, target)
     except (UserError, OSError) as problem:
         notes.append(f"the next export cannot compare with this one: {problem}")
-    unused = [f"the hosts of {topology.name} are not used: Kubernetes places its pods"] if topology.hosts else []
     if valid := sorted(rights.name for rights in tokens.values() if rights.may):
         notes.append(f"these tokens will hold in the cluster, too: {', '.join(valid)}")
-    gone = leftovers.advice(made, before, leftovers.names_of(objects))
-    for line in (*([NOT_ASKED] if offline else []), *notes, *unused, *made.warnings, *gone):
+    if topology.hosts:
+        notes.append(f"the hosts of {topology.name} are not used: Kubernetes places its pods")
+    if offline:
+        say(NOT_ASKED)
+    for line in (*notes, *made.warnings, *leftovers.advice(made, before, leftovers.names_of(objects))):
         say(line)
 
 
@@ -205,7 +202,8 @@ def _going(
     except UserError:  # the later checks name a bad name, or a cluster that does not answer
         return [], []
     kept = [name for name in going if name not in discard]
-    return going, [problem] if kept and (problem := why_not_drained(topology, kubectl, kept, namespace)) else []
+    problem = why_not_drained(topology, kubectl, kept, namespace) if kept else ""
+    return going, [problem] if problem else []
 
 
 def _stranded(
@@ -328,10 +326,10 @@ def systemd(
     topology = given.load()
     home = home_for(topology, folder)
     service = units.SystemdService(topology, home.folder.parent, system, given.overrides, given.piped)
-    checked = [_tried(lambda: check_hosts(topology)), _tried(lambda: check_export(home, topology, SYSTEMD))]
-    found = [*service.problems(), *(line for refused, _ in checked for line in refused)]
-    warnings = [line for _, lines in checked for line in lines]
-    warnings += _lacking_for_spans(topology)
+    host_errors, host_warnings = _tried(lambda: check_hosts(topology))
+    state_errors, state_warnings = _tried(lambda: check_export(home, topology, SYSTEMD))
+    found = [*service.problems(), *host_errors, *state_errors]
+    warnings = [*host_warnings, *state_warnings, *_lacking_for_spans(topology)]
     if service.variables and system and output is None:
         found.append("this unit needs a second file with secrets; name a folder, such as -o /etc/systemd/system")
     _refuse(found)

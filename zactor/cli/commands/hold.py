@@ -32,6 +32,7 @@ from zactor.home.folders import Home, command_name
 from zactor.launchers.backup.hold import DUE_WORK, ON_HOLD, DueWork, is_held
 from zactor.launchers.control import ReleaseHold
 from zactor.topology.model import NodeSpec
+from zactor.values.phrases import counted
 
 app = Commands(no_args_is_help=True)
 
@@ -84,7 +85,7 @@ def list_(
 async def _due_work(client: TopologyClient, spec: NodeSpec, timeout_s: float) -> AsyncIterator[DueWork]:
     if spec.kind == LIMIT_KIND:  # its only timer forgets dead workers, which is no work of the user
         return
-    if spec.durable or spec.sharding:
+    if spec.has_durable_state:
         for address in spec.addresses():
             async for each in DUE_WORK.get("the work of a durable node")(client, address, timeout_s):
                 yield each
@@ -100,7 +101,7 @@ def _print(rows: list[DueWork], counts: Counter[str]) -> None:
     if rows:
         cells = [(each.address, each.sort, each.name, each.to, _time_of(each.due_ns)) for each in rows]
         print_table(("WHERE", "WHAT", "NAME", "TO", "DUE"), cells)
-    summary = ", ".join(f"{count:,} {sort}{'' if count == 1 else 's'}" for sort, count in counts.items())
+    summary = ", ".join(counted(count, sort) for sort, count in counts.items())
     typer.echo(f"{summary or 'nothing is due'}; end the hold with: {command_name()} hold release")
     if counts.total() > len(rows):
         say(f"the table has only {ROWS_MAX} rows of each node; --json lists all")

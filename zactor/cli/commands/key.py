@@ -31,7 +31,7 @@ from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book
 from zactor.plugins.apart import apart
 from zactor.servers.http.tokens import hash_of_token, is_token, new_token
-from zactor.topology.model import NAME_LENGTH_MAX, Topology
+from zactor.topology.model import NAME_LENGTH_MAX, Topology, node_name
 
 app = Commands()
 
@@ -82,7 +82,7 @@ def new(
     nodes = place.topology.nodes.values()
     balancers = [name for each in nodes if each.only_drains and each.listen for name in each.instances()]
     if rights.may_work and not any(map(rights.concern, balancers)):
-        there = f"write --node {balancers[0].partition('/')[0]}" if balancers else f"{place.home.name} has none"
+        there = f"write --node {node_name(balancers[0])}" if balancers else f"{place.home.name} has none"
         raise UserError(f"the right work is for a balancer with the setting `listen`; {there}")
     if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
         hint = "for an HTTP gateway make a token, with --token"
@@ -253,7 +253,7 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
     """Return the patterns of `--node`. Raises `UserError` for a pattern that matches no node."""
     from zactor.launchers.control import chosen
 
-    names = [instance.name for process in topology.processes for instance in process.instances]
+    names = list(topology.homes())
     for pattern in patterns:
         node, colon, _ = pattern.partition(":")
         if colon and node in topology.nodes:
@@ -268,5 +268,5 @@ def _behind(topology: Topology, rights: Rights) -> dict[str, dict[str, tuple[str
     from zactor.topology.instances import kinds_in
 
     kinds_in(topology.processes)
-    instances = {instance.name: instance for process in topology.processes for instance in process.instances}
+    instances = {instance.name: instance for instance in topology.instances}
     return kinds_behind(filter(rights.concern, instances), instances)

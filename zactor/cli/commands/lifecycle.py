@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -17,6 +17,7 @@ from zactor.cli.common import (
     TimeoutOption,
     find_running,
     given_timeout_s,
+    say,
     seconds,
     with_stops,
 )
@@ -26,21 +27,22 @@ from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.restart import changed_nodes, reloaded_among, warn_of_new_classes
 from zactor.cli.time_limit import time_limit
 from zactor.clients.addresses import node_of
-from zactor.errors import UserError
-from zactor.home.folders import Home, LockFile
+from zactor.errors import Refused, UserError
+from zactor.home.folders import Home, LockFile, command_name
 from zactor.launchers.backup.hold import check_not_held
-from zactor.launchers.changes import NodeChange
+from zactor.launchers.changes import NodeChange, listing
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.gathering import PresentCode, present_code
 from zactor.plugins import kept_code
+from zactor.plugins.apart import apart
 from zactor.topology.model import Process, Topology
+from zactor.topology.placement import is_inline
 from zactor.upgrades.deploy_steps import DeployStep
-from zactor.upgrades.new_code import PATIENCE_S, CodeSurvey, survey_code
-from zactor.values.text import one_line
+from zactor.upgrades.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, how_to_load, survey_code
+from zactor.values.text import harmless, one_line
 
 app = Commands()
 
@@ -193,7 +195,7 @@ def _load_code(
         part = START
         pairs = zip(running.processes, wanted.topology.processes, strict=True)
         anew = (new for old, new in pairs if new.code != old.code and new.name not in codes)
-        loading = [each.name for process in anew for each in process.instances if each.name in meant]
+        loading = [name for process in anew for name in process.instance_names if name in meant]
     plan = PlannedChange(part, command, running, wanted, survey, changes, loading, may_erase=yes)
     plan.check()
     if is_changed:
@@ -211,9 +213,11 @@ def _load_code(
         return ask_launcher_of(home, lock, own, after=step.later)
 
     with command.recorded(wanted, meant, is_whole=is_changed) as outcome:
-        command.use_code({} if is_changed else codes)
+        if not is_changed:  # a node that starts in a running process imports from that process's code
+            command.use_code(codes)
         plan.carry_out(take, outcome)
-        command.use_code(codes if is_changed and not outcome.failed else {})
+        if is_changed and not outcome.failed:
+            command.use_code(codes)
     return outcome
 
 
@@ -229,7 +233,7 @@ def _wanted(
     """Return what runs after the command, and the code for the processes that get it without a restart."""
     if changed := renewed(running, meant):
         warn_of_shared(running, changed)
-        running = replace(running, processes=tuple(_with_new(running, changed)))
+        running = running.with_processes(_with_new(running, changed))
     if present is None:
         return WantedRelease(running), {}
     topology, codes = for_nodes(running, present.id, meant, survey, is_restart=verb == "restart", is_whole=is_changed)
@@ -238,12 +242,8 @@ def _wanted(
 
 def _renewed(running: Topology, wanted: Topology, meant: list[str]) -> tuple[Process, ...]:
     """Return the processes whose environment, secrets or dropped fields change, with their `meant` instances."""
-    found = []
-    for old, new in zip(running.processes, wanted.processes, strict=True):
-        instances = tuple(each for each in new.instances if each.name in meant)
-        if instances and replace(new, code=old.code) != old:
-            found.append(replace(new, instances=instances))
-    return tuple(found)
+    pairs = zip(running.processes, wanted.processes, strict=True)
+    return wanted.with_processes(new for old, new in pairs if replace(new, code=old.code) != old).cut_to(meant)
 
 
 def _meant(home: Home, lock: LockFile, nodes: list[str], *, is_strict: bool) -> tuple[Topology | None, list[str]]:
@@ -254,7 +254,7 @@ def _meant(home: Home, lock: LockFile, nodes: list[str], *, is_strict: bool) -> 
     """
     try:
         running = home.read_run(lock.run)
-        return running, chosen(nodes, [each.name for process in running.processes for each in process.instances])
+        return running, chosen(nodes, running.homes())
     except (FileNotFoundError, UserError):  # the launcher has just started, or a word selects no node
         if is_strict:
             raise
@@ -268,3 +268,70 @@ def _with_new(running: Topology, changed: tuple[Process, ...]) -> Iterator[Proce
         new = renewals.get(process.name, process)
         instances = {each.name: each for each in (*process.instances, *new.instances)}
         yield replace(process, environment=new.environment, instances=tuple(instances.values()))
+
+
+def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
+    """Show and return the instances whose processes run old code. Raises `UserError` and `Refused`."""
+    if topology.has_pods:
+        raise UserError(f"pods get new code with their manifests: {command_name()} export kubernetes")
+    if is_inline(topology):
+        raise UserError(f"{topology.name} runs inline, in one process; load new code with: {how_to_load(topology)}")
+    for process in topology.processes:
+        state = survey.unknown.get(process.name)
+        names = " ".join(survey.running_in(process, topology))
+        if names and state in SILENT:
+            hint = f"try again, or first: {command_name()} restart {names}"
+            raise Refused(f"nothing was changed: {process.name} does not answer, so its code is unknown; {hint}")
+        if names and state == "away":
+            say(f"the host of {process.name} does not answer, so old code may go on there; call this again later")
+        elif names and state == "gone":
+            say(f"{process.name} is gone, and gets its present code by: {command_name()} start {names}")
+    try:
+        changed = changed_processes(survey, topology)
+    except UserError as problem:
+        raise Refused(f"nothing was changed: {problem}") from None
+    found = []
+    for process in (each for each in topology.processes if each.name in changed):
+        for name in survey.running_in(process, topology):
+            typer.echo(harmless(f"~ {name}: new code in {listing(changed[process.name])}"))
+            found.append(name)
+    return found
+
+
+def warn_of_new_classes(topology: Topology) -> None:
+    """Name the classes of a Python file's topology that have no node, since only `up` adds nodes."""
+    file = Path(topology.folder, Path(topology.file).name)
+    if file.suffix != ".py":
+        return
+    from zactor.topology.python_file import node_names
+
+    try:
+        missing = [name for name in apart(node_names, file) if name not in topology.nodes]
+    except UserError as problem:
+        say(f"the classes of {file.name} are no topology any more: {problem}")
+        return
+    if missing:
+        hint = f"for that, call `{command_name()} up --code {file.name}` with the flags that you gave before"
+        say(f"{file.name} also has {listing(missing)}, and a restart starts no new node; {hint}")
+
+
+def reloaded_among(topology: Topology, names: Collection[str], survey: CodeSurvey) -> list[str]:
+    """Return the instances that get a new process, and so new code. Warn of the instances that keep old code."""
+    if topology.has_pods or is_inline(topology):
+        return []
+    reloaded = []
+    staying = []
+    for process in topology.processes:
+        chosen = [name for name in process.instance_names if name in names]
+        if process.name in survey.reports and set(survey.running_in(process, topology)).difference(names):
+            if chosen:
+                staying.append(process)
+        else:
+            reloaded += chosen
+    try:
+        outdated = list(changed_processes(survey, topology.with_processes(staying)))
+    except UserError:  # a file cannot be imported, so it differs from the running code
+        outdated = [process.name for process in staying]
+    for name in outdated:
+        say(f"process {name} keeps its old code, while other nodes go on in it; for new code: {how_to_load(topology)}")
+    return reloaded

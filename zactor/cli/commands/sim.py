@@ -312,7 +312,8 @@ def summary(results: list[SeedResult]) -> Iterator[str]:
 
 def never_seen(results: list[SeedResult]) -> list[str]:
     """Return the log events that the trial lists under `sometimes`, and that none of these seeds has logged."""
-    return sorted({name for result in results for name in result.marks if not any(r.marks.get(name) for r in results)})
+    listed = {name for result in results for name in result.marks}
+    return sorted(name for name in listed if not any(result.marks.get(name) for result in results))
 
 
 def _sum(counts: Iterable[dict[str, int]]) -> str:

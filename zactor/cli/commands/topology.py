@@ -62,6 +62,7 @@ from zactor.system.support import CAN_FORK, require_hosts
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology
+from zactor.values.phrases import counted, plural
 
 if TYPE_CHECKING:
     from zactor.cli.deploys.starting import UpFlags
@@ -75,6 +76,11 @@ DOWN_S = 10.0
 
 FileArgument = Annotated[
     Path, typer.Argument(metavar="FILE", help="The topology, or a Python file with actors; - reads standard input.")
+]
+
+SetOption = Annotated[
+    list[str] | None,
+    typer.Option("--set", metavar="NODE.SETTING=VALUE", help="Change a setting, or VARIABLE=VALUE; repeatable."),
 ]
 
 
@@ -102,10 +108,7 @@ def up(
     ] = False,
     inline: Annotated[bool, typer.Option("--inline", help="Run all nodes in this process, for a debugger.")] = False,
     record: RecordOption = None,
-    set_: Annotated[
-        list[str] | None,
-        typer.Option("--set", metavar="NODE.SETTING=VALUE", help="Change a setting, or VARIABLE=VALUE; repeatable."),
-    ] = None,
+    set_: SetOption = None,
     http: HttpOption = None,
     metrics: Annotated[
         int | None,
@@ -272,7 +275,7 @@ def _change(wanted: WantedRelease, home: Home, lock: LockFile, flags: UpFlags, w
     if topology.metrics is not None and not flags.is_dry:
         raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
     timeout_s = flags.startup_s
-    if flags.limit_s is None and (before := _running(home, lock)) is not None:
+    if flags.limit_s is None and (before := home.topology_of(lock)) is not None:
         timeout_s = with_stops(timeout_s, before)
     code = OK
     if watcher is None or any(msgspec.structs.astuple(flags.consent)):  # else the watch deploys the files itself
@@ -324,7 +327,7 @@ def down(
         _end_on_hosts(on_hosts, home, lock, delete_state)
         return
     away = _away(home, lock)
-    patience_s = _patience_s(_running(home, lock))
+    patience_s = _patience_s(home.topology_of(lock))
     if not _stopped(home, lock, patience_s):
         say(f"{home.name} (pid {lock.pid}) is still running after {patience_s:g} s")
         raise typer.Exit(FAILED)
@@ -363,17 +366,9 @@ class _BookHosts(msgspec.Struct):
     away: dict[str, str] = {}
 
 
-def _running(home: Home, lock: LockFile) -> Topology | None:
-    """Return the topology that runs, or None if its launcher has not written `run.json` yet."""
-    try:
-        return home.read_run(lock.run)
-    except FileNotFoundError:
-        return None
-
-
 def _with_hosts(home: Home, lock: LockFile) -> Topology | None:
     """Return the running topology if it has hosts, and otherwise None."""
-    found = _running(home, lock)
+    found = home.topology_of(lock)
     return found if found is not None and found.hosts else None
 
 
@@ -536,9 +531,10 @@ def check(
         _check_determinism(topology)
     for line in (*costs(topology), *differences(topology), *without_effect(topology), *doubtful_patterns(topology)):
         typer.echo(line)
-    count = sum(len(process.instances) for process in topology.processes)
-    hosts = f" on {_many(len(topology.hosts), 'host')}" if topology.hosts else ""
-    typer.echo(f"{topology.name}: ok, {_many(count, 'node')} in {_many(len(topology.processes), 'process')}{hosts}")
+    nodes = f"{len(topology.instances)} {plural(len(topology.instances), 'node')}"
+    processes = f"{len(topology.processes)} {plural(len(topology.processes), 'process', 'processes')}"
+    hosts = f" on {counted(len(topology.hosts), 'host')}" if topology.hosts else ""
+    typer.echo(f"{topology.name}: ok, {nodes} in {processes}{hosts}")
 
 
 @app.command()
@@ -566,8 +562,9 @@ def _check_libraries(topology: Topology, *, is_inline: bool, is_watched: bool) -
     if is_inline or not topology.hosts:
         from zactor.live.telemetry import missing_sdk
 
-        if warnings := [text for each in topology.processes if (text := missing_sdk(topology.name, each.environment))]:
-            say(warnings[0])
+        warnings = [missing_sdk(topology.name, each.environment) for each in topology.processes]
+        if warning := next(filter(None, warnings), ""):
+            say(warning)
 
 
 def check_file_on_hosts(topology: Topology) -> None:
@@ -587,7 +584,7 @@ def _check_determinism(topology: Topology) -> None:
     for each in found:
         sys.stderr.write(f"{msgspec.structs.replace(each, file=shown(Path(each.file)))}\n")
     if found:
-        say(f"{_many(len(found), 'escape')} in the kinds of {shown(Path(topology.file))}")
+        say(f"{counted(len(found), 'escape')} in the kinds of {shown(Path(topology.file))}")
         raise typer.Exit(FAILED)
 
 
@@ -597,8 +594,3 @@ def _escapes(topology: Topology) -> list[Diagnostic]:
 
     kinds_in(topology.processes)
     return escapes_of(topology)
-
-
-def _many(count: int, what: str) -> str:
-    plural = what + ("es" if what.endswith("s") else "s")
-    return f"{count} {what if count == 1 else plural}"

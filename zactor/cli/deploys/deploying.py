@@ -18,7 +18,6 @@ from zactor.cli.deploys.plan import DEPLOY, PlannedChange
 from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.returning import check_leftovers
 from zactor.cli.deploys.wanted import WantedRelease
-from zactor.cli.restart import has_pods
 from zactor.errors import Refused, UserError
 from zactor.home.folders import command_name
 from zactor.launchers.changes import NodeChange, listing
@@ -111,7 +110,7 @@ class Deploy:
         command = self._command
         running = command.running()
         name = command.home.name
-        if running is not None and has_pods(running):
+        if running is not None and running.has_pods:
             raise UserError(f"pods get new code with their manifests: {command_name()} export kubernetes")
         if running is None or not command.has_releases:
             if command.lock.is_hand or (running is not None and is_inline(running)):  # this request says why not
@@ -128,7 +127,7 @@ class Deploy:
         wanted = self._wanted
         wanted.topology = staying(wanted.topology, running)
         age = "new" if wanted.restores is None else "earlier"
-        before = {process.name: process for process in running.processes}
+        before = running.processes_by_name()
         token = secrets.token_hex(8)
         marked: dict[str, Process] = {}
         for part in wanted.by_code():
@@ -145,7 +144,7 @@ class Deploy:
                     marked[process.name] = replace(process, code=old.code)
                 else:
                     marked[process.name] = replace(process, reload=Reload(token, because)) if because else process
-        topology = replace(wanted.topology, processes=tuple(marked[each.name] for each in wanted.topology.processes))
+        topology = wanted.topology.with_processes(marked[each.name] for each in wanted.topology.processes)
         if self._dropped:
             topology = _dropping(topology, running, self._dropped, token)
         wanted.topology = topology
@@ -194,7 +193,8 @@ def _dropping(topology: Topology, running: Topology, fields: Collection[str], to
     added = everything - {each.name for each in running.processes}
     changed = with_dropped(topology, fields, restarted | added if restarted else everything)
     reload = Reload(token, f"drops {listing(fields)}")
-    pairs = zip(topology.processes, changed.processes, strict=True)
-    return replace(
-        changed, processes=tuple(new if new.reload or new == old else replace(new, reload=reload) for old, new in pairs)
-    )
+    processes = []
+    for old, new in zip(topology.processes, changed.processes, strict=True):
+        needs_order = new != old and not new.reload
+        processes.append(replace(new, reload=reload) if needs_order else new)
+    return changed.with_processes(processes)

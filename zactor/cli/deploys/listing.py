@@ -58,9 +58,8 @@ def release_lines(home: Home, running: Topology, reports: Mapping[str, CodeRepor
         except DamagedCode as problem:
             yield str(problem)
             continue
-        differing.append(
-            set() if code is None else {path for path in code.files if _read(path) != code.content_of(path)}
-        )
+        paths = () if code is None else [path for path in code.files if _read(path) != code.content_of(path)]
+        differing.append(set(paths))
     # A file that no process has imported yet counts, unless a later restart has accepted it.
     names.update(map(os.path.basename, set.intersection(*differing) if differing else ()))
     if latest.file_checksum is not None and checksum_of_file(running) != latest.file_checksum:

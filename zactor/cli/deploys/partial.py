@@ -10,14 +10,13 @@ from msgspec.structs import replace
 from zactor.errors import UserError
 from zactor.launchers.changes import NodeChange, listing
 from zactor.launchers.releases.dropped import with_dropped_of, without_revived
-from zactor.launchers.releases.process_code import with_code
-from zactor.topology.model import Process, Reload, Topology
+from zactor.topology.model import Process, Reload, Topology, with_code
 from zactor.upgrades.new_code import CodeSurvey, changed_processes
 
 
 def without_code(wanted: Topology) -> Topology:
     """Return a topology for a launcher that keeps no code."""
-    return replace(wanted, processes=tuple(replace(each, code=UNSET) for each in wanted.processes))
+    return wanted.with_processes(replace(each, code=UNSET) for each in wanted.processes)
 
 
 def for_changes(wanted: Topology, running: Topology, changes: Sequence[NodeChange], survey: CodeSurvey) -> Topology:
@@ -25,31 +24,27 @@ def for_changes(wanted: Topology, running: Topology, changes: Sequence[NodeChang
 
     A process that goes on with changed files keeps its code. If it gets a new node, it has to restart.
     """
-    before = {process.name: process for process in running.processes}
+    before = running.processes_by_name()
     leaving = {each.node for each in changes if each.sign in "-~"}
     starting = {each.node for each in changes if each.sign in "+~"}
-    touched = [each for each in wanted.processes if any(one.name in starting for one in each.instances)]
+    touched = wanted.processes_with(starting)
     going = [each for each in touched if each.name in before and _goes_on(before[each.name], leaving, survey, running)]
-    changed = _changed(survey, replace(wanted, processes=tuple(going)))
+    changed = _changed(survey, wanted.with_processes(going))
     processes = []
+    with_new_code = set()
     for process in wanted.processes:
         old = before.get(process.name, process)
-        if process.name in changed and not {each.name for each in process.instances} <= {
-            each.name for each in old.instances
-        }:
+        gets_a_node = not set(process.instance_names).issubset(old.instance_names)
+        result = process
+        if process.name in changed and gets_a_node:
             because = f"its process gets a node, and the new code in {listing(changed[process.name])}"
-            process = replace(process, reload=Reload(process.code or "", because))
+            result = replace(process, reload=Reload(process.code or "", because))
         elif process.name in changed or process not in touched:
-            process = replace(process, code=old.code)
-        processes.append(process)
-    topology = with_dropped_of(running, replace(wanted, processes=tuple(processes)))
-    return without_revived(topology, _with_same_code(topology, wanted, [each.name for each in touched]))
-
-
-def _with_same_code(topology: Topology, wanted: Topology, names: Collection[str]) -> set[str]:
-    """Return those of some processes that have the same code in both topologies."""
-    codes = {process.name: process.code for process in wanted.processes}
-    return {each.name for each in topology.processes if each.name in names and each.code == codes[each.name]}
+            result = replace(process, code=old.code)
+        processes.append(result)
+        if process in touched and result.code == process.code:
+            with_new_code.add(process.name)
+    return without_revived(with_dropped_of(running, wanted.with_processes(processes)), with_new_code)
 
 
 def for_nodes(
@@ -60,12 +55,12 @@ def for_nodes(
     Also return that code for each process that gets it without a restart, since it has imported no changed file: a
     process with one of the instances, and with `is_whole` every process.
     """
-    touched = [each for each in running.processes if any(one.name in names for one in each.instances)]
+    touched = running.processes_with(names)
     ending = set(names) if is_restart else set()
     started = {each.name for each in touched if not _goes_on(each, ending, survey, running)}
     others = [each for each in (running.processes if is_whole else touched) if each.name not in started]
     going = [each for each in others if each.name in survey.reports and each.code != code]
-    changed = _changed(survey, replace(running, processes=tuple(going)))
+    changed = _changed(survey, running.with_processes(going))
     codes = {each.name: code for each in going if each.name not in changed}
     try:
         return without_revived(with_code(running, code, started | codes.keys()), started), codes

@@ -21,11 +21,10 @@ from zactor.home.folders import Home, LockFile
 from zactor.launchers.changes import NodeChange, new
 from zactor.launchers.control import ChangePlan, Nodes
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.commandline import hide_overrides
 from zactor.plugins import kept_code
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, with_code
 from zactor.topology.staying import staying
 from zactor.upgrades.new_code import CodeSurvey, new_code, survey_code
 from zactor.values.text import harmless
@@ -70,7 +69,7 @@ def change_running(
         _check_up(command, wanted, up, consent, may_erase=may_erase)
         code = wanted.present.id if wanted.present is not None and command.has_releases else None
         reloaded = {each.node for each in up.reloads}
-        homes = [each.name for each in up.topology.processes if any(one.name in reloaded for one in each.instances)]
+        homes = [each.name for each in up.topology.processes_with(reloaded)]
         after = replace(wanted, topology=up.topology if code is None else with_code(up.topology, code, homes))
         names = [each.node for each in (*up.changes, *up.plan.following)]
         with command.recorded(after, names, is_whole=False) if names else contextlib.nullcontext(outcome) as recorded:
@@ -145,9 +144,8 @@ def _check_up(
         return
     warn_after_return(command.store, wanted)
     codes = {process.code for process in wanted.topology.processes}
-    staying_old = {
-        one.name for each in up.topology.processes if each.code and each.code not in codes for one in each.instances
-    }
+    with_old_code = [each for each in up.topology.processes if each.code and each.code not in codes]
+    staying_old = {name for each in with_old_code for name in each.instance_names}
     loading = {each.node for each in up.plan.changes if each.sign != "-" and each.node not in staying_old}
     loading.update(each.node for each in up.reloads)
     running = command.running() or up.topology

@@ -24,7 +24,7 @@ from zactor.launchers.changes import NodeChange, chosen, is_named, listing
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.topology.interfaces import KindInterface
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import NewCode
 from zactor.upgrades.deploy_steps import DeployStep, steps_of
@@ -193,22 +193,18 @@ class PlannedChange:
 
     def _answering(self, names: set[str]) -> set[str]:
         """Return the instances that must show their state, since all processes of their node answer."""
-        silent = {
-            each.node
-            for process in (*self.running.processes, *self.wanted.topology.processes)
-            if process.name in self.survey.unknown
-            for each in process.instances
-        }
-        return {name for name in names if name.partition("/")[0] not in silent}
+        processes = (*self.running.processes, *self.wanted.topology.processes)
+        silent = {each.node for one in processes if one.name in self.survey.unknown for each in one.instances}
+        return {name for name in names if node_name(name) not in silent}
 
     def _wait_for_outboxes(self, running: Topology, step: DeployStep) -> RequestOutcome:
         """Wait until durable senders have delivered the messages that a step's nodes will no longer take."""
-        if not self.part.is_whole or not any(node.durable or node.sharding for node in running.nodes.values()):
+        if not self.part.is_whole or not running.has_durable_state:
             return RequestOutcome()
         heirs = {node.was for node in step.topology.nodes.values()}
         lost: dict[str, set[str]] = {}
         for name in self._old.keys() & set(step.nodes):
-            node = name.partition("/")[0]
+            node = node_name(name)
             if node not in step.topology.nodes and node not in heirs:
                 lost[node] = set(self._old[name].handles)
             elif name in self._new.interfaces:

@@ -13,10 +13,9 @@ from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import UseCode, ask_launcher
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.kept_topology import changed_secrets
-from zactor.launchers.releases.process_code import keeps_code
 from zactor.launchers.releases.running import writing
 from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, way_on
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, keeps_code
 
 
 class ReleaseCommand:
@@ -32,10 +31,7 @@ class ReleaseCommand:
 
     def running(self) -> Topology | None:
         """Return the topology as it runs now, or None if the launcher has only just started."""
-        try:
-            return self.home.read_run(self.lock.run)
-        except FileNotFoundError:
-            return None
+        return self.home.topology_of(self.lock)
 
     @property
     def has_releases(self) -> bool:

@@ -16,6 +16,7 @@ from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import is_named
 from zactor.launchers.releases.store import DONE, ReleaseStore, release_before
 from zactor.launchers.state.memory import Consent, StateMemory, read_memory
+from zactor.topology.model import node_name
 from zactor.topology.resizes import placed, predecessors
 from zactor.upgrades.state_checks import ReturnVerdict, state_checks
 
@@ -56,12 +57,12 @@ def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[st
     """
     if wanted.present is None:
         return wanted.restores is not None or bool(dropped)
-    codes = [
-        {each.code for each in release.topology.processes} for release in store.releases() if release.outcome == DONE
-    ]
+    done = [release for release in store.releases() if release.outcome == DONE]
+    codes = [{each.code for each in release.topology.processes} for release in done]
     if not codes:
         return bool(dropped)
     code = wanted.present.id
+    # The first release in which each code has run.
     first = {each: index for index in reversed(range(len(codes))) for each in codes[index]}
     found = bool(code) and code in first
     if found and code in codes[-1]:  # only some processes have this code, so it may also be the newest
@@ -80,7 +81,7 @@ def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None
         return
     topology = wanted.topology
     later = [each for each in ReleaseStore(home, say).releases() if each.number > wanted.restores.number]
-    known = {name.partition("/")[0] for name in known_instances(home, None)}
+    known = {node_name(name) for name in known_instances(home, None)}
     nodes = dict(topology.nodes)
     for name, node in topology.nodes.items():
         if node.was != name and node.was in nodes:
@@ -89,7 +90,7 @@ def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None
                 hint = f"restore a save from before, or leave it: {command_name()} up --back --adopt-state {node.was}"
                 raise Refused(f"nothing was changed: {text}; {hint}")
             node = nodes[name] = replace(node, was="")
-        if (node.durable or node.sharding) and known and known.isdisjoint((name, node.was)):
+        if node.has_durable_state and known and known.isdisjoint((name, node.was)):
             say(f"{name} has no state any more, and starts empty")
     wanted.topology = replace(topology, nodes=nodes)
     for release in later:
@@ -112,19 +113,14 @@ def as_stored(
     there = placed(topology)
     pairs = [(old, new) for old, new in predecessors(topology) if old not in there and there[new].instance.durable]
     records = (read_memory(home) or StateMemory()).records if pairs else {}
-    stems = {name: name.partition("/")[0] for name in records}
-    kept = {
-        name for name in records if not any(word == stems[name] or fnmatchcase(name, word) for word in consent.discard)
-    }
+    discard = consent.discard
+    kept = {name for name in records if not any(word == node_name(name) or fnmatchcase(name, word) for word in discard)}
     former = {new: old for old, new in reversed(pairs) if old in kept and new not in kept}
     if not former:
         return wanted, set(names)
-    processes = tuple(
-        replace(each, instances=tuple(replace(one, name=former.get(one.name, one.name)) for one in each.instances))
-        for each in topology.processes
-    )
+    renamed = topology.with_instances(lambda each: replace(each, name=former.get(each.name, each.name)))
     checked = {*names, *former.values()} - former.keys()
-    return replace(wanted, topology=replace(topology, processes=processes)), checked
+    return replace(wanted, topology=renamed), checked
 
 
 def check_return(
@@ -144,9 +140,9 @@ def check_return(
     verdict = ReturnVerdict()
     consents: set[tuple[str, str]] = set()
     for part in wanted.by_code(names):
-        own = [each for process in part.processes for each in process.instances if each.name in names]
+        own = [each for each in part.instances if each.name in names]
         consents.update((field, _node_in(each.name)) for each in own for field in each.dropped_fields or ())
-        if stored := [each.name for each in own if each.durable or each.sharding]:
+        if stored := [each.name for each in own if each.has_durable_state]:
             verdict.add(state_checks().try_return(home, part, stored, timeout_s, answering))
     for line in verdict.warnings:
         say(line)
@@ -178,4 +174,4 @@ def check_return(
 
 def _node_in(place: str) -> str:
     """Return the node of an instance, or of a place of `ReturnVerdict.losses`."""
-    return place.rpartition(" of ")[2].partition("/")[0]
+    return node_name(place.rpartition(" of ")[2])

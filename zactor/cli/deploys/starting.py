@@ -26,12 +26,11 @@ from zactor.launchers.changes import NodeChange, is_named
 from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
 from zactor.launchers.releases.gathering import PresentCode, present_code
 from zactor.launchers.releases.kept_topology import changed_secrets
-from zactor.launchers.releases.process_code import keeps_code
 from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.releases.store import DONE, ReleaseStore, way_on
 from zactor.launchers.state.custodian import last_run
 from zactor.launchers.state.memory import NO_CONSENT, Consent
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, keeps_code
 from zactor.topology.placement import is_inline
 
 RETURN_S = 30.0
@@ -60,11 +59,8 @@ def check_flags(
     *, code: bool, watch: bool, back: bool, accepted: bool, inline: bool, take: bool, dropped: Collection[str]
 ) -> None:
     """Raise `UserError` for flags of `up` that contradict each other."""
-    chosen = [
-        flag
-        for flag, is_on in {"--code": code, "--watch": watch, "--back": back, "--accepted": accepted}.items()
-        if is_on
-    ]
+    given = {"--code": code, "--watch": watch, "--back": back, "--accepted": accepted}
+    chosen = [flag for flag, is_on in given.items() if is_on]
     if len(chosen) > 1 and (back or accepted):
         raise UserError(f"{' and '.join(chosen)} name different code; give one of them")
     if inline and (back or accepted):
@@ -125,12 +121,8 @@ def check_stored(
     store = ReleaseStore(home, say)
     if (dropped or wanted.restores is not None) and is_return(store, wanted, dropped):
         named = (*consent.adopt, *consent.discard)
-        names = [
-            name
-            for node in topology.nodes.values()
-            if not is_named(topology, node.name, named)
-            for name in node.instances()
-        ]
+        nodes = [node for node in topology.nodes.values() if not is_named(topology, node.name, named)]
+        names = [name for node in nodes for name in node.instances()]
         check_return(home, *as_stored(home, wanted, names, consent), RETURN_S, None, dropped, may_erase=may_erase)
         return
     from zactor.upgrades.state_checks import state_checks
@@ -146,12 +138,11 @@ def after_takeover(wanted: Topology, running: Topology, changes: Sequence[NodeCh
     """Return the topology that `up --take --yes` applies: only a process that restarts as a whole gets new code."""
     if not keeps_code(running):
         return without_code(wanted)
-    before = {process.name: process for process in running.processes}
+    before = running.processes_by_name()
     starting = {each.node for each in changes if each.sign in "+~"}
-    processes = (
-        each
-        if each.name not in before or all(one.name in starting for one in each.instances if one.node in wanted.nodes)
-        else replace(each, code=before[each.name].code)
-        for each in wanted.processes
-    )
-    return with_dropped_of(running, replace(wanted, processes=tuple(processes)))
+    processes = []
+    for process in wanted.processes:
+        own = [each.name for each in process.instances if each.node in wanted.nodes]  # without the clock
+        goes_on = process.name in before and not starting.issuperset(own)
+        processes.append(replace(process, code=before[process.name].code) if goes_on else process)
+    return with_dropped_of(running, wanted.with_processes(processes))

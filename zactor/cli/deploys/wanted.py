@@ -30,14 +30,13 @@ from zactor.launchers.changes import listing
 from zactor.launchers.releases.dropped import with_consents, with_dropped_of, without_consents, without_revived
 from zactor.launchers.releases.gathering import QUIET_NS, PresentCode, present_code
 from zactor.launchers.releases.kept_topology import with_secrets
-from zactor.launchers.releases.process_code import with_code
 from zactor.launchers.releases.renames import renamed_again, renamed_back
 from zactor.launchers.releases.running import checksum_of_file
 from zactor.launchers.releases.store import ACCEPTED, FOLDER, Release, ReleaseStore, release_before
 from zactor.launchers.state.memory import StateMemory, read_memory
 from zactor.plugins import kept_code
 from zactor.plugins.kept_code import DamagedCode, KeptCode
-from zactor.topology.model import Topology, file_and_class
+from zactor.topology.model import Topology, file_and_class, with_code
 from zactor.topology.placement import is_inline
 from zactor.topology.resizes import placed
 
@@ -74,18 +73,14 @@ class WantedRelease(msgspec.Struct):
         With `names`, only the processes that have any of these instances count. Of the user's files there is one code.
         """
         topology = self.topology
-        chosen = [
-            each for each in topology.processes if names is None or any(one.name in names for one in each.instances)
-        ]
+        chosen = topology.processes if names is None else topology.processes_with(names)
         if self.present is not None:
             with kept_code.viewing(self.present.code):
                 yield from [topology] if chosen else ()
             return
         for code in dict.fromkeys(each.code or "" for each in chosen):
             with kept_code.viewing(self.codes.get(code)):
-                yield replace(
-                    topology, processes=tuple(each for each in topology.processes if (each.code or "") == code)
-                )
+                yield topology.with_processes(each for each in topology.processes if (each.code or "") == code)
 
     def take_over_from(self, home: Home, before: Topology | None, *, is_running: bool) -> None:
         """Add what belongs to the state that the topology `before` leaves: its names and its consents."""
@@ -97,11 +92,12 @@ class WantedRelease(msgspec.Struct):
 
     def end_consents(self) -> None:
         """End the consent to drop a field wherever this release's code has the field. Raises `UserError`."""
-        processes = {each.name: each for each in self.topology.processes}
+        processes = self.topology.processes_by_name()
         for part in self.by_code():
+            # Of a process whose code is not in view, nothing can be said.
             own = [each.name for each in part.processes if not each.code or each.code in self.codes or not self.codes]
-            processes |= {each.name: each for each in without_revived(part, own).processes}
-        self.topology = replace(self.topology, processes=tuple(processes.values()))
+            processes |= without_revived(part, own).processes_by_name()
+        self.topology = self.topology.with_processes(processes.values())
 
     @contextlib.contextmanager
     def advising(self) -> Iterator[None]:
@@ -118,10 +114,10 @@ class WantedRelease(msgspec.Struct):
         before = self.present
         if before is None or before.code is None or (now := present_code(self.topology)).id == before.id:
             return
-        paths = {*before.code.files, *(now.code.files if now.code else ())}
-        changed = (
-            each for each in sorted(paths) if not now.code or now.code.content_of(each) != before.code.content_of(each)
-        )
+        changed = sorted(before.code.files)
+        if now.code is not None:
+            paths = sorted({*changed, *now.code.files})
+            changed = [each for each in paths if now.code.content_of(each) != before.code.content_of(each)]
         names = listing([os.path.basename(each) for each in changed]) or "a file"
         raise Refused(f"nothing was changed: {names} has changed again during the checks; try again")
 
@@ -159,27 +155,14 @@ def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> Wanted
             if (code := store.code_of(process)) is not None:
                 codes[code.id] = code
         except DamagedCode as problem:
-            raise Refused(
-                f"nothing was changed: {problem}; load the present files with: {command_name()} up --code"
-            ) from None
-    if restores is not None and not codes and restores.lacks_code:
-        raise Refused(
-            f"nothing was changed: the project was too large in release {restores.number}, so its code was not kept"
-        )
-    for target in (
-        each.partition("=")[0] for each in overrides if restores is not None and "." in each.partition("=")[0]
-    ):
-        node, _, setting = target.partition(".")
-        if node not in kept.nodes or not any(
-            steps[0] == setting.partition(".")[0] for steps in kept.nodes[node].written_secrets or ()
-        ):
-            raise UserError(
-                f"nothing was changed: --back takes the kept settings, and {target} is no secret that was left out"
-            )
-    running = None
-    with contextlib.suppress(FileNotFoundError):
-        running = home.read_run(lock.run) if (lock := home.running()) is not None else None
+            hint = f"load the present files with: {command_name()} up --code"
+            raise Refused(f"nothing was changed: {problem}; {hint}") from None
+    running = None if (lock := home.running()) is None else home.topology_of(lock)
     if restores is not None:
+        if not codes and restores.lacks_code:
+            too_large = f"the project was too large in release {restores.number}"
+            raise Refused(f"nothing was changed: {too_large}, so its code was not kept")
+        _check_only_secrets(kept, overrides)
         later = [each for each in store.releases() if each.number > restores.number]
         # A consent of that time may have ended since. Those that still hold come with the state.
         kept = renamed_back(without_consents(kept), later, known_instances(home, running))
@@ -187,6 +170,17 @@ def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> Wanted
         return WantedRelease(with_secrets(kept, running, overrides), codes, restores=restores, is_kept=True)
     except UserError as problem:
         raise UserError(f"nothing was changed: {problem}") from None
+
+
+def _check_only_secrets(kept: Topology, overrides: Sequence[str]) -> None:
+    """Raise `UserError` for a `--set` of a return that would change a kept setting. One without a dot is a variable."""
+    for override in overrides:
+        target = override.partition("=")[0]
+        node, dot, setting = target.partition(".")
+        left_out = kept.nodes[node].written_secrets if node in kept.nodes else ()
+        if dot and setting.partition(".")[0] not in {steps[0] for steps in left_out or ()}:
+            text = f"--back takes the kept settings, and {target} is no secret that was left out"
+            raise UserError(f"nothing was changed: {text}")
 
 
 def known_instances(home: Home, running: Topology | None) -> set[str]:

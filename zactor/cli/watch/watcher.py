@@ -43,7 +43,7 @@ class ProjectWatcher:
         self._topology = topology
         self._is_quiet = is_quiet
         self._folder = Path(topology.folder)
-        self._has_durable_nodes = any(node.durable or node.sharding for node in topology.nodes.values())
+        self._has_durable_nodes = topology.has_durable_state
         self._since_ns = since_ns
         self._unloaded: set[str] = set()
         self._files = ProjectFiles(self._folder, Path(order.home), since_ns)

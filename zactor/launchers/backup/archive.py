@@ -30,6 +30,7 @@ from zactor.system.checksum import crc32c
 from zactor.system.files import FINDER_FILE, sync_file, sync_tree
 from zactor.topology.model import Topology
 from zactor.units import format_size
+from zactor.values.phrases import plural
 from zactor.version import VERSION
 
 FORMAT = STATE_FORMAT
@@ -115,12 +116,12 @@ def moment_of(head: SaveHead) -> datetime:
 
 def counted(files: int, size: int) -> str:
     """Return the number and the size of the files of a save, for people."""
-    return f"{files} {'file' if files == 1 else 'files'}, {format_size(size)}"
+    return f"{files} {plural(files, 'file')}, {format_size(size)}"
 
 
 def kinds_of(topology: Topology) -> dict[str, str]:
     """Return the kind of each instance of a topology."""
-    return {instance.name: instance.kind for process in topology.processes for instance in process.instances}
+    return {instance.name: instance.kind for instance in topology.instances}
 
 
 class SaveWriter:

@@ -191,13 +191,8 @@ class Images:
         """Wait up to `patience_s` for all processes to report a snapshot's `state`. Return those that have not."""
 
         def behind() -> list[LaunchedProcess]:
-            return [
-                member
-                for member in self._taking_part()
-                if member.handle is not None
-                and member.endpoint is not None
-                and self._steps.get(member.process.name) != state
-            ]
+            bound = (each for each in self._taking_part() if each.handle is not None and each.endpoint is not None)
+            return [each for each in bound if self._steps.get(each.process.name) != state]
 
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(patience_s):

@@ -25,7 +25,7 @@ def foreign_origin(head: SaveHead, name: str, cluster: str) -> str:
 
 def with_known_state(topology: Topology) -> list[str]:
     """Return the instances that surely store something. A plain actor of the user may do so, too."""
-    nodes = [node for node in topology.nodes.values() if node.durable or node.sharding or node.repairs]
+    nodes = [node for node in topology.nodes.values() if node.has_durable_state or node.repairs]
     return [name for node in nodes for name in node.instances()]
 
 

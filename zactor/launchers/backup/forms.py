@@ -21,7 +21,7 @@ from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.launchers.state.memory import Record, StatePlace
 from zactor.launchers.state.sorts import misfits
 from zactor.seams.seam import Seam
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
 from zactor.topology.statekinds import stored_shards
 
 GivenFiles: TypeAlias = Iterator[tuple[str, Callable[[], Iterator[bytes]]]]
@@ -99,7 +99,7 @@ def check_sharding_fits(head: SaveHead, saved: StateSurvey, wanted: Topology, de
     records = {
         name: Record(StatePlace(), found.folder, found.kind, is_released=name not in head.nodes)
         for name, found in (saved.durable | saved.plain).items()
-        if name.partition("/")[0] not in dealt
+        if node_name(name) not in dealt
     }
     for _, because in misfits(records, wanted):
         raise UserError(f"nothing was restored: {because}")

@@ -78,23 +78,18 @@ class _BookHold(msgspec.Struct):
 
 def check_not_held(home: Home, run: str, running: Topology, names: Collection[str]) -> None:
     """Raise `Refused` if the hold keeps one of these instances stopped. Else its start would begin a release."""
-    every = (each for process in running.processes for each in process.instances)
-    held = [each.name for each in every if each.name in names and stays_stopped(each)] if is_held(home) else []
-    if held and msgspec.json.decode((home.run_folder(run) / "book.json").read_bytes(), type=_BookHold).is_on_hold:
+    held = [each.name for each in running.instances if each.name in names and stays_stopped(each)]
+    if not held or not is_held(home):
+        return
+    if msgspec.json.decode((home.run_folder(run) / "book.json").read_bytes(), type=_BookHold).is_on_hold:
         raise Refused(f"nothing was changed: {', '.join(held)} cannot start, since {ON_HOLD}")
-
-
-def is_durable(instance: Instance) -> bool:
-    """Return whether an instance has work that a hold keeps back."""
-    return bool(instance.durable or instance.sharding)
 
 
 def stays_stopped(instance: Instance) -> bool:
     """Return whether a hold keeps an instance from running: a plain actor or an app of the user."""
-    return not is_durable(instance) and instance.kind not in _SERVICES
+    return not instance.has_durable_state and instance.kind not in _SERVICES
 
 
 def can_be_held(topology: Topology) -> bool:
     """Return whether any node of a topology would run during a hold."""
-    every = (each for process in topology.processes for each in process.instances if each.node in topology.nodes)
-    return not all(map(stays_stopped, every))
+    return not all(stays_stopped(each) for each in topology.instances if each.node in topology.nodes)

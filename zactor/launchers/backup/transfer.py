@@ -364,21 +364,12 @@ def sources(
     living = _nodes_of(topology) | {durable_folder(process.name): process.host for process in topology.processes}
     silent = {process.host for process in topology.processes if process.name in left_out}
     silent -= {process.host for process in topology.processes if process.name not in left_out}
-    return [
-        _there(
-            topology,
-            home,
-            name,
-            TransferRequest(
-                image=image,
-                without=tuple(node for node in living if living[node] != name),
-                with_sizes=True,
-                with_total=with_total,
-            ),
-        )
-        for name in topology.hosts
-        if name not in silent
-    ]
+
+    def request_for(host: str) -> TransferRequest:
+        elsewhere = tuple(node for node in living if living[node] != host)
+        return TransferRequest(image=image, without=elsewhere, with_sizes=True, with_total=with_total)
+
+    return [_there(topology, home, name, request_for(name)) for name in topology.hosts if name not in silent]
 
 
 def targets(topology: Topology, home: Home) -> Mapping[str, AbstractContextManager[ReplaceableState]]:

@@ -73,7 +73,8 @@ def _revived(processes: list[Process]) -> list[str]:
 
     instances = _dropping(processes)
     kinds_in(processes, [each.name for each in instances])
-    return [name for name in {name for each in instances for name in each.dropped_fields or ()} if exists(name)]
+    dropped = {name for each in instances for name in each.dropped_fields or ()}
+    return list(filter(exists, dropped))
 
 
 def _dropping(processes: Collection[Process]) -> list[Instance]:
@@ -82,13 +83,12 @@ def _dropping(processes: Collection[Process]) -> list[Instance]:
 
 def _changed(topology: Topology, processes: Collection[str] | None, fields: Callable[[Instance], set[str]]) -> Topology:
     def changed(instance: Instance) -> Instance:
-        is_durable = instance.durable or instance.sharding
-        return replace(instance, dropped_fields=tuple(sorted(fields(instance))) or UNSET) if is_durable else instance
+        if not instance.has_durable_state:
+            return instance
+        return replace(instance, dropped_fields=tuple(sorted(fields(instance))) or UNSET)
 
-    found = (
-        replace(each, instances=tuple(map(changed, each.instances)))
-        if processes is None or each.name in processes
-        else each
-        for each in topology.processes
-    )
-    return replace(topology, processes=tuple(found))
+    def of_process(process: Process) -> Process:
+        is_chosen = processes is None or process.name in processes
+        return process.with_instances(map(changed, process.instances)) if is_chosen else process
+
+    return topology.with_processes(map(of_process, topology.processes))

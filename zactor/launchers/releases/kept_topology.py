@@ -78,11 +78,12 @@ def _changed_variables(before: Process, after: Process) -> Iterator[str]:
         return
     kept = {name: text for layer in before.env for name, text in _public(layer).values.items()}
     written = {name for layer in after.env for name in layer.values}
-    files = [{file for layer in each.env for file in layer.files} for each in (before, after)]
+    old_files = {file for layer in before.env for file in layer.files}
+    new_files = {file for layer in after.env for file in layer.files}
     for name in before.environment.keys() | after.environment.keys():
         value = before.environment.get(name)
         if value is None:
-            is_put_back = name in written or files[0].isdisjoint(files[1])
+            is_put_back = name in written or old_files.isdisjoint(new_files)
         else:
             is_put_back = value in (kept.get(name), after.environment.get(name))
         if not is_put_back:

@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Iterator
-
-from msgspec.structs import replace
+from dataclasses import dataclass
 
 from zactor.errors import UserError
 from zactor.home.folders import Home, Late, file_of
 from zactor.launchers.releases.gathering import PresentCode
 from zactor.launchers.releases.kept_topology import without_secrets
-from zactor.launchers.releases.process_code import keeps_code
 from zactor.launchers.releases.store import DONE, FAILED, Release, ReleaseStore
 from zactor.live.assignment import CodePlace
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.plugins.loaded_code import checksum_of
-from zactor.topology.model import Process, Topology
+from zactor.topology.model import Process, Topology, keeps_code
 
 
 class RunningCode:
@@ -58,16 +56,17 @@ class RunningCode:
 
     def _without_failures(self, topology: Topology) -> Topology | None:
         """Return the topology with the failed processes as they were accepted. None if any had other nodes then."""
-        before = {} if self._accepted is None else {each.name: each for each in self._accepted.processes}
+        before = {} if self._accepted is None else self._accepted.processes_by_name()
         processes = []
         for process in topology.processes:
             old = before.get(process.name) if process.name in self._failed else process
-            if old is None or [each.name for each in old.instances] != [each.name for each in process.instances]:
+            if old is None or old.instance_names != process.instance_names:
                 return None
             processes.append(old)
-        return replace(topology, processes=tuple(processes))
+        return topology.with_processes(processes)
 
 
+@dataclass(frozen=True)
 class LaunchRelease:
     """The release with which a launcher starts. `restores` is the release to which a launch goes back.
 
@@ -75,32 +74,21 @@ class LaunchRelease:
     one. `unkept` and `discarded` are as in `Release`.
     """
 
-    def __init__(
-        self,
-        present: PresentCode,
-        command: str,
-        *,
-        restores: Release | None = None,
-        is_new: bool = True,
-        reads_file: bool = True,
-        unkept: Collection[str] = (),
-        discarded: Collection[str] = (),
-    ) -> None:
-        self._present = present
-        self._command = command
-        self._restores = restores
-        self._is_new = is_new
-        self._reads_file = reads_file
-        self._unkept = unkept
-        self._discarded = discarded
+    present: PresentCode
+    command: str
+    restores: Release | None = None
+    is_new: bool = True
+    reads_file: bool = True
+    unkept: Collection[str] = ()
+    discarded: Collection[str] = ()
 
     def keep(self, home: Home, warn: Callable[[str], None]) -> None:
         """Write the code. Raises `UserError`."""
-        if self._present.warning:
-            warn(self._present.warning)
-        if self._present.code is not None:
+        if self.present.warning:
+            warn(self.present.warning)
+        if self.present.code is not None:
             with writing(home):
-                ReleaseStore(home, warn).keep(self._present.code)
+                ReleaseStore(home, warn).keep(self.present.code)
 
     @contextlib.contextmanager
     def starting(self, home: Home, topology: Topology, warn: Callable[[str], None]) -> Iterator[dict[str, str]]:
@@ -109,24 +97,24 @@ class LaunchRelease:
         The block fails by an exception, or by adding nodes and reasons to what it gets.
         """
         failures: dict[str, str] = {}
-        if not self._is_new or not keeps_code(topology):
+        if not self.is_new or not keeps_code(topology):
             yield failures
             return
         store = ReleaseStore(home, warn)
         with contextlib.ExitStack() as stack:
             with writing(home):
                 with contextlib.suppress(Late):  # a command of the run before, which is about to fail
-                    stack.enter_context(store.locked(self._command, 0))
+                    stack.enter_context(store.locked(self.command, 0))
                 release = store.begin(
                     topology,
-                    self._command,
+                    self.command,
                     topology.nodes,
-                    restores=self._restores,
-                    is_whole=self._reads_file,
-                    file_checksum=checksum_of_file(topology) if self._reads_file else None,
-                    lacks_code=bool(self._present.warning),
-                    unkept=self._unkept,
-                    discarded=self._discarded,
+                    restores=self.restores,
+                    is_whole=self.reads_file,
+                    file_checksum=checksum_of_file(topology) if self.reads_file else None,
+                    lacks_code=bool(self.present.warning),
+                    unkept=self.unkept,
+                    discarded=self.discarded,
                 )
             try:
                 yield failures

@@ -28,11 +28,12 @@ from zactor.home.runfiles import RunFiles
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST, Child, Local
 from zactor.launchers.remote.protocol import LINE_BYTES_MAX, NEW_S, AgentCommand, AgentEvent, AgentHello, AgentState
-from zactor.launchers.remote.reachability import unreachable
 from zactor.launchers.remote.sources import checksum
 from zactor.launchers.remote.stream import Garbled
 from zactor.live.assignment import CodePlace, Command
 from zactor.live.book import Book
+from zactor.live.net.addresses import split
+from zactor.live.net.curve import accepts_key
 from zactor.live.process import Assignment, ProcessReport
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.storage.atomic import make_folders, write_whole
@@ -53,6 +54,12 @@ TAKE = "hand.take"
 
 _decode_hello = msgspec.json.Decoder(AgentHello).decode
 _decode_command = msgspec.json.Decoder(AgentCommand).decode
+
+REACH_S = 0.8
+"""Seconds for a connection, and for the first try of the handshake."""
+
+BUSY_S = 4.0
+"""Seconds for the handshake with a process that listens. A process admits nobody while a handler runs."""
 
 
 class Agent:
@@ -364,3 +371,19 @@ def _check_fixed(fixed: Mapping[str, str]) -> None:
             raise UserError(
                 f"its host has {found} {name}; name it by a path relative to the topology, to have it shipped"
             )
+
+
+def unreachable(address: str, curve: str) -> str:
+    """Return why a peer on this host cannot reach a tcp address with the run's key `curve`, or "". Blocks."""
+    if accepts_key(address, curve, REACH_S):
+        return ""
+    host, port = split(address)
+    try:
+        socket.create_connection((host, int(port)), REACH_S).close()
+    except TimeoutError:
+        return f"no answer within {REACH_S:g} s: a firewall, or no route to it"
+    except OSError as problem:
+        return problem.strerror or str(problem)
+    if accepts_key(address, curve, BUSY_S):
+        return ""
+    return f"something listens there, but has not accepted the key of this run within {BUSY_S:g} s"

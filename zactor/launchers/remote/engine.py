@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import operator
 import os
 import secrets
 import socket
@@ -67,11 +68,9 @@ class HostSurvey(msgspec.Struct, frozen=True):
     @property
     def newest(self) -> AgentWelcome | None:
         """The answer with the newest address book among the agents that run processes, or None."""
-        return max(
-            (met for met in self.met.values() if met.book is not None and met.runs),
-            key=lambda met: 0 if met.book is None else met.book.version,
-            default=None,
-        )
+        versions = [(met.book.version, met) for met in self.met.values() if met.book is not None and met.runs]
+        _, newest = max(versions, key=operator.itemgetter(0), default=(0, None))
+        return newest
 
 
 async def survey(topology: Topology, own: Path) -> HostSurvey:
@@ -489,16 +488,12 @@ class Hosts(Engine):
 
     def _pairs(self) -> set[tuple[str, str]]:
         """Return the pairs of processes that talk, in both orders: each side opens connections to the other."""
-        processes = self._topology.processes
-        homes = {instance.name: process.name for process in processes for instance in process.instances}
-        pairs = {
-            (process.name, homes[name])
-            for process in processes
-            for instance in process.instances
-            for targets in (*instance.links.values(), [instance.node] if instance.sharding else [])
-            for target in targets
-            for name in self._topology.behind(target)
-        }
+        homes = self._topology.homes()
+        pairs = set()
+        for instance in self._topology.instances:
+            copies = [instance.node] if instance.sharding else []  # the processes of a sharded node talk, too
+            for target in (*instance.targets, *copies):
+                pairs |= {(homes[instance.name], homes[name]) for name in self._topology.behind(target)}
         return pairs | {(other, one) for one, other in pairs}
 
     async def end(self, *, forget: bool = False) -> None:

@@ -44,10 +44,9 @@ def check_hosts(topology: Topology, only: Collection[str] | None = None) -> list
     `only` limits the check to the processes of these nodes.
     """
     found: dict[Gap, None] = {}
+    chosen = topology.processes if only is None else topology.processes_with(only)
     for name, host in topology.hosts.items():
-        processes = [process for process in topology.processes if process.host == name]
-        if only is not None:
-            processes = [process for process in processes if any(each.name in only for each in process.instances)]
+        processes = [process for process in chosen if process.host == name]
         instances = tuple(each for process in processes for each in process.instances)
         if not instances or host.pod:
             continue

@@ -74,7 +74,7 @@ def gathered(instances: tuple[Instance, ...], topology: Topology | None) -> Ship
 
 def gathered_in(topology: Topology) -> Shipment:
     """Return the files of all nodes of a topology, and of its trial."""
-    shipment = gathered(tuple(each for process in topology.processes for each in process.instances), topology)
+    shipment = gathered(tuple(topology.instances), topology)
     if topology.sim is not None:
         shipment.add_code((topology.sim.workload, *topology.sim.judges, *topology.sim.settles))
     return shipment

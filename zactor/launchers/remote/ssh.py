@@ -156,9 +156,10 @@ def ended(said: bytes, printed: bytes = b"") -> NoAnswer:
     """Return the error for a connection that has ended, from its standard error and the output of the login shell."""
     text = said.decode(errors="replace").strip()
     lines = text.splitlines()
+    if not lines:
+        return NoAnswer(f"the connection has ended{_shown(printed)}", text)
     # ssh ends with a line about the connection, also where a jump host or a key is the cause.
-    reason = next((line for line in lines if _REFUSED.search(line)), lines[-1] if lines else "the connection has ended")
-    return NoAnswer(reason + ("" if lines else _shown(printed)), text)
+    return NoAnswer(next(filter(_REFUSED.search, lines), lines[-1]), text)
 
 
 def silent(within_s: float, printed: bytes = b"") -> NoAnswer:

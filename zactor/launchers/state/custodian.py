@@ -42,7 +42,7 @@ from zactor.launchers.state.plan import Look, StatePlan, Wish, group_of, named, 
 from zactor.live.stamps import Expected, Stamped
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import durable_folder
-from zactor.topology.model import Instance, Process, Topology
+from zactor.topology.model import Instance, Process, Topology, node_name
 from zactor.topology.resizes import Resize, circles_of, placed, resizes, widened
 from zactor.topology.statekinds import COPIES, state_kind, stored_shards
 
@@ -188,7 +188,7 @@ class StateCustodian:
         """
         records = self.memory.records
         for name, record in list(records.items()):
-            node = name.partition("/")[0]
+            node = node_name(name)
             survey = look(record.place) if record.kind == COPIES and record.is_active else ""
             if isinstance(survey, StateSurvey) and node in survey.durable:
                 records.setdefault(node, Record(record.place, survey.durable[node].folder, ""))
@@ -346,7 +346,7 @@ class StateCustodian:
         return found
 
     def _has_peers(self, name: str, topology: Topology) -> bool:
-        group = group_of(topology.nodes[name.partition("/")[0]])
+        group = group_of(topology.nodes[node_name(name)])
         nodes = (node for node in topology.nodes.values() if node.repairs and group_of(node) == group)
         return any(each != name and each in self.memory.records for node in nodes for each in node.instances())
 

@@ -15,7 +15,7 @@ from zactor.home.folders import Home, command_name, make_folder
 from zactor.launchers.changes import chosen, listing
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.memory import NO_CONSENT, Record, StateMemory, StatePlace, read_memory, write_memory
-from zactor.topology.model import NodeSpec, Topology
+from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.resizes import circles_of, placed, predecessors, resizes
 from zactor.topology.statekinds import COPIES, misfit, state_kind, stored_shards
 
@@ -60,13 +60,10 @@ def remember_export(home: Home, topology: Topology, target: str) -> None:
     """Record an export for the next `check_export`. Raises `UserError` and `OSError`."""
     if target == SYSTEMD:
         return
-    last = read_memory(home, _file(target))
-    memory = read_memory(home)
-    known = {name for each in (last, memory) if each for name, record in each.records.items() if record.kind != UNKNOWN}
-    records = {
-        name: Record(each.place, each.folder, each.kind, False)
-        for name, each in (last or StateMemory()).records.items()
-    }
+    last = (read_memory(home, _file(target)) or StateMemory()).records
+    of_runs = (read_memory(home) or StateMemory()).records
+    known = {name for name, record in (*last.items(), *of_runs.items()) if record.kind != UNKNOWN}
+    records = {name: Record(each.place, each.folder, each.kind, is_active=False) for name, each in last.items()}
     for name, (process, instance) in placed(topology).items():
         node = topology.nodes.get(instance.node)
         if node is not None and (name in known or _keeps_state(node)):
@@ -90,9 +87,7 @@ def _compare(
     last: StateMemory, topology: Topology, discard: Collection[str], asked_about: Collection[str]
 ) -> list[str]:
     there = placed(topology)
-    circles = {
-        name for process in (last.last or topology).processes for name in (each.name for each in process.instances)
-    }
+    circles = placed(last.last or topology)
     given_up = set(chosen(discard, {*last.records, *there, *circles})).union(asked_about)
     records = {name: record for name, record in last.records.items() if name not in given_up}
     problems: dict[str, str] = {}
@@ -103,13 +98,15 @@ def _compare(
         if former in records and former not in there and records[former].is_active:
             problems[former] = f"{name} would start without the state of {former}, which stays in its volume"
     for name, record in records.items():
-        node = topology.nodes.get(name.partition("/")[0])
+        node = topology.nodes.get(node_name(name))
         if node is not None and record.is_active and record.kind != UNKNOWN:
             is_import = state_kind(node) == COPIES and not stored_shards(record.kind)
             moved = f"{name} would start without its state; `{command_name()} save` and `restore` bring it into copies"
-            if because := moved if is_import else misfit(node.name, record.kind, node):
+            because = moved if is_import else misfit(node.name, record.kind, node)
+            if because:
                 problems[name] = because
-    doubts = [f"{problems.pop(name)}, if it has files" for name in list(problems) if records[name].kind == UNKNOWN]
+    doubts = [f"{text}, if it has files" for name, text in problems.items() if records[name].kind == UNKNOWN]
+    problems = {name: text for name, text in problems.items() if records[name].kind != UNKNOWN}
     for asked, resize in resizes(last.last or topology, topology).items():
         for name in () if topology.nodes[asked].only_drains else set(resize.going) - given_up:
             how = "remove or drain it by the commands of its kind first"
@@ -120,9 +117,7 @@ def _compare(
         flags = "".join(f" --discard-state {name}" for name in sorted(problems))
         hint = f"undo that change; or, if the state is saved or not needed, export with:{flags}"
         raise UserError("\n  ".join(["nothing was exported:", *sorted(set(problems.values())), hint]))
-    kept = [
-        name for name, record in records.items() if record.is_active and name not in there and record.kind != UNKNOWN
-    ]
-    if kept:
+    certain = (name for name, record in records.items() if record.is_active and record.kind != UNKNOWN)
+    if kept := [name for name in certain if name not in there]:
         doubts.append(f"{listing(kept)}: not in the file, and the state is kept in the volume")
     return doubts

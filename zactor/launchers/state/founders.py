@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from zactor.launchers.state.memory import Record, place_of
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, node_name
 from zactor.topology.resizes import placed
 
 
@@ -21,7 +21,7 @@ def founders_of(topology: Topology, remembered: Collection[str], away: Collectio
 
     `remembered` are the actors that ever had a state, and `away` the keys of the places that do not answer.
     """
-    stems = {name.partition("/")[0] for name in remembered}
+    stems = set(map(node_name, remembered))
     there = placed(topology)
     for nodes in _groups(topology):
         if any(not stems.isdisjoint((name, topology.nodes[name].was)) for name in nodes):
@@ -41,12 +41,11 @@ def _groups(topology: Topology) -> list[set[str]]:
 
     A node with keys or copies is no such group, since its shards begin with all its processes.
     """
-    groups = {
-        name: {name} for name, node in topology.nodes.items() if node.asked and node.repairs and not node.sharding
-    }
-    for _, instance in placed(topology).values():
+    repairing = (node for node in topology.nodes.values() if node.asked and node.repairs)
+    groups = {node.name: {node.name} for node in repairing if not node.sharding}
+    for instance in topology.instances:
         if instance.node in groups:
-            linked = {target.partition("/")[0] for targets in instance.links.values() for target in targets}
+            linked = map(node_name, instance.targets)
             joined = groups[instance.node].union(*(groups[name] for name in linked if name in groups))
             groups |= dict.fromkeys(joined, joined)
     return [nodes for name, nodes in groups.items() if name == min(nodes)]

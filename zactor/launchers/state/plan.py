@@ -20,7 +20,7 @@ from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePla
 from zactor.launchers.state.sorts import is_free_to_rename, misfits, stored_kind
 from zactor.live.stamps import hint_text, trouble_text
 from zactor.storage.statefolder import durable_folder, is_same_kind
-from zactor.topology.model import NodeSpec, Topology
+from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
 from zactor.topology.statekinds import is_import, state_kind
 
@@ -148,7 +148,7 @@ class _Planner:
         problems = {}
         for name, because in misfits(self._records, self._wanted):
             if not self._is_empty(name):
-                stem = name.partition("/")[0]
+                stem = node_name(name)
                 problems[stem] = f"{because}; or start empty: {self._wish.up} --discard-state {stem}"
         self._problems += problems.values()
         self._raise_problems()
@@ -178,7 +178,7 @@ class _Planner:
         node = self._node(new)
         up = self._wish.up
         assert node is not None, "a predecessor is that of a node"
-        is_said = old.partition("/")[0] == node.was and not (record.is_released and node.repairs)
+        is_said = node_name(old) == node.was and not (record.is_released and node.repairs)
         if new in self._records and not self._records[new].is_released:
             if not (is_said or record.is_active) or self._is_empty(old):
                 return
@@ -234,11 +234,8 @@ class _Planner:
             for name, (process, instance) in self._placed.items()
             if instance.durable and name in starting
         }
-        return [
-            name
-            for name, record in self._records.items()
-            if (name in starting and name in self._placed) or record.key in journals
-        ]
+        starting &= self._placed.keys()
+        return [name for name, record in self._records.items() if name in starting or record.key in journals]
 
     def _plan_place(self, name: str, record: Record) -> None:
         place = self._place(name) if name in self._placed else record.place
@@ -335,20 +332,27 @@ class _Planner:
             if (node := self._node(name)) is not None and node.repairs:
                 groups.setdefault(group_of(node), []).append(name)
         for members in groups.values():
-            troubled = [name for name in members if name in self._troubles]
-            if whole := [name for name in members if name in self._records and name not in self._troubles]:
-                self._plan.repairing |= {name: self._place(name) for name in members if name in self._plan.discards}
-                for name in troubled:
-                    text = self._troubles.pop(name).text
-                    self._plan.notes.append(f"{name}: its state {text}; it repairs itself from its peers")
-                self._note_majority(whole, [*troubled, *(name for name in members if name in self._plan.discards)])
-            elif older := [name for name in troubled if name in self._adopt and self._troubles[name].cause == "older"]:
-                self._plan.adopts += older
-                self._plan.notes.append(f"{listing(older)}: go on with an older state")
-                for name in troubled:
-                    del self._troubles[name]
+            self._judge_group(members)
         for cause in ("lost", "older"):
             self._refuse([name for name, trouble in self._troubles.items() if trouble.cause == cause], cause)
+
+    def _judge_group(self, members: list[str]) -> None:
+        """Take out of `_troubles` the members that a peer repairs; without such a peer, those that may be adopted."""
+        troubled = [name for name in members if name in self._troubles]
+        whole = [name for name in members if name in self._records and name not in troubled]
+        older = [name for name in troubled if name in self._adopt and self._troubles[name].cause == "older"]
+        if whole:
+            discarded = [name for name in members if name in self._plan.discards]
+            self._plan.repairing |= {name: self._place(name) for name in discarded}
+            for name in troubled:
+                text = self._troubles.pop(name).text
+                self._plan.notes.append(f"{name}: its state {text}; it repairs itself from its peers")
+            self._note_majority(whole, [*troubled, *discarded])
+        elif older:
+            self._plan.adopts += older
+            self._plan.notes.append(f"{listing(older)}: go on with an older state")
+            for name in troubled:  # the others repair themselves from the adopted state
+                del self._troubles[name]
 
     def _note_majority(self, whole: list[str], damaged: list[str]) -> None:
         node = self._node(whole[0])
@@ -376,20 +380,16 @@ class _Planner:
     def _shortest(self, names: list[str]) -> list[str]:
         """Return command arguments for exactly these states, with a node's name in place of all its replicas."""
         meant = set(names)
-        others = {name.partition("/")[0] for name in self._memory.records if name not in meant}
-        stems = (name.partition("/")[0] for name in names)
-        pairs = zip(names, stems, strict=True)
-        return list({name if stem in others or stem in meant else stem: None for name, stem in pairs})
+        # The name of such a node would mean another state, too.
+        ambiguous = meant | {node_name(name) for name in self._memory.records if name not in meant}
+        return list(dict.fromkeys(name if node_name(name) in ambiguous else node_name(name) for name in names))
 
     def _note_kept(self) -> None:
         is_launch = self._wish.starting is None
-        kept = [
-            name
-            for name, record in self._records.items()
-            if name not in self._placed and (record.is_active or (is_launch and not record.is_released))
-        ]
+        absent = {name: record for name, record in self._records.items() if name not in self._placed}
+        kept = [name for name, record in absent.items() if record.is_active or (is_launch and not record.is_released)]
         if kept:
-            whole = [name for name in kept if name.partition("/")[0] not in self._wanted.nodes]
+            whole = [name for name in kept if node_name(name) not in self._wanted.nodes]
             free = [name for name in whole if is_free_to_rename(self._records[name], self._wanted)]
-            was = f"; `was: {free[0].partition('/')[0]}` gives it to another node" if free else ""
+            was = f"; `was: {node_name(free[0])}` gives it to another node" if free else ""
             self._plan.notes.append(f"{listing(kept)}: not in the file, and the state is kept{was}")

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from zactor.launchers.state.memory import Record
 from zactor.storage.statefolder import DURABLE
-from zactor.topology.model import NodeSpec, Topology
+from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.statekinds import is_import, misfit, stored_shards
 
 
@@ -19,7 +19,7 @@ def misfits(records: Mapping[str, Record], wanted: Topology) -> Iterator[tuple[s
     """Yield the name of each state that its node cannot take, with a text that has the cause and the fix."""
     heirs = {node.was: node for node in wanted.nodes.values() if node.was} | wanted.nodes
     for name, record in records.items():
-        node = heirs.get(name.partition("/")[0])
+        node = heirs.get(node_name(name))
         if node is not None and (because := _misfit(name, record, node, wanted)):
             yield name, because
 
@@ -33,7 +33,7 @@ def is_free_to_rename(record: Record, wanted: Topology) -> bool:
 
 
 def _misfit(name: str, record: Record, node: NodeSpec, wanted: Topology) -> str:
-    stem = name.partition("/")[0]
+    stem = node_name(name)
     stored = stored_kind(record)
     if record.is_released and name not in node.instances():
         return ""
@@ -50,12 +50,11 @@ def _misfit(name: str, record: Record, node: NodeSpec, wanted: Topology) -> str:
 
 def _sharded_partner(node: NodeSpec, wanted: Topology) -> str:
     """Return a node with keys or copies that is linked with this node in either direction, or ""."""
-    for process in wanted.processes:
-        for instance in process.instances:
-            linked = {target.partition("/")[0] for targets in instance.links.values() for target in targets}
-            if instance.sharding and node.name in linked:
-                return instance.node
-            for name in sorted(linked) if instance.node == node.name else ():
-                if name in wanted.nodes and wanted.nodes[name].sharding:
-                    return name
+    for instance in wanted.instances:
+        linked = set(map(node_name, instance.targets))
+        if instance.sharding and node.name in linked:
+            return instance.node
+        for name in sorted(linked) if instance.node == node.name else ():
+            if name in wanted.nodes and wanted.nodes[name].sharding:
+                return name
     return ""

@@ -22,6 +22,7 @@ from typing import NamedTuple, TextIO
 
 from zactor.live.stdout import unwrapped
 from zactor.system.terminal import pipe_load
+from zactor.values.phrases import counted
 
 WAITING_LENGTH_MAX = 1 << 20
 """Most characters that wait for the terminal. Urgent lines may wait up to twice this length."""
@@ -113,9 +114,8 @@ class TerminalWriter:
                 self._changed.wait(self._notice_s - time.monotonic() if self._left_out else None)
 
     def _notice(self) -> _Text:
-        count = self._left_out
+        lines = counted(self._left_out, "line is", "lines are")
         self._left_out = 0
-        lines = "1 line is" if count == 1 else f"{count:,} lines are"
         return _Text(f"zactor: {lines} left out, since the nodes write too fast; see: {self._hint}\n", "stderr")
 
     def _batch(self) -> _Text:

@@ -54,9 +54,20 @@ def domain_of(text: str) -> str | None:
     return None if matched is None else matched[1]
 
 
+def domains_in(setting: str | Iterable[str], example: str) -> list[str]:
+    """Return the host names in the setting `domains`. Raises a `UserError` that shows `example`."""
+    found = []
+    for each in listed(setting):
+        if (name := domain_of(each)) is None:
+            raise UserError(f"expected names such as {example}, found {each!r}")
+        found.append(name)
+    return found
+
+
 def listed(texts: str | Iterable[str]) -> list[str]:
     """Return the items of a list, or of one text with commas."""
-    return [each.strip() for each in (texts.split(",") if isinstance(texts, str) else texts) if each.strip()]
+    items = texts.split(",") if isinstance(texts, str) else texts
+    return [each.strip() for each in items if each.strip()]
 
 
 class AllowedOrigins:

@@ -21,8 +21,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from nodes.files.clients.connect import Files
+from nodes.files.s3.access import Origins
 from nodes.files.s3.calls import SUBRESOURCES
-from nodes.files.s3.cors import Origins
 from nodes.files.s3.errors import S3Error
 from nodes.files.s3.head import check_new_bucket, host_of, range_of
 from nodes.files.s3.settings import S3Settings
