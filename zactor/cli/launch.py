@@ -210,8 +210,8 @@ def _banner(
     if topology.try_:
         announce("try:")
         for command in topology.try_:
-            words = command.split(" ", 1)
-            announce("  " + " ".join([command_name() if words[0] == "zactor" else words[0], *words[1:]]))
+            program, blank, arguments = command.partition(" ")
+            announce(f"  {command_name() if program == 'zactor' else program}{blank}{arguments}")
 
 
 def _signals(asked: asyncio.Event, kill: Callable[[], None]) -> list[int]:

@@ -66,7 +66,8 @@ def _local_files(running: Path, *, is_named: bool) -> list[Path]:
             if running.is_relative_to(place) and not (place / DEFAULT_NAME).is_file():
                 break
             files = sorted(filter(_is_topology, place.iterdir()))
-            files = [each for each in files if each.suffix != ".py" or is_named] or files
+            if not is_named:  # a Python file counts only where there is no YAML
+                files = [each for each in files if each.suffix != ".py"] or files
             if place == here:
                 files = files or sorted(place.glob(f"*/{DEFAULT_NAME}"))
             if files:

@@ -162,4 +162,4 @@ def _runtime_folders() -> list[Path]:
     own = runtime_folder()
     user = os.getuid()
     usual = [Path(f"/run/user/{user}/zactor"), Path(f"/tmp/zactor-{user}")]  # noqa: S108 - checked below
-    return [own] if own not in usual else [path for path in usual if is_private(path)]
+    return list(filter(is_private, usual)) if own in usual else [own]

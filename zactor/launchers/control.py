@@ -436,15 +436,12 @@ def with_image(home: Home, work: Callable[[int, IsThere], None], left_out: dict[
     `left_out` before `work` is called. Raises the errors of `ask_launcher`, and `UserError` when the snapshot was lost
     meanwhile.
     """
-    if left_out is not None:
-        try:
-            _with_image(home, TakeImage(may_leave_out=True), work, left_out)
-        except UserError as problem:
-            if "unknown field `may_leave_out`" not in str(problem):
-                raise
-        else:
-            return
-    _with_image(home, TakeImage(), work, {})
+    try:
+        _with_image(home, TakeImage(may_leave_out=left_out is not None), work, {} if left_out is None else left_out)
+    except UserError as problem:
+        if "unknown field `may_leave_out`" not in str(problem):
+            raise
+        _with_image(home, TakeImage(), work, {})  # for an older launcher
 
 
 def _with_image(home: Home, request: TakeImage, work: Callable[[int, IsThere], None], left_out: dict[str, str]) -> None:

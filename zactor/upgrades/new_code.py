@@ -43,9 +43,8 @@ class CodeSurvey(msgspec.Struct):
 
     def running_in(self, process: Process, topology: Topology) -> list[str]:
         """Return the instances of a process that are meant to run, without the process's clock."""
-        return [
-            each.name for each in process.instances if each.node in topology.nodes and each.name not in self.stopped
-        ]
+        own = (each.name for each in process.instances if each.node in topology.nodes)
+        return [name for name in own if name not in self.stopped]
 
 
 def survey_code(home: Home, patience_s: float = PATIENCE_S) -> CodeSurvey:
@@ -86,9 +85,8 @@ def changed_processes(survey: CodeSurvey, topology: Topology) -> dict[str, list[
 def changed_paths(survey: CodeSurvey, topology: Topology, names: Collection[str]) -> list[str]:
     """Return the files that have changed since the processes of these instances imported them."""
     imported: set[tuple[str, int | None]] = set()
-    for process in topology.processes:
-        if any(each.name in names for each in process.instances):
-            imported.update(files_here(process, survey.reports.get(process.name, {})).items())
+    for process in topology.processes_with(names):
+        imported.update(files_here(process, survey.reports.get(process.name, {})).items())
     return sorted({path for path, theirs in imported if checksum_of(path) not in (theirs, None)})
 
 

@@ -278,7 +278,7 @@ def _change(wanted: WantedRelease, home: Home, lock: LockFile, flags: UpFlags, w
     if flags.limit_s is None and (before := home.topology_of(lock)) is not None:
         timeout_s = with_stops(timeout_s, before)
     code = OK
-    if watcher is None or any(msgspec.structs.astuple(flags.consent)):  # else the watch deploys the files itself
+    if watcher is None or flags.consent.discard or flags.consent.adopt:  # else the watch deploys the files itself
         with time_limit(flags.limit_s, "nothing was changed", flags.began_s):
             code = change(wanted, home, lock, timeout_s, flags)
     return code if watcher is None else watcher.accompany(home, lock.run)

@@ -64,9 +64,8 @@ def changed_secrets(before: Topology | None, after: Topology) -> list[str]:
         found.update(f"env.{each}" for each in _changed_variables(earlier.process, process))
         node = before.nodes.get(earlier.instance.node)
         for steps in () if node is None else _secrets_of(node):
-            with contextlib.suppress(
-                LookupError, TypeError
-            ):  # a return reads a secret that was removed from its source
+            # A return reads a secret that was removed from its source.
+            with contextlib.suppress(LookupError, TypeError):
                 if _value_at(earlier.instance.settings, steps) != _value_at(instance.settings, steps):
                     found.add(".".join(map(str, (earlier.instance.node, *steps))))
     return sorted(found)
@@ -102,8 +101,7 @@ def _secrets_of(node: NodeSpec) -> tuple[Steps, ...]:
 def with_secrets(kept: Topology, running: Topology | None, overrides: Sequence[str] = ()) -> Topology:
     """Return a kept topology with the present values of its secrets. Raises `UserError` for one that is missing."""
     secrets = _PresentSecrets(kept, running, overrides)
-    processes = tuple(map(secrets.with_environment, kept.processes))
-    filled = _with_settings(replace(kept, processes=processes), secrets.with_values)
+    filled = _with_settings(kept.with_processes(map(secrets.with_environment, kept.processes)), secrets.with_values)
     return replace(filled, taken=secrets.environments.taken)
 
 
@@ -118,10 +116,7 @@ def _with_settings(topology: Topology, change: Callable[[NodeSpec, Any, Any], di
         nodes[node.name] = replace(node, settings=change(node, node.settings, process.environment))
         return replace(instance, settings=change(node, instance.settings, process.environment))
 
-    processes = tuple(
-        replace(process, instances=tuple(changed(each, process) for each in process.instances))
-        for process in topology.processes
-    )
+    processes = tuple(each.with_instances(changed(one, each) for one in each.instances) for each in topology.processes)
     return replace(topology, nodes=nodes, processes=processes)
 
 
@@ -154,10 +149,8 @@ class _PresentSecrets:
         """Return a process with its variables."""
         layers = []
         for layer in process.env:
-            missing = [name for name, value in layer.values.items() if value == LEFT_OUT]
-            layers.append(
-                replace(layer, values=layer.values | {name: self._variable(process, name) for name in missing})
-            )
+            found = {name: self._variable(process, name) for name, value in layer.values.items() if value == LEFT_OUT}
+            layers.append(replace(layer, values=layer.values | found))
         return replace(process, env=tuple(layers), environment=self.environments.environment(layers))
 
     def with_values(self, node: NodeSpec, settings: dict[str, Any], environment: dict[str, str]) -> dict[str, Any]:
@@ -179,14 +172,13 @@ class _PresentSecrets:
                     return _value_at(self._running.nodes[each].settings, steps)
             for tree, reader in self._written(("nodes", each, "settings", *steps)):
                 return reader.value_of(tree, steps, environment)
-        raise UserError(
-            f"{name} is a secret, so it was not kept, and the file lacks it now; give it: --set {name}=@FILE"
-        )
+        hint = f"give it: --set {name}=@FILE"
+        raise UserError(f"{name} is a secret, so it was not kept, and the file lacks it now; {hint}")
 
     def _variable(self, process: Process, name: str) -> str:
         nodes = self._names_of(process.instances[0].node)
         for each in () if self._running is None else self._running.processes:
-            is_same = each.name == process.name or any(one.node in nodes[1:] for one in each.instances)
+            is_same = each.name == process.name or any(one.node in nodes[1:] for one in each.instances)  # renamed
             if is_same and name in each.environment:
                 return each.environment[name]
         for place in (*(("nodes", each) for each in nodes), ("processes", process.name), ()):

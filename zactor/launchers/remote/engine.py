@@ -17,6 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
@@ -223,7 +224,7 @@ class Hosts(Engine):
             for process in {each.code or "": each for each in self._topology.processes}.values():
                 same = (each for each in self._topology.processes if each.code == process.code)
                 with kept_code.viewing(store.code_of(process)):
-                    check_hosts(self._topology, {one.name for each in same for one in each.instances})
+                    check_hosts(self._topology, {name for each in same for name in each.instance_names})
         found = await survey(self._topology, self._own)
         check_apart(found)
         if not take:
@@ -304,7 +305,7 @@ class Hosts(Engine):
     def _command(self, assignment: Assignment, output: Path, met: AgentWelcome) -> AgentCommand:
         """Return the order to start a process, with its port, and the source files that the agent does not have yet.
 
-        The files count as sent from now on. Paths are relative to the topology's folder, which differs by host.
+        Paths are relative to the topology's folder, which differs by host.
         """
         name = assignment.process
         host = self._homes[name]
@@ -317,10 +318,9 @@ class Hosts(Engine):
             lacks = "no `env`, no `files`, and no code from outside the topology's folder"
             raise UserError(f"host {host} has zactor {met.zactor}, which takes {lacks}; install {VERSION} there")
         if assignment.is_on_hold and not met.can_hold:
-            raise UserError(
-                f"host {host} has zactor {met.zactor}, which cannot hold its nodes; install {VERSION} there"
-            )
-        placed = msgspec.structs.replace(
+            lacks = "cannot hold its nodes"
+            raise UserError(f"host {host} has zactor {met.zactor}, which {lacks}; install {VERSION} there")
+        placed = replace(
             assignment,
             transport="tcp",
             address=place.address,
@@ -329,31 +329,18 @@ class Hosts(Engine):
             code=code,
             **paths,
         )
-        files = {} if sources.name in connection.code else sources.files
-        connection.code.add(sources.name)
-        return AgentCommand(
-            name,
-            start=placed,
-            output=output.name,
-            code=sources.name,
-            files=files,
-            within=sources.within,
-            programs=sources.programs,
-            fixed=sources.fixed,
-        )
+        order = _with_sources(AgentCommand(name, start=placed, output=output.name), sources, connection)
+        return replace(order, fixed=sources.fixed)
 
     def use_code(self, connection: AgentConnection, name: str, code: CodePlace) -> None:
         """Give a running process other kept code, with the source files that the agent does not have yet."""
-        instances = next(each.instances for each in self._topology.processes if each.name == name)
+        instances = self._topology.processes_by_name()[name].instances
         try:
             sources, _, place = self._sources_for(name, instances, code)
         except UserError as problem:
             self._warn(f"{name} keeps its code: {problem}")
             return
-        files = {} if sources.name in connection.code else sources.files
-        connection.code.add(sources.name)
-        order = AgentCommand(name, command=Command(code=place), code=sources.name, files=files, within=sources.within)
-        self.say(connection, msgspec.structs.replace(order, programs=sources.programs))
+        self.say(connection, _with_sources(AgentCommand(name, command=Command(code=place)), sources, connection))
 
     def _sources_for(
         self, name: str, instances: tuple[Instance, ...], code: CodePlace | None
@@ -536,6 +523,13 @@ class Hosts(Engine):
             self._trying.cancel()
         for connection in (*self._connections.values(), *self._dismissed):
             connection.close()
+
+
+def _with_sources(order: AgentCommand, sources: Sources, connection: AgentConnection) -> AgentCommand:
+    """Add sources to an order, with their files if the agent lacks them. They count as sent from now on."""
+    files = {} if sources.name in connection.code else sources.files
+    connection.code.add(sources.name)
+    return replace(order, code=sources.name, files=files, within=sources.within, programs=sources.programs)
 
 
 async def _tell(connection: AgentConnection) -> None:

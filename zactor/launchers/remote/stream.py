@@ -10,12 +10,18 @@ only confirms has the number 0.
 from __future__ import annotations
 
 from collections import deque
+from typing import NamedTuple
 
 from zactor.errors import ZactorError
 
 
 class Garbled(ZactorError):
     """A line that the other end cannot have sent: the connection is damaged."""
+
+
+class _KeptLine(NamedTuple):
+    number: int
+    body: bytes
 
 
 class ReliableStream:
@@ -25,7 +31,7 @@ class ReliableStream:
     """
 
     def __init__(self) -> None:
-        self._kept: deque[tuple[int, bytes]] = deque()
+        self._kept: deque[_KeptLine] = deque()
         self._said = 0
         self.heard = 0
         """The number of the last line that was received."""
@@ -38,7 +44,7 @@ class ReliableStream:
     def say(self, body: bytes) -> bytes:
         """Number a message, keep it until the other end confirms it, and return the line for the caller to write."""
         self._said += 1
-        self._kept.append((self._said, body))
+        self._kept.append(_KeptLine(self._said, body))
         return self._line(self._said, body)
 
     def confirm(self) -> bytes:
@@ -70,7 +76,7 @@ class ReliableStream:
         return body
 
     def _forget(self, heard: int) -> None:
-        while self._kept and self._kept[0][0] <= heard:
+        while self._kept and self._kept[0].number <= heard:
             self._kept.popleft()
 
     def _line(self, number: int, body: bytes) -> bytes:

@@ -121,11 +121,16 @@ class StateCustodian:
             plan.notes += _former_names(self._home, wanted)
         if guests:
             plan.notes.append(f"{listing(guests)}: not in the file; started once more, until {listing(asked)} lets go")
-        forgotten = last_run(self._home) if away and self._is_new else None  # that run's nodes may have had state
-        founders = list(founders_of(first, {*records, *(forgotten.nodes if forgotten else ())}, away)) if away else []
+        founders = self._founders(first, away) if away else []
         for group in founders:
             plan.notes.append(f"{listing(list(group))}: their group is new; they begin it if they are a majority")
         return Launch(first, {node: resize for node, resize in found.items() if any(resize)}, plan, founders)
+
+    def _founders(self, first: Topology, away: Mapping[str, str]) -> list[dict[str, Record]]:
+        remembered = set(self.memory.records)
+        if self._is_new and (forgotten := last_run(self._home)) is not None:  # that run's nodes may have had state
+            remembered |= forgotten.nodes.keys()
+        return list(founders_of(first, remembered, away))
 
     async def plan(self, wanted: Topology, wish: Wish, away: Mapping[str, str]) -> StatePlan:
         """Return the plan for the nodes' state in a change of a running topology. Raises `UserError`."""
@@ -168,7 +173,9 @@ class StateCustodian:
         surveys = _surveyed(look, [*(StatePlace(name, host) for name, host in hosts), StatePlace()])
         cluster = self._home.known_cluster() or max((survey.cluster for _, survey in surveys), default="")
         for place, survey in surveys:
-            for name, found in (survey.plain | survey.durable).items() if survey.cluster in ("", cluster) else ():
+            if survey.cluster not in ("", cluster):  # the state of another topology
+                continue
+            for name, found in (survey.plain | survey.durable).items():
                 if name in there and not there[name].instance.durable:
                     found = survey.plain.get(name, found)
                 own = place_of(there[name].process, wanted) if name in there else None
@@ -396,7 +403,8 @@ class StateCustodian:
 
     # --- the file
     def _changed(self, delay_s: float = WRITE_S) -> None:
-        self._timer = self._timer or asyncio.get_running_loop().call_later(delay_s, self.flush)
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(delay_s, self.flush)
 
     def flush(self) -> None:
         """Write `memory.json` now if it has changed. On a full disk, retry later: an older file does no harm."""
