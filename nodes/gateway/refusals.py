@@ -20,7 +20,7 @@ class RefusalLog:
         self._second = 0
         self._events_count = 0
 
-    def admits_event(self) -> bool:
+    def count_refusal(self) -> bool:
         """Count a refusal, and return whether this second still has room for its event."""
         second = int(asyncio.get_running_loop().time())
         if second != self._second:

@@ -305,7 +305,8 @@ class GatewayService:
         """
         error = error_of(exception, self.catalog.failures)
         self.report.refused += 1
-        if self._refusals.admits_event() and error.status not in (404, 409):  # 404 and 409 are ordinary answers
+        has_room = self._refusals.count_refusal()
+        if has_room and error.status not in (404, 409):  # 404 and 409 are ordinary answers
             if not isinstance(exception, GatewayError | Failure | UserError):
                 about["traceback"] = "".join(traceback.format_exception(exception))
             self._refusals.write(error, about, message_id)

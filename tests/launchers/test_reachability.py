@@ -22,10 +22,10 @@ def test_a_process_that_is_busy_at_first_is_reached():
         secure(process, KeyPair.of(SECRET), is_bound=True)
         port = process.bind_to_random_port("tcp://127.0.0.1")
         found = []
-        agent = threading.Thread(target=lambda: found.append(agent.unreachable(f"tcp://127.0.0.1:{port}", SECRET)))
-        agent.start()
+        trying = threading.Thread(target=lambda: found.append(agent.unreachable(f"tcp://127.0.0.1:{port}", SECRET)))
+        trying.start()
         unanswered = 1
-        while agent.is_alive():
+        while trying.is_alive():
             if admission.poll(10):
                 request, unanswered = admission.recv_multipart(), unanswered - 1
                 if unanswered < 0:

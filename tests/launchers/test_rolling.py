@@ -11,7 +11,7 @@ import pytest
 from tests.launchers.virtual_runs import EVENTS, HOSTS, SCRIPT, VirtualRun, built, node, now_s, virtual
 from zactor.errors import Refused, Unhandled, UserError
 from zactor.launchers.resizer import STOPPED, Resizer
-from zactor.launchers.rolling import to_empty, turns_of
+from zactor.launchers.rolling import to_empty
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict
 from zactor.topology.model import Host, Topology
 from zactor.topology.resizes import Resize
@@ -137,10 +137,10 @@ async def test_workers_take_turns_only_behind_a_balancer_that_goes_on(tmp_path: 
     workers = ["w/0", "w/1"]
     async with VirtualRun(tmp_path, built(*POOL.nodes.values(), node("web", to="other"), node("other"))) as story:
         run = story.run
-        assert list(turns_of(run, [*workers, "other"], run.topology)) == workers
-        assert turns_of(run, [*workers, "pool"], run.topology) == {}
+        assert list(run.turns([*workers, "other"], run.topology)) == workers
+        assert run.turns([*workers, "pool"], run.topology) == {}
         await run.stop_nodes(["pool"], "enough", 5)
-        assert turns_of(run, workers, run.topology) == {}
+        assert run.turns(workers, run.topology) == {}
 
 
 @virtual
@@ -148,13 +148,13 @@ async def test_only_a_process_that_runs_and_can_be_reached_waits_for_a_turn(tmp_
     spread = node("s", 3, copies=3, hosts=tuple(HOSTS))
     async with VirtualRun(tmp_path, built(spread, node("one", 1, copies=1, hosts=("a",)))) as story:
         run = story.run
-        assert list(turns_of(run, [*SHARDS, "one/0"], run.topology)) == SHARDS
-        assert list(turns_of(run, SHARDS, built(spread, shared=["s/0"]))) == ["s/1", "s/2"]
-        assert list(turns_of(run, SHARDS, built(spread, hosts=HOSTS | {"c": Host("127.0.0.9")}))) == ["s/0", "s/1"]
-        assert turns_of(run, SHARDS, built(node("s", 3, hosts=tuple(HOSTS)))) == {}
+        assert list(run.turns([*SHARDS, "one/0"], run.topology)) == SHARDS
+        assert list(run.turns(SHARDS, built(spread, shared=["s/0"]))) == ["s/1", "s/2"]
+        assert list(run.turns(SHARDS, built(spread, hosts=HOSTS | {"c": Host("127.0.0.9")}))) == ["s/0", "s/1"]
+        assert run.turns(SHARDS, built(node("s", 3, hosts=tuple(HOSTS)))) == {}
         await run.stop_nodes(["s/0"], "enough", 5)
         story.lose("b")
-        assert list(turns_of(run, SHARDS, run.topology)) == ["s/2"]
+        assert list(run.turns(SHARDS, run.topology)) == ["s/2"]
 
 
 @virtual

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
 from zactor.cli.deploys.returning import with_advice_on_consent
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
-from zactor.cli.shared_terminal import put_between_nodes, terminal_of
+from zactor.cli.shared_terminal import announce, terminal_of
 from zactor.cli.takeover import OrphanedRun
 from zactor.cli.time_limit import SPARE_S
 from zactor.errors import UserError
@@ -164,21 +164,6 @@ def run_up(
             asyncio.Runner(loop_factory=NodeLoop) as runner,
         ):
             return runner.run(while_serving(topology.metrics, home, work))
-
-
-def announce(line: str) -> None:
-    """Print a line of the launcher on standard output. A failed write is ignored, because the topology must go on."""
-    if put_between_nodes(harmless(line) + "\n"):
-        return
-    try:
-        sys.stdout.write(harmless(line) + "\n")
-        sys.stdout.flush()
-    except BrokenPipeError:
-        # The reader is gone, as with `up | head`. The launcher's log has the rest.
-        with open(os.devnull, "w") as nothing:
-            os.dup2(nothing.fileno(), sys.stdout.fileno())
-    except OSError:
-        pass  # the disk is full; the launcher's log has the important lines, too
 
 
 def _banner(

@@ -104,7 +104,9 @@ def describe_fields(message: type[Message[Any]]) -> str:
 def words_for(message: MessageDescription, fields: Sequence[str], body: str | None) -> tuple[FieldArgument, ...]:
     """Return `--body` and each `FIELD=VALUE` as arguments, with each `@FILE` replaced by the file's content."""
     known = {field.name: field for field in message.fields}
-    if [body, *(word.partition("=")[2] for word in fields)].count("@-") + (body == "-") > 1:
+    values = [word.partition("=")[2] for word in fields]
+    values.append("@-" if body == "-" else body or "")
+    if values.count("@-") > 1:
         raise UserError("standard input can be read only once; name a file for the other value")
     found = []
     if body is not None:

@@ -6,6 +6,7 @@ Else the launcher would wait for a terminal that the nodes have filled, and rest
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 from collections.abc import Iterator
 
@@ -14,6 +15,7 @@ from zactor.launchers.terminal.node_output import showing_output
 from zactor.launchers.terminal.writer import TerminalWriter
 from zactor.system.terminal import is_terminal
 from zactor.topology.model import Topology
+from zactor.values.text import harmless
 
 _writer: TerminalWriter | None = None
 
@@ -30,9 +32,18 @@ def terminal_of(topology: Topology, home: Home, run: str, *, is_quiet: bool) -> 
             _writer = None
 
 
-def put_between_nodes(text: str) -> bool:
-    """Queue a text for standard output, if the nodes write to the same terminal. Return whether it was queued."""
-    writer = _writer
-    if writer is not None:
+def announce(line: str) -> None:
+    """Print a line of the launcher on standard output. A failed write is ignored, because the topology must go on."""
+    text = harmless(line) + "\n"
+    if (writer := _writer) is not None:  # the nodes write to the same terminal
         writer.put(text, is_urgent=True, stream="stdout")
-    return writer is not None
+        return
+    try:
+        sys.stdout.write(text)
+        sys.stdout.flush()
+    except BrokenPipeError:
+        # The reader is gone, as with `up | head`. The launcher's log has the rest.
+        with open(os.devnull, "w") as nothing:
+            os.dup2(nothing.fileno(), sys.stdout.fileno())
+    except OSError:
+        pass  # the disk is full; the launcher's log has the important lines, too

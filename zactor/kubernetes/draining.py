@@ -35,9 +35,6 @@ async def drain(process: Process, topology: Topology, book: Callable[[], Book]) 
         name: LetGo(going=going) for name, going in drainers_of(process, topology).items()
     }
     messages |= {each.name: StepAside() for each in process.instances if each.sharding}
-    resizer = Resizer(book, lambda _node: {}, lambda _text: None, 0.0, ())
-    try:
+    async with Resizer(book) as resizer:
         left = await resizer.drain(messages, process.stop_timeout_ns / 1e9)
-    finally:
-        await resizer.close()
     return "; ".join(f"{name}: {text}" for name, text in left.items())

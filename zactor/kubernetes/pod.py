@@ -63,9 +63,8 @@ class Pod:
     def __init__(self, given: Inside, home: AgentHome, prepared: ForkServer) -> None:
         process = next((each for each in given.topology.processes if each.host == given.pod), None)
         if process is None:
-            raise UserError(
-                f"{given.topology.name} has no process for {given.pod}: set replicas in the file; export it"
-            )
+            hint = "set replicas in the file; export it"
+            raise UserError(f"{given.topology.name} has no process for {given.pod}: {hint}")
         self._given = given
         self._home = home
         self._process = process
@@ -164,11 +163,11 @@ class Pod:
             has_failed = self._has_tried if kept is None else kept.code not in (None, 0, HOST_LOST)
             return status.verdict("failed" if has_failed else "")
         if path == status.READY:
-            return status.verdict("not ready" if self._waits_for() else "")
+            return status.verdict("not ready" if self._watch_readiness() else "")
         return HTTPStatus.NOT_FOUND, f"a pod has {status.HEALTH} and {status.READY}\n"
 
-    def _waits_for(self) -> str:
-        """Return why the pod is not ready, or "". A running process is ready without a launcher."""
+    def _watch_readiness(self) -> str:
+        """Note since when the nodes are ready. Return why the pod is not, or "". A ready pod needs no launcher."""
         kept = self._agent.processes.get(self._process.name)
         if kept is None or kept.code == HOST_LOST:
             if self._caller.answer is None:
@@ -199,7 +198,7 @@ class Pod:
                 lines = file.read()
                 shown[inode] = begin + sys.stdout.buffer.write(lines[: lines.rfind(b"\n") + 1])
         self._shown = shown
-        because = self._waits_for()
+        because = self._watch_readiness()
         if because != self._said:
             self._said = because
             _log("info", "pod_not_ready" if because else "pod_ready", because)

@@ -15,16 +15,7 @@ from zactor.home.folders import command_name
 from zactor.launchers.changes import NodeChange
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.resizer import STOPPED, Resizer
-from zactor.launchers.rolling import (
-    Turns,
-    balancers_of,
-    drain_s,
-    holding_back,
-    not_restarted,
-    sharded,
-    to_empty,
-    turns_of,
-)
+from zactor.launchers.rolling import Turns, balancers_of, drain_s, holding_back, not_restarted, sharded, to_empty
 from zactor.launchers.state.memory import Consent
 from zactor.launchers.state.plan import StatePlan, Wish
 from zactor.topology.model import Topology, node_name
@@ -120,7 +111,7 @@ class Changing:
         if step.state.renames:
             return {}  # nodes that know each other by their names change together
         restarted = [change.node for change in self._run.plan(step.topology) if change.sign == "~"]
-        turns = turns_of(self._run, restarted, step.topology)
+        turns = self._run.turns(restarted, step.topology)
         return {name: turn for name, turn in turns.items() if (self._discard | self._adopt).isdisjoint(turn)}
 
     async def _check_turns(self, step: ChangeStep) -> None:
@@ -146,7 +137,8 @@ class Changing:
             names = turns[process]
             own = [change for change in changes if change.node in names]
             between = holding_back(run.topology, step.topology, turns.keys() - {process})
-            async with self._asking.drained(balancers_of(run, names), drain_s(process, run.topology)):
+            balancers = balancers_of(run.topology, run.ready, names)
+            async with self._asking.drained(balancers, drain_s(process, run.topology)):
                 taken = await self._take_turn(names, between, own)
             if taken.failed:
                 return outcome.and_then(not_restarted(turns, taken))

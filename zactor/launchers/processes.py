@@ -118,6 +118,11 @@ class Processes:
         """The nodes, in the order of their processes."""
         return {name: node for member in self._members.values() for name, node in member.nodes.items()}
 
+    @property
+    def ready(self) -> set[str]:
+        """The names of the nodes that are ready."""
+        return {name for name, node in self.nodes.items() if node.state == "ready"}
+
     # --- the whole run
     async def start(self, startup_s: float = STARTUP_S) -> None:
         """Start all processes, and wait until every node is ready. Raises `StartFailed`; then call `stop`."""
@@ -381,7 +386,7 @@ class Processes:
     def _missing(self, names: Iterable[str]) -> dict[str, str]:
         """Return the named nodes that are not ready yet, each with a text that says what the node waits for."""
         missing = {}
-        ready = {name for name, node in self.nodes.items() if node.state == "ready"}
+        ready = self.ready
         for name, member in self._homes(names).items():
             if name not in ready:
                 node = member.nodes[name]

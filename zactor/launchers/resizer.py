@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from typing import Any
+from typing import Any, Self
 
 from zactor.actor import Actor
 from zactor.errors import Refused, Unhandled, UserError
@@ -39,19 +39,19 @@ class _Asker(Actor):
 
 
 class Resizer:
-    """Asks running nodes, as a client, to let actors go, take actors in, drain or hand shards over. Call `close`.
+    """Asks running nodes, as a client, to let actors go, take actors in, drain or hand shards over.
 
     `book` returns the newest address book, and `note` gets warnings and progress. A poll gives up after `patience_s`
-    without progress. The actors in `forced` go even if their kinds refuse.
+    without progress. The actors in `forced` go even if their kinds refuse. Use `async with`, or call `close`.
     """
 
     def __init__(
         self,
         book: Callable[[], Book],
-        replicas: Replicas,
-        note: Callable[[str], None],
-        patience_s: float,
-        forced: Collection[str],
+        replicas: Replicas = lambda _node: {},
+        note: Callable[[str], None] = lambda _text: None,
+        patience_s: float = 0.0,
+        forced: Collection[str] = (),
     ) -> None:
         self._book = book
         self._replicas = replicas
@@ -62,21 +62,28 @@ class Resizer:
         self._world: LiveWorld | None = None
         self._name = f"@{secrets.token_hex(6)}"
 
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self.close()
+
     async def may_go(self, resizes: Mapping[str, Resize], up: str) -> None:
         """Ask each node whether its leaving actors may go. Raises `UserError` at a refusal, naming the command `up`."""
         for node, (going, coming) in resizes.items():
             if not going:
                 continue
             verdict = await self.poll(node, MayGo(going=going, coming=coming))
-            if verdict.word != "yes" and self._is_forced(node, going, verdict):
-                continue
-            if verdict.word != "yes":
+            if verdict.word == "yes":
+                if verdict.text:
+                    self._note(verdict.text)
+            elif self._is_forced(going):
+                self._override(node, going, verdict)
+            else:
                 how = "refuses to let" if verdict.word == "no" else "does not say whether it can let"
                 force = up + "".join(f" --discard-state {name}" for name in going)
                 hint = f"to give up their state, whatever that costs: {force}"
                 raise UserError(f"nothing was changed: {node} {how} {listing(going)} go\n  {verdict.text}\n  {hint}")
-            if verdict.text:
-                self._note(verdict.text)
 
     async def let_go(self, resizes: Mapping[str, Resize]) -> RequestOutcome:
         """Have kinds remove or drain the leaving actors. After any failure, all leaving actors count as failed."""
@@ -86,7 +93,9 @@ class Resizer:
             verdict = await self.poll(node, LetGo(going=going))
             if verdict.word == "yes":
                 self._note(f"{node} has let {listing(going)} go" + (f": {verdict.text}" if verdict.text else ""))
-            elif not self._is_forced(node, going, verdict):
+            elif self._is_forced(going):
+                self._override(node, going, verdict)
+            else:
                 because = f"it goes on, since {node} has not let {listing(going)} go: {verdict.text}"
                 failed = {name: because for resize in resizes.values() for name in resize.going}
                 return RequestOutcome(failed=failed, late=verdict.word != "no")
@@ -155,12 +164,13 @@ class Resizer:
             if wait.error is not None and not isinstance(wait.error, Unhandled):  # an older process notices nothing
                 self._note(f"{name}: {wait.error}; if it is degraded, call: {command_name()} state adopt {name}")
 
-    def _is_forced(self, node: str, going: Collection[str], verdict: ResizeVerdict) -> bool:
-        if not all(name in self._forced for name in going):
-            return False
+    def _is_forced(self, going: Collection[str]) -> bool:
+        return all(name in self._forced for name in going)
+
+    def _override(self, node: str, going: Collection[str], verdict: ResizeVerdict) -> None:
+        """Let actors go against the verdict of their node, which is not asked again."""
         self._unwilling.add(node)
         self._note(f"{listing(going)}: discarded, though {node} does not agree: {verdict.text}")
-        return True
 
     async def poll(self, node: str, message: Message[ResizeVerdict], only: str = "") -> ResizeVerdict:
         """Ask a node's replicas, or `only` one, until they agree or refuse. A timeout gives `wait` or `pass`."""
@@ -179,11 +189,8 @@ class Resizer:
                 if verdict.text and moved_s - shown_s >= PROGRESS_S:
                     shown_s = moved_s
                     self._note(verdict.text)
-            if (
-                verdict.word in ("yes", "no")
-                or (only and verdict.word == "pass")
-                or loop.time() - moved_s >= self._patience_s
-            ):
+            is_final = verdict.word in ("yes", "no") or (only and verdict.word == "pass")
+            if is_final or loop.time() - moved_s >= self._patience_s:
                 return verdict
             await asyncio.sleep(ROUND_S)
 

@@ -8,7 +8,6 @@ a worker first. A process that does not run has nothing to hand over, and does n
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -16,25 +15,26 @@ from zactor.launchers.process_state import RequestOutcome
 from zactor.topology.model import Topology
 from zactor.topology.resizes import placed
 
-if TYPE_CHECKING:
-    from zactor.launchers.run import Run
-
 Turns = dict[str, list[str]]
 """The names of the nodes to restart, by process, in the order of the turns."""
 
 
-def turns_of(run: Run, names: Collection[str], wanted: Topology) -> Turns:
-    """Return the processes of these nodes that restart into `wanted` one at a time, each with its nodes."""
-    before = placed(run.topology)
+def turns_of(
+    running: Topology, ready: Collection[str], away: Collection[str], names: Collection[str], wanted: Topology
+) -> Turns:
+    """Return the processes of these nodes that restart into `wanted` one at a time, each with its nodes.
+
+    `ready` are the nodes that run, and `away` the hosts that do not answer.
+    """
+    before = placed(running)
     after = placed(wanted)
-    nodes = run.nodes
     homes: dict[str, set[str]] = {}
     for process, instance in after.values():
         homes.setdefault(instance.node, set()).add(process.name)
-    balancers = balancers_of(run, names)
+    balancers = balancers_of(running, ready, names)
     turns: Turns = {}
     for name in names:
-        if name not in before or name not in after or nodes[name].state != "ready":
+        if name not in before or name not in after or name not in ready:
             continue
         old, instance = before[name]
         new, coming = after[name]
@@ -42,20 +42,19 @@ def turns_of(run: Run, names: Collection[str], wanted: Topology) -> Turns:
         is_shard = instance.sharding and coming.sharding and len(homes[coming.node]) > 1
         is_worker = old.host == new.host and any(name in workers for workers in balancers.values())
         if is_alike and (is_shard or is_worker):
-            host = run.topology.hosts.get(old.host)
-            if old.host not in run.book.away and wanted.hosts.get(old.host, host) == host:
+            host = running.hosts.get(old.host)
+            if old.host not in away and wanted.hosts.get(old.host, host) == host:
                 turns[old.name] = [each for each in old.instance_names if each in names]
     return turns
 
 
-def balancers_of(run: Run, names: Collection[str]) -> dict[str, tuple[str, ...]]:
-    """Return the balancers that go on while these nodes restart, each with its workers among these nodes."""
-    topology = run.topology
+def balancers_of(running: Topology, ready: Collection[str], names: Collection[str]) -> dict[str, tuple[str, ...]]:
+    """Return the `ready` balancers that go on while these nodes restart, each with its workers among these nodes."""
     restarted = set(names)
     found = {}
-    for name, (_, instance) in placed(topology).items():
-        node = topology.nodes.get(instance.node)
-        if node is None or not node.only_drains or name in restarted or run.nodes[name].state != "ready":
+    for name, (_, instance) in placed(running).items():
+        node = running.nodes.get(instance.node)
+        if node is None or not node.only_drains or name in restarted or name not in ready:
             continue
         if workers := tuple(each for each in instance.targets if each in restarted):
             found[name] = workers

@@ -128,10 +128,14 @@ class Run(Processes):
     async def _restart_in_turns(
         self, names: Collection[str], because: str, timeout_s: float, deadline_s: float, code: str | None = None
     ) -> RequestOutcome:
-        turns = turns_of(self, names, self._topology)
+        turns = self.turns(names, self._topology)
         held = {name for turn in turns.values() for name in turn}
         outcome = await self._restart([name for name in names if name not in held], because, deadline_s, code)
         return outcome.and_then(await self._take_turns(turns, because, timeout_s, code)) if turns else outcome
+
+    def turns(self, names: Collection[str], wanted: Topology) -> Turns:
+        """Return the processes of these nodes that restart into `wanted` one at a time, each with its nodes."""
+        return turns_of(self._topology, self.ready, self._away, names, wanted)
 
     def _refusal_of_held(self, names: Collection[str]) -> RequestOutcome:
         return RequestOutcome(failed={name: ON_HOLD for name in self.held_nodes() if name in names})
@@ -166,18 +170,16 @@ class Run(Processes):
         return stopped.and_then(await self._start(coming, deadline_s, code))
 
     async def _take_turns(self, turns: Turns, because: str, timeout_s: float, code: str | None) -> RequestOutcome:
-        resizer = Resizer(lambda: self.book, lambda _node: {}, self.note, timeout_s, ())
-        try:
+        async with Resizer(lambda: self.book, note=self.note, patience_s=timeout_s) as resizer:
             for process in list(turns):
                 outcome = await resizer.step_aside(sharded(turns[process], self._topology))
                 if not outcome.failed:
-                    async with resizer.drained(balancers_of(self, turns[process]), drain_s(process, self._topology)):
+                    balancers = balancers_of(self._topology, self.ready, turns[process])
+                    async with resizer.drained(balancers, drain_s(process, self._topology)):
                         outcome = await self._restart(turns.pop(process), because, _deadline_s(timeout_s), code)
                 if outcome.failed:
                     return not_restarted(turns, outcome)
-            return RequestOutcome()
-        finally:
-            await resizer.close()
+        return RequestOutcome()
 
     async def use_code(self, codes: Mapping[str, str], timeout_s: float) -> RequestOutcome:
         """Give processes other kept code without a restart, when all earlier operations have ended."""
@@ -320,11 +322,8 @@ class Run(Processes):
         nodes = self.nodes
         meant = [nodes[name] for name in (*plan.adopts, *plan.discards) if name in nodes]
         if names := [node.instance.name for node in meant if node.instance.durable and node.state == "ready"]:
-            resizer = Resizer(lambda: self.book, lambda _node: {}, self.note, 0, ())
-            try:
+            async with Resizer(lambda: self.book, note=self.note) as resizer:
                 await resizer.adopt(names)
-            finally:
-                await resizer.close()
 
     def note(self, text: str) -> None:
         """Print and log a note about the state of nodes."""

@@ -107,6 +107,7 @@ class SystemdService:
         self._overrides = [self._anywhere(line, piped) for lines in overrides.values() for line in lines]
         is_secret = any(name in node.settings for node in topology.nodes.values() for name in node.secrets)
         is_secret |= any(process.environment for process in topology.processes)
+        # The count of the first overrides, which go into the file. Those of the variable come before the flags.
         hidden = len(self._overrides if is_secret else overrides.get(VARIABLE, ()))
         self._flags = [f"--set={line}" for line in self._overrides[hidden:]]
         self.variables = dict(topology.taken)
@@ -189,6 +190,7 @@ class SystemdService:
         weight = max(WEIGHT_MIN, min(WEIGHT_MAX, -(-asked.millicores // 10)))
         stop_s = stop_seconds(topology.processes)
         path = [os.path.abspath(each) for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each]
+        takeover = ["--take", "--yes"] if topology.hosts else []
         lines = [
             f"# Written by `zactor export systemd` for {'/etc/systemd/system' if user else '~/.config/systemd/user'}:",
             *(f"#   {_escaped(step)}" for step in self.steps()),
@@ -202,7 +204,7 @@ class SystemdService:
             *([f"Environment={_quoted('PYTHONPATH=' + os.pathsep.join(path))}"] if path else []),
             *([f"EnvironmentFile={_pattern(str(environment_file))}"] if self.variables else []),
             "# A start runs the release that was last accepted. A reload deploys the present files.",
-            f"ExecStart={_command([*up, '--accepted', *flags, *(['--take', '--yes'] if topology.hosts else [])])}",
+            f"ExecStart={_command([*up, '--accepted', *flags, *takeover])}",
             f"ExecReload={_command([*up, '--code'])}",
             "# SIGTERM is for the launcher, which stops its processes in order. Those of hosts outlive its crash.",
             f"KillMode={'process' if topology.hosts else 'mixed'}",

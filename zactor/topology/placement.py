@@ -122,7 +122,7 @@ def with_clocks(
         first = process.instances[0]
         name = f"{CLOCK}/{process.name}"
         added = Instance(name, CLOCK, CLOCK_KIND, first.folder, clock.settings, links, None, first.record)
-        return msgspec.structs.replace(process, instances=(*process.instances, added))
+        return process.with_instances((*process.instances, added))
 
     return tuple(with_clock(process) for process in processes)
 
@@ -209,12 +209,8 @@ def _instances(nodes: dict[str, NodeSpec], folder: str) -> Iterator[Instance]:
     for node in nodes.values():
         for name in node.instances():
             links = {role: expand(targets, node, name, nodes) for role, targets in node.links.items()}
-            overflow = {
-                target: said
-                for targets in links.values()
-                for target in targets
-                if (said := nodes[node_name(target)].overflow)
-            }
+            linked = [target for targets in links.values() for target in targets]
+            overflow = {target: said for target in linked if (said := nodes[node_name(target)].overflow)}
             topics = Topics(wanted[name], subscribers[name], node.keep)
             pubsub = msgspec.UNSET if topics == Topics() else topics
             within_ns = msgspec.UNSET if node.stop_timeout_ns == STOP_TIMEOUT_NS else node.stop_timeout_ns

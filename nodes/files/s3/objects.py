@@ -64,7 +64,8 @@ def attributes_of(headers: Mapping[str, str]) -> dict[str, bytes]:
             text = f"expected one of {', '.join(STORAGE_CLASSES)}"
             raise S3Error("InvalidStorageClass", text, StorageClassRequested=kind[:50])
         kept[STORAGE_CLASS] = kind
-    codings = [each for each in kept.pop("content-encoding", "").split(",") if each.strip() not in ("", "aws-chunked")]
+    given = kept.pop("content-encoding", "").split(",")
+    codings = [each for each in given if each.strip() not in ("", "aws-chunked")]
     if codings:
         kept["content-encoding"] = ",".join(codings).strip()
     size = 0

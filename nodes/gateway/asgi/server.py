@@ -214,7 +214,7 @@ class AppServer:
 
     def _note_refusal(self, error: GatewayError, scope: Any) -> None:
         self._report.refused += 1
-        if self._refusals.admits_event():
+        if self._refusals.count_refusal():
             self._refusals.write(error, _about(scope) | {"client": (scope["client"] or ("",))[0]})
 
     def on_full(self, fullness: Fullness) -> None:

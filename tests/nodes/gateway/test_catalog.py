@@ -326,5 +326,5 @@ async def test_the_check_of_a_body_waits_for_the_restart_of_a_durable_node_in_ti
 async def test_each_second_has_room_for_the_same_number_of_logged_refusals() -> None:
     log = RefusalLog()
     for _ in range(2):
-        assert sum(log.admits_event() for _ in range(2 * EVENTS_MAX)) == EVENTS_MAX
+        assert sum(log.count_refusal() for _ in range(2 * EVENTS_MAX)) == EVENTS_MAX
         await asyncio.sleep(1.5)

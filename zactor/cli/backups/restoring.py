@@ -32,7 +32,7 @@ from zactor.storage.statefolder import DURABLE, REHEARSAL, STATE_NOTE
 from zactor.topology.model import Topology, node_name
 from zactor.values.phrases import plural
 
-_UNITS = (("day", 86_400), ("hour", 3600), ("minute", 60))
+_UNITS_S = {"day": 86_400, "hour": 3600, "minute": 60, "second": 1}
 
 
 def restore_state(
@@ -119,8 +119,8 @@ def _age_of(head: SaveHead) -> str:
     with suppress(ValueError):
         age_s = int(time.time() - moment_of(head).timestamp())
         if age_s >= 0:
-            unit, unit_s = next((each for each in _UNITS if age_s >= 2 * each[1]), ("second", 1))
-            count = max(1, round(age_s / unit_s))
+            unit = next((unit for unit, unit_s in _UNITS_S.items() if age_s >= 2 * unit_s), "second")
+            count = max(1, round(age_s / _UNITS_S[unit]))
             return f"{count} {plural(count, unit)} old"
     return f"of {head.time}"  # a clock is wrong
 
@@ -157,13 +157,12 @@ def _say_next_start(head: SaveHead, wanted: Topology, home: Home) -> None:
     # Without the folder of a rehearsal, the command would start the real state.
     folder = "" if home.folder == home_of(wanted, None).folder else f" --dir {shlex.quote(shown(home.folder.parent))}"
     held_start = f"{command_name()} up -d --hold{_flag_for_code(head, home)}{file}{folder}"
-    is_durable = wanted.has_durable_state
-    if is_durable:
+    if wanted.has_durable_state:
         say("the timers, schedules, steps and messages since the save will happen again")
         say("saved runs, and runs of a Schedule, keep their idempotency keys; other repeated work gets new ones")
     if is_held(home):
         say(f"{home.name} is still held, also at its next start")
-    elif is_durable:
+    elif wanted.has_durable_state:
         say(f"to see that work before it happens, start with: {held_start}")
     elif can_be_held(wanted):
         say(f"to look at the state without your own actors and apps, start with: {held_start}")

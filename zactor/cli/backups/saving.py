@@ -148,7 +148,9 @@ def _copy(read: list[Source], writer: SaveWriter | TarSaveWriter, left_out: list
             if not is_there(0.0):
                 return
             # After a restore each host has the journals of a process that the topology no longer has.
-            is_second = path.startswith(DURABLE) and owners.setdefault(path.rpartition("/")[0], place) is not place
+            folder = path.rpartition("/")[0]
+            owners.setdefault(folder, place)
+            is_second = path.startswith(DURABLE) and owners[folder] is not place
             if is_second or path.startswith(skipped):
                 deque(pieces, 0)
             else:

@@ -73,7 +73,8 @@ class NodeOutput:
         self._folder = home.run_folder(run)
         self._is_inline = is_inline(topology)
         self._has_hosts = bool(topology.hosts) and not self._is_inline
-        self._local: tuple[int, set[str]] = (0, set())  # the time of `run.json`, and its local processes
+        self._local: set[str] = set()  # a cache of the local processes in `run.json`
+        self._local_ns = 0  # the time of that file
         self._tails: dict[int, LogTail] = {}  # by inode, since names change
         self._allowances: dict[str, tuple[LineAllowance, LineAllowance]] = {}  # by process
         self._pid = os.getpid()
@@ -156,11 +157,12 @@ class NodeOutput:
         if not self._has_hosts:
             return True
         changed_ns = (self._folder / "run.json").stat().st_mtime_ns
-        if changed_ns != self._local[0]:
+        if changed_ns != self._local_ns:
             topology = self._home.read_run(self._run)
             hosts = _local_hosts(topology)
-            self._local = (changed_ns, {file_stem(each.name) for each in topology.processes if each.host in hosts})
-        return stem in self._local[1]
+            self._local = {file_stem(each.name) for each in topology.processes if each.host in hosts}
+            self._local_ns = changed_ns
+        return stem in self._local
 
 
 def _local_hosts(topology: Topology) -> set[str]:
