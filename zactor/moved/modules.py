@@ -187,7 +187,7 @@ MOVED = {
     "zactor.launchers.way": "zactor.launchers.remote.connection",
     "zactor.launchers.session": "zactor.launchers.remote.stream",
     "zactor.launchers.sources": "zactor.launchers.remote.sources",
-    "zactor.launchers.reach": "zactor.launchers.remote.agent",
+    **_rows("zactor.launchers", "zactor.launchers.remote", "reach=agent remote.reachability=agent"),
     "zactor.launchers.relay": "zactor.launchers.remote.relay",
     "zactor.launchers.fetch": "zactor.launchers.remote.fetch",
     "zactor.launchers.ssh": "zactor.launchers.remote.ssh",
