@@ -43,6 +43,8 @@ class View:
     draft: bytes | None = None
     writer: Opened | None = None
     has_name: bool = True
+    has_stored: bool = False
+    is_lost: bool = False  # the only copy of its version was a draft, which a failed `close` has discarded
     opened: list[Opened] = field(default_factory=list)
 
     @property
@@ -198,8 +200,13 @@ class Story:
             return
         mount = self._mounts[view.mount]
         content = b""
-        while piece := await mount.read(opened.handle, len(content), 1 << 20):
-            content += piece
+        try:
+            while piece := await mount.read(opened.handle, len(content), 1 << 20):
+                content += piece
+        except OSError as error:
+            assert (view.is_lost, error.errno) == (True, errno.ESTALE), error  # noqa: PT017
+            self.marks["lost"] += 1
+            return
         if view.draft is not None:
             assert content == view.draft
         else:
@@ -222,7 +229,7 @@ class Story:
             await self._expect(mount.sync(opened.handle), is_stale=is_gone)
             if not is_gone:
                 self._appended(view.file, content)
-        elif opened.mode in ("r+", "w+") and view.writer in (None, opened):
+        elif opened.mode in ("r+", "w+") and view.writer in (None, opened) and not view.is_lost:
             await self._check(opened)
             before = view.seen[-1] if view.draft is None else view.draft
             offset = self._rng.randrange(len(before) + 9)
@@ -237,6 +244,7 @@ class Story:
         view.puts = view.file.puts
         view.seen = [view.draft]
         view.draft = view.writer = None
+        view.has_stored = True
         self.marks["stored"] += 1
 
     async def _sync(self, opened: Opened) -> None:
@@ -255,6 +263,7 @@ class Story:
             self._stored(view)
         elif has_changes:
             view.draft = view.writer = None
+            view.is_lost = view.has_stored
             if view.puts == view.file.puts:
                 view.seen.append(view.file.content)
         self._opened.remove(opened)

@@ -18,7 +18,7 @@ from tests.nodes.files.mount.test_filesystem import LARGE, cut_off, reconnect
 from zactor.replication.messages import Query, Submit
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(6), 31])
 @with_mounts
 async def test_random_calls_of_two_mounts_and_a_client_agree_with_a_model(m, seed):
     story = Story([m.a, m.b], m.files, seed)
