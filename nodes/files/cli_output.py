@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from zactor.cli.common import table
 from zactor.errors import Failure
 from zactor.units import format_size
+from zactor.values.phrases import plural
 
 from .clients.client import FilesClient
 from .clients.fsck import CheckReport, ChunkCopies
@@ -108,8 +109,7 @@ def checked_line(checked: CheckReport) -> str:
 
 def count(number: int, one: str, many: str = "") -> str:
     """Return a number with its noun, such as `1 file` or `2 files`. `many` is an irregular plural."""
-    plural = many or f"{one}s"
-    return f"{number} {one if number == 1 else plural}"
+    return f"{number} {plural(number, one, many)}"
 
 
 # --- folders

@@ -304,7 +304,9 @@ def _unfinished_snapshots(namespace: Namespace) -> str | None:
     snapshots = namespace.folder_snapshots.listing("").items
     if not all(each.is_complete for each in snapshots):
         return "a snapshot is still being taken"
-    folders = sum(each.folders + 1 for each in snapshots) + bool(snapshots)
+    folders = sum(each.folders + 1 for each in snapshots)
+    if snapshots:
+        folders += 1  # the folder that has all snapshots
     left = len(namespace.tables.read_only) - folders
     return f"{left} folders of removed snapshots are still stored, and nothing has them" if left else None
 

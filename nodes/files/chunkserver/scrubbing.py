@@ -64,7 +64,7 @@ class Scrubber:
             if cost >= left:
                 self._chunk = chunk
                 return cost
-            if not await self._store.is_whole(chunk, self._offset):
+            if not await self._store.verify(chunk, self._offset):
                 break
             self._offset += READ_SIZE
             cost += BLOCK_SIZE if location.segment else READ_SIZE

@@ -273,14 +273,16 @@ class SegmentStore:
 
     async def drop_all(self, chunks: list[int]) -> None:
         """Drop small chunks as `drop` does, all before the first `await`, and with one write for each segment."""
-        runs: dict[int, tuple[int, list[bytes]]] = {}  # by segment: the first offset, and the tombstones
+        starts: dict[int, int] = {}  # by segment: the offset of the first tombstone
+        tombstones: dict[int, list[bytes]] = {}  # by segment
         for chunk in chunks:
             unsealed = self._open_for(OVERHEAD)
             offset = self._usage.segments[unsealed.number].size
             self._enter(unsealed, SegmentRecord(chunk, offset, size=0, crc=0, is_tombstone=True))
-            runs.setdefault(unsealed.number, (offset, []))[1].append(tombstone_record(chunk))
+            starts.setdefault(unsealed.number, offset)
+            tombstones.setdefault(unsealed.number, []).append(tombstone_record(chunk))
         self._may_merge = True
-        writes = [self._disk.write(self._file(number), at, b"".join(run)) for number, (at, run) in runs.items()]
+        writes = [self._disk.write(self._file(each), starts[each], b"".join(tombstones[each])) for each in starts]
         for write in writes:
             try:
                 await write

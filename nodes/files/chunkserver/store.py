@@ -55,11 +55,12 @@ class ChunkStore:
             if name.endswith(".copy"):
                 await self._disk.remove(name)
         await self.segments.open(names)
+        quarantined = [SealedName.parse(name.partition(".")[2]) for name in aside]
         for wrong in await self.files.open(names):
             self._actor.log.error("chunk_corrupt", chunk=f"{wrong.chunk:016x}", because="size")
             await self._quarantine_file(str(wrong))
-            aside = (*aside, f"0.{wrong}")
-        for file in (SealedName.parse(name.partition(".")[2]) for name in aside):
+            quarantined.append(wrong)
+        for file in quarantined:
             if file is not None and self.holdings.get(file.chunk) is None:
                 self.damaged[file.chunk] = None
         # A crash may have come between a rename and its sync: sync now, so that every chunk that was found is durable.
@@ -184,14 +185,13 @@ class ChunkStore:
 
     def small_among(self, chunks: Iterable[int]) -> dict[int, None]:
         """Return those of the chunks that are in segments and nowhere else, so that a tombstone is all they need."""
-        return {
-            chunk: None
-            for chunk in chunks
-            if (location := self.holdings.get(chunk)) is not None
-            and location.segment
-            and chunk not in self.damaged
-            and chunk not in self.files.partials
-        }
+        small: dict[int, None] = {}
+        for chunk in chunks:
+            location = self.holdings.get(chunk)
+            is_elsewhere = chunk in self.damaged or chunk in self.files.partials
+            if location is not None and location.segment and not is_elsewhere:
+                small[chunk] = None
+        return small
 
     async def quarantine(self, chunk: int) -> None:
         """Move a sealed or partial chunk into the folder `aside`, and take the chunk out of the index."""
@@ -226,9 +226,9 @@ class ChunkStore:
         suspects = self.segments.suspects
         self.segments.suspects = {}
         for chunk in suspects:
-            await self.is_whole(chunk)
+            await self.verify(chunk)
 
-    async def is_whole(self, chunk: int, offset: int = 0) -> bool:
+    async def verify(self, chunk: int, offset: int = 0) -> bool:
         """Read up to `READ_SIZE` bytes of a chunk from `offset` on, and return whether they match their checksums.
 
         A damaged chunk is quarantined by this call. A missing chunk gives False, too.

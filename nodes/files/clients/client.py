@@ -9,8 +9,10 @@ Read `FilesClient.put` first. It leads to `small_files` or `upload`, and `open` 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeAlias
+
+import msgspec
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref
@@ -25,6 +27,8 @@ from ..operations import (
     Chunk,
     Content,
     Done,
+    Found,
+    GetFile,
     GetKeys,
     GetPage,
     GetProblems,
@@ -33,6 +37,7 @@ from ..operations import (
     GetSpace,
     GetStat,
     GetUsage,
+    Guard,
     MakeFolder,
     MakeLink,
     Operation,
@@ -40,11 +45,13 @@ from ..operations import (
     Page,
     Part,
     Pin,
+    PinFile,
     Problem,
     Problems,
     Remove,
     RemoveSnapshot,
     Rename,
+    SealedChunk,
     SetMode,
     SetTime,
     Shares,
@@ -52,8 +59,10 @@ from ..operations import (
     Snapshots,
     Space,
     Stat,
+    StoreFile,
     TakeSnapshot,
     Usage,
+    Written,
 )
 from .download import ReadState
 from .metadata import MetadataClient, NewFile, PutTarget
@@ -562,3 +571,45 @@ class FilesClient:
         """End the session. Puts in flight fail, and their space is freed."""
         self._small_files.clear()
         await self._metadata.close()
+
+
+class _Target(msgspec.Struct, frozen=True):
+    """The `PutTarget` of a `StoreFile`. Its guard is made at the commit, since locks may be lost during the upload."""
+
+    change: StoreFile
+    guard: Callable[[], Guard]
+
+    def create(self) -> StoreFile:
+        return msgspec.structs.replace(self.change, guard=self.guard())
+
+    def commit(self, inode: int, checksum: int, chunks: tuple[SealedChunk, ...]) -> StoreFile:
+        written = Written(inode, sum(chunk.size for chunk in chunks), checksum, chunks)
+        return msgspec.structs.replace(self.change, guard=self.guard(), written=written)
+
+
+class IdClient:
+    """Stores and reads content by id, for a mount, with the session of a client. `metadata` takes other requests."""
+
+    def __init__(self, files: FilesClient) -> None:
+        self.metadata = files._metadata
+        self._files = files
+
+    async def store(
+        self, source: Source, size: int, change: StoreFile, guard: Callable[[], Guard], progress: Progress
+    ) -> Stat:
+        """Put `source`, and make `change` with that content."""
+        return await self._files._store(source, _Target(change, guard), size, progress)
+
+    async def open(self, era: int, lasting_id: int, version: int | None, *, pin: bool) -> tuple[Found, Reader]:
+        """Open a version of a file, or with None the present one. Raises `FileGone`."""
+        if pin:
+            found = await self.metadata.change(PinFile(Guard(era), lasting_id, version), Found)
+        else:
+            found = await self.metadata.query(GetFile(era, lasting_id, version), Found)
+        stat = found.stat
+        assert stat is not None, "a missing file is refused"
+        files = self._files
+        again = PinFile(Guard(found.era), lasting_id, stat.inode)
+        content = Content(stat, found.chunks)
+        reader = Reader(files._caller, self.metadata, files._read_state, stat.name, content, is_pinned=pin, by_id=again)
+        return found, reader

@@ -8,16 +8,13 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import msgspec
+from fsspec import AbstractFileSystem
 from fsspec.transaction import Transaction
 
 from .fsspec_file import ZactorFile
 from .fsspec_pairs import Paths, is_pattern, may_match_below, missing
-
-if TYPE_CHECKING:
-    from .fsspec_fs import ZactorFileSystem
 
 
 class ZactorTransaction(Transaction):
@@ -43,7 +40,7 @@ class _DeferredCall(msgspec.Struct, frozen=True):
 class DeferredCalls:
     """Defers the calls of one file system to the end of its transaction, and knows which paths they remove."""
 
-    def __init__(self, fs: ZactorFileSystem) -> None:
+    def __init__(self, fs: AbstractFileSystem) -> None:
         self._fs = fs
 
     def run(
@@ -74,10 +71,10 @@ class DeferredCalls:
             return False
         name = self._fs._strip_protocol(path)
         for each in reversed(self._fs.transaction.files):
-            writes = each.writes if isinstance(each, _DeferredCall) else [each.path]
-            if any(f"{written}/".startswith(f"{name}/") for written in writes):
+            call = each if isinstance(each, _DeferredCall) else _DeferredCall(each.commit, [each.path], [])
+            if any(f"{written}/".startswith(f"{name}/") for written in call.writes):
                 return False
-            for removed in each.removes if isinstance(each, _DeferredCall) else ():
+            for removed in call.removes:
                 if removed.count("/") <= name.count("/") and may_match_below(removed, name):
                     return True
         return False

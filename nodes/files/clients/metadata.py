@@ -156,7 +156,8 @@ class MetadataClient:
         self._postponed: list[Abandon | Unpin] = []
         self.can_share = False
         """Whether the metadata server is known to allow shared content. If not, call `check_sharing`."""
-        self._not_shared: tuple[int, str] | None = None  # until when the last refusal holds, and its text
+        self._why_not_shared = ""  # the last refusal
+        self._ask_again_ns = 0  # until when that refusal holds
 
     @property
     def session(self) -> int:
@@ -229,12 +230,13 @@ class MetadataClient:
         """Raise `NotUpgraded` unless all metadata servers know copies that share content, appends and snapshots."""
         if self.can_share:
             return
-        if self._not_shared is not None and self._caller.now_ns() < self._not_shared[0]:
-            raise NotUpgraded(self._not_shared[1])
+        if self._why_not_shared and self._caller.now_ns() < self._ask_again_ns:
+            raise NotUpgraded(self._why_not_shared)
         try:
             await self._wait_for_upgrade(ASK_SHARING, "appends and snapshots need zactor 0.4 or later")
         except NotUpgraded as error:
-            self._not_shared = (self._caller.now_ns() + UPGRADE_ASK_AGAIN_NS, str(error))
+            self._why_not_shared = str(error)
+            self._ask_again_ns = self._caller.now_ns() + UPGRADE_ASK_AGAIN_NS
             raise
         self.can_share = True
 

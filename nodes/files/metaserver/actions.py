@@ -78,7 +78,7 @@ class RepairEvent(msgspec.Struct, frozen=True):
 Action: TypeAlias = ListHeld | Drop | PutAside | Copy | ProposeChange | RepairEvent
 
 Job: TypeAlias = Callable[[], Awaitable[None]]
-"""Work of the leader beside that of the repair planner, such as a step of a merge."""
+"""Work of the leader that awaits answers: a request to a file server, or a step of a merge or of the upgrade."""
 
 RunLater: TypeAlias = Callable[[float, Job], None]
 """A function that runs a job after so many seconds, unless the leadership has ended by then."""

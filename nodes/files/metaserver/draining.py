@@ -23,8 +23,8 @@ def may_go(namespace: Namespace, health: Health, going: Collection[str], coming:
     copies = namespace.superblock.copies
     spaces = namespace.servers.space()
     who = ", ".join(going)
+    linked = {each.server for each in health.servers if each.is_linked and each.server not in going}
     if not any(each.chunks for each in spaces if each.server in going):
-        linked = [each for each in health.servers if each.is_linked and each.server not in going]
         if len(linked) + len(coming) < copies:
             return ResizeVerdict("yes", f"nothing can be put on fewer than {copies} file servers")
         return ResizeVerdict("yes")
@@ -32,14 +32,14 @@ def may_go(namespace: Namespace, health: Health, going: Collection[str], coming:
         return ResizeVerdict("no", stranded)
 
     states = {each.server: each for each in health.servers}
-    staying = [each for each in spaces if each.server in states and each.server not in going]
-    staying = [each for each in staying if states[each.server].is_linked]
+    staying = [each for each in spaces if each.server in linked]
     usable = [each for each in staying if states[each.server].is_up and not each.is_leaving]
     left = len(usable) + len(coming)
     if left < copies:
         hint = "keep more, or lower `copies` first, by an `up` of its own"
-        if unusable := ", ".join(each.server for each in staying if each not in usable):
-            hint = f"start or undrain {unusable}"
+        unusable = [each.server for each in staying if each not in usable]
+        if unusable:
+            hint = f"start or undrain {', '.join(unusable)}"
         return ResizeVerdict(
             "no", f"each file has {copies} copies, and without {who} the usable file servers are {left}: {hint}"
         )
@@ -64,7 +64,8 @@ def may_go(namespace: Namespace, health: Health, going: Collection[str], coming:
 def let_go(namespace: Namespace, health: Health, going: Collection[str]) -> tuple[ResizeVerdict, list[Drain]]:
     """Decide whether the `going` servers are empty. Also return a `Drain` for each that is not marked as leaving."""
     known = [each for each in namespace.servers.space() if each.server in going]
-    if changes := [Drain(each.server) for each in known if not each.is_leaving]:
+    changes = [Drain(each.server) for each in known if not each.is_leaving]
+    if changes:
         return ResizeVerdict("wait", f"draining {', '.join(going)}"), changes
     if stranded := _stranded(namespace, health, going, ["lost"]):
         return ResizeVerdict("no", stranded), []
@@ -82,11 +83,8 @@ def welcome(namespace: Namespace, health: Health, coming: Collection[str]) -> tu
     known = {each.server: each for each in namespace.servers.space()}
     changes = [Drain(name, is_leaving=False) for name in coming if name in known and known[name].is_leaving]
     reasons = {each.server: f" ({each.because})" for each in health.servers if each.because}
-    waiting = [
-        f"{name} takes no files yet{reasons.get(name, '')}"
-        for name in coming
-        if name not in known or not known[name].is_up or known[name].is_leaving
-    ]
+    taking = {name for name, space in known.items() if space.is_up and not space.is_leaving}
+    waiting = [f"{name} takes no files yet{reasons.get(name, '')}" for name in coming if name not in taking]
     return ResizeVerdict("wait" if waiting else "yes", ", ".join(waiting)), changes
 
 

@@ -10,6 +10,7 @@ The leader also drives the work on shared content: `upgrading.py`, `merging.py`,
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
@@ -56,7 +57,7 @@ class Work(Message[None]):
 
 
 class Act(Message[None]):
-    """The metadata server's message to itself: send request `number` of the leadership with this `fence`."""
+    """The metadata server's message to itself: run the job `number` of the leadership with this `fence`."""
 
     fence: int
     number: int
@@ -88,9 +89,8 @@ class MetadataLeadership:
         self._actor = actor
         self._stores = dict(stores)  # the linked file servers, by name
         self._absent: set[str] = set()  # servers that did not run when they were last asked
-        self._requests: dict[int, _Request] = {}  # by number, until `act` sends them
-        self._jobs: dict[int, Job] = {}  # likewise, until `act` runs them
-        self._number = 0  # of the last request
+        self._jobs: dict[int, Job] = {}  # by number, until `act` runs them
+        self._number = 0  # of the last job
         self._outcomes: list[tuple[ProposeChange, bytes]] = []  # until the next `on_events`
         self._surveying: dict[str, None] = {}
         self._unseen = dict.fromkeys(stores)  # servers whose first survey has not ended
@@ -185,17 +185,16 @@ class MetadataLeadership:
             self.do(self.planner.on_outcome(action, outcome, now_ns))
         if self._namespace.lifetimes.unmerged:
             self.merger.wake()
-        if self._namespace.folder_snapshots.is_busy:
-            self._continue_snapshots()
+        self._continue_snapshots()
 
     def _continue_snapshots(self) -> None:
-        """Propose the next step of the snapshots of folders. One step at a time lets other requests in between."""
+        """Propose the next step of the snapshots of folders, if any. One at a time lets other requests in between."""
 
         def tell(answer: bytes | Failure) -> None:
             self._has_failed_step = isinstance(answer, Failure)
             self._is_continuing = self._has_failed_step
 
-        if not self._is_continuing:
+        if self._namespace.folder_snapshots.is_busy and not self._is_continuing:
             self._is_continuing = True
             self._actor.propose(encode((ContinueSnapshots(),)), tell)
 
@@ -214,14 +213,13 @@ class MetadataLeadership:
         if self._has_failed_step:
             self._has_failed_step = False
             self._is_continuing = False
-        if self._namespace.folder_snapshots.is_busy:
-            self._continue_snapshots()
+        self._continue_snapshots()
 
     def survey(self, name: str) -> None:
         """Ask a server for its inventory, unless a survey of that server is in flight."""
         if name not in self._surveying:
             self._surveying[name] = None
-            self._begin(SurveyServer(name))
+            self._run_later(0.0, partial(self._send, SurveyServer(name)))
 
     def work(self) -> None:
         """Let the repair planner check the next files for chunks to copy or move, when the timer `Work` fires."""
@@ -242,7 +240,7 @@ class MetadataLeadership:
             elif isinstance(action, ProposeChange):
                 self._propose(action)
             else:
-                self._begin(action)
+                self._run_later(0.0, partial(self._send, action))
         if self.planner.is_busy and not self._is_working:
             self._is_working = True
             self._actor.after(WORK_EVERY_S, Work())
@@ -260,13 +258,6 @@ class MetadataLeadership:
 
         self._actor.propose(encode((action.change,)), tell)
 
-    def _begin(self, request: _Request) -> None:
-        """Have a request sent to its file server: set the timer `Act`, whose handler sends it and awaits the answer."""
-        # A timer, unlike a tell, waits behind no client's mail, and inherits no caller's deadline.
-        self._number += 1
-        self._requests[self._number] = request
-        self._actor.after(0.0, Act(fence=self.fence, number=self._number))
-
     def _follow_time_of_day(self) -> None:
         """Propose `SetClock` if the time of day has jumped, as after the computer has slept."""
         actor = self._actor
@@ -281,33 +272,30 @@ class MetadataLeadership:
             actor.propose(encode((SetClock(wall_ns),)), lambda _outcome: None)  # else the next leader sets it
 
     def _run_later(self, delay_s: float, job: Job) -> None:
-        """Have a job of the upgrade or of a merge run in a handler of its own, unless the leadership ends first."""
+        """Have a job run in a handler of its own, by the timer `Act`, unless the leadership ends first."""
+        # A timer, unlike a tell, waits behind no client's mail, and inherits no caller's deadline.
         self._number += 1
         self._jobs[self._number] = job
         self._actor.after(delay_s, Act(fence=self.fence, number=self._number))
 
     async def act(self, number: int) -> None:
-        """Run the job with this number, or send that request to its file server and tell the planner the result."""
-        if number in self._jobs:
-            await self._jobs.pop(number)()
-            return
-        request = self._requests.pop(number)
-        answer = await self._ask(request)
+        """Run the job with this number."""
+        await self._jobs.pop(number)()
+
+    async def _send(self, request: _Request) -> None:
+        """Send a request to its file server, and tell the planner the answer or the `Failure`."""
+        message, timeout_s = self._message(request)
+        try:
+            answer = await self._actor.ask(self._ref(request.server), message, timeout_s=timeout_s)
+        except Failure as error:
+            answer = error
         if isinstance(request, SurveyServer):
             self._surveying.pop(request.server, None)
         if not self._is_over:
             self.do(self._on_answer(request, answer))
 
-    async def _ask(self, request: _Request) -> Any:
-        """Send a request, and return the file server's answer or the `Failure`."""
-        message, timeout_s = self._message(request)
-        try:
-            return await self._actor.ask(self._ref(request.server), message, timeout_s=timeout_s)
-        except Failure as error:
-            return error
-
     def _ref(self, name: str) -> Ref[Any]:
-        return self._stores.get(name) or Ref(name)  # the server may have left the link since `_begin`
+        return self._stores.get(name) or Ref(name)  # the server may have left the link since the request was planned
 
     def _message(self, request: _Request) -> tuple[Message[Any], float]:
         """Return the message for a request, and the timeout in seconds."""

@@ -19,8 +19,7 @@ may delete bytes that a file still needs. Three rules ensure that:
     inodes.py        the chunks of each file, for readers and for the repair planner
 
 `changes.py` has the changes that touch several parts, `sharing.py` copies and appends, `folder_snapshots.py` the
-snapshots of folders, `queries.py` the queries, and `by_id.py` the requests of mounts. `snapshots.py` has the stored
-form of the whole state.
+snapshots of folders, and `by_id.py` the requests of mounts. `snapshots.py` has the stored form of the whole state.
 """
 
 from __future__ import annotations
@@ -35,20 +34,21 @@ from zactor.moved.members import MEMBERS_OF_A_NAMESPACE, keep_former_members
 from zactor.replication.statemachine import Entry, frozen_snapshot
 
 from .. import operations as op
-from ..messages import CHUNKS_MAX, NotUpgraded, TooMany
-from . import queries, snapshots
+from ..messages import CHUNKS_MAX, PAGE_SIZE_MAX, NotUpgraded, TooMany
+from . import snapshots
 from .by_id import RequestsById
 from .changes import ContentChanges, NameChanges
 from .folder_snapshots import FolderSnapshots
 from .inodes import Inodes
+from .keyorder import page_of_keys
 from .lifetimes import FileLifetimes
 from .locks import LockTable
 from .open_files import FreedChunk, Pins, Writes
 from .servers import ServerTable
 from .sharing import SharingChanges
 from .superblock import Sharing, Superblock
-from .tables import Tables
-from .tree import NameTree
+from .tables import COMPOSED, NAME_AT, FileInode, SharedFileInode, Tables
+from .tree import NameTree, last_name
 
 DONE = op.Done()
 
@@ -254,7 +254,7 @@ class Namespace:
         self.lifetimes.freed = []
         return freed
 
-    # --- queries
+    # --- queries, which change nothing and have no entry
     def query(self, body: bytes) -> bytes:
         """Return the encoded answer to an encoded query of `operations.py`. Raises `Refused`."""
         try:
@@ -265,7 +265,85 @@ class Namespace:
             return encode(op.Dated(self._index, self.query(query.question)))
         if isinstance(query, op.IdQuestion):
             return encode(self.by_id.answer(query, self._index))
-        return encode(queries.answer(self, query))
+        return encode(self._answer(query))
+
+    def _answer(self, query: op.StateQuestion) -> op.Answer:
+        """Return the answer to a query about files or file servers. Raises `Refused`."""
+        match query:
+            case op.GetStat():
+                _, inode = self.tree.inode(query.path, follow=query.follow)
+                return self.tree.stat(last_name(query.path), inode)
+            case op.GetContent():
+                return self.inodes.content(query.path)
+            case op.GetPage():
+                return self.tree.page(query.path, query.after, query.limit)
+            case op.GetKeys():
+                return page_of_keys(self.tree, query)
+            case op.GetSpace():
+                return self._space()
+            case op.GetProblems():
+                return self._problems(query)
+            case op.GetPinned():
+                return self.inodes.version(query.inode)
+            case op.GetUsage():
+                snapshots = len(self.folder_snapshots.by_name)
+                return op.Usage(self.servers.stored, snapshots, is_shared=bool(self.lifetimes.references))
+            case op.GetShares():
+                return self._shares(query)
+            case op.GetSnapshots():
+                return self.folder_snapshots.listing(query.name)
+
+    def _space(self) -> op.Space:
+        return op.Space(
+            servers=self.servers.space(),
+            files=self.lifetimes.file_count,
+            folders=len(self.tables.folders) - len(self.tables.read_only) - 1,  # without snapshots and root
+            bytes=self.lifetimes.byte_count,
+            copies=self.superblock.copies,
+            chunk_size=self.superblock.chunk_size,
+        )
+
+    def _shares(self, query: op.GetShares) -> op.Shares:
+        """Sum up the content of a folder's next files. Stop at `PAGE_SIZE_MAX` names, or at as many shared parts."""
+        tables = self.tables
+        _, top = self.tree.inode(query.path)
+        shared: dict[int, int] = {}
+        if top not in tables.folders:
+            return op.Shares(self._own_bytes(top, self.inodes.part(top), shared), shared, b"")
+        own = 0
+        for count, key in enumerate(tables.names_in(top, query.after, PAGE_SIZE_MAX), 1):
+            file = self.inodes.file(tables.entries[key])
+            if file is not None:
+                own += self._own_bytes(tables.entries[key], file, shared)
+            if count == PAGE_SIZE_MAX or len(shared) >= PAGE_SIZE_MAX:
+                return op.Shares(own, shared, key[NAME_AT:])
+        return op.Shares(own, shared, b"")
+
+    def _own_bytes(self, inode: int, file: FileInode, shared: dict[int, int]) -> int:
+        """Return the bytes that no other file can have. Enter the size of all other content into `shared`, by inode."""
+        is_referenced = inode in self.lifetimes.references
+        if not is_referenced and not isinstance(file, SharedFileInode) and file.chunks != COMPOSED:
+            return file.size
+        sizes: dict[int, dict[int, int]] = {}
+        for part, index, stored in self.inodes.pieces(inode, file):
+            sizes.setdefault(part, {})[index] = stored.size
+        shared.update({part: sum(by_index.values()) for part, by_index in sizes.items()})
+        return 0
+
+    def _problems(self, query: op.GetProblems) -> op.Problems:
+        """Search the next names for chunks that have fewer servers up than `copies`."""
+        try:
+            after = bytes.fromhex(query.after)
+        except ValueError:
+            raise Refused(f"{query.after!r} is no cursor; begin with '', go on with the one that came") from None
+        found = self.inodes.slice(after, query.limit, by_path=True)
+        problems = []
+        for key, inode, index, stored in found.chunks:
+            up = self.servers.up(stored.servers)
+            if len(up) < self.superblock.copies:
+                chunk = self.inodes.chunk(inode, index, stored)
+                problems.append(op.Problem(self.tree.path_of(key), chunk, self.servers.names(up)))
+        return op.Problems(tuple(problems), found.names, found.cursor.hex())
 
     # --- snapshots
     @frozen_snapshot

@@ -58,11 +58,12 @@ class Rebalancer:
         """Plan a scan for copies to move if the servers have changed, or were unequally full for `repair_after`."""
         self.misplaced.tick(now_ns)
         self.refresh(now_ns)
-        if self.balance.is_changed():
+        if self.balance.note_layout():
             self.misplaced.is_due = True
-        if self.balance.has_new_together():
+        if self.balance.note_together():
             self.misplaced.again(now_ns)
-        if self.balance.is_unequal(self._settings.repair_after_ns, now_ns) and self._settings.balance_rate:
+        is_unequal = self.balance.note_inequality(self._settings.repair_after_ns, now_ns)
+        if is_unequal and self._settings.balance_rate:
             self.unequal.is_due = self.unequal.cursor is None
 
     def refresh(self, now_ns: int) -> None:
@@ -156,8 +157,8 @@ class Balance:
         """Return whether a server was being drained at the last `refresh`."""
         return name in self._sites.named and self._sites.named[name].is_leaving
 
-    def is_changed(self) -> bool:
-        """Return whether new moves for zones or drains may have become possible since the last call.
+    def note_layout(self) -> bool:
+        """Remember the servers. Return whether new moves for zones or drains may be possible since the last call.
 
         That is so if a server has come, gone, begun to leave, or got free space again, and there are several zones or
         a leaving server.
@@ -174,8 +175,8 @@ class Balance:
             return False
         return len({server.zone for server in table}) > 1 or any(server.is_leaving for server in table)
 
-    def has_new_together(self) -> bool:
-        """Return whether a chunk was committed with two copies in a zone, and none in another, since the last call."""
+    def note_together(self) -> bool:
+        """Count the commits with two copies in a zone, and none in another. Return whether there are new ones."""
         before = self._together_count
         self._together_count = self._namespace.servers.together_count
         return before != self._together_count
@@ -188,7 +189,7 @@ class Balance:
             return True
         return any(server.is_leaving and load.chunks for server, load in zip(servers.table, servers.loads, strict=True))
 
-    def is_unequal(self, for_ns: int, now_ns: int) -> bool:
+    def note_inequality(self, for_ns: int, now_ns: int) -> bool:
         """Return whether the servers' used shares have differed by `UNEQUAL` or more for `for_ns`.
 
         The time counts from the first call that finds the difference, and begins again when a call finds none.

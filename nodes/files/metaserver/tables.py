@@ -180,9 +180,10 @@ _decode_leaf = decoder(Leaf | LeafWithFacts)
 _decode_chunks = decoder(tuple[StoredChunk, ...])
 
 
-_FOLDER_TAGS = frozenset(kind.__struct_config__.tag for kind in (FolderInode, ReadOnlyFolderInode, FolderWithFacts))
-"""The second byte of a folder's packed record, after the array's length. `load` finds the folders by this byte."""
+_TAG_AT = 1
+"""The offset of the tag in a packed record, after the array's length. So a record's kind is known without decoding."""
 
+_FOLDER_TAGS = frozenset(kind.__struct_config__.tag for kind in (FolderInode, ReadOnlyFolderInode, FolderWithFacts))
 _FACTS_TAG = LeafWithFacts.__struct_config__.tag
 
 
@@ -304,13 +305,14 @@ class Tables:
         """Return the facts of any inode."""
         folder = self.folders.get(inode)
         if folder is None:
-            return self.leaf_and_facts(inode)[1]
+            _, facts = self.leaf_and_facts(inode)
+            return facts
         return self.folder_facts.get(inode) or Facts(folder.mtime_ns)
 
     def id_of(self, inode: int) -> int:
         """Return the lasting id of any inode."""
         packed = self.leaves.get(inode)
-        if packed is None or packed[1] != _FACTS_TAG:
+        if packed is None or packed[_TAG_AT] != _FACTS_TAG:
             return inode
         record: LeafWithFacts = _decode_leaf(packed)
         return record.facts.id or inode
@@ -394,38 +396,35 @@ class Tables:
 
     def keep(self, inode: int) -> None:
         """Give a record without a name an entry in `KEPT`, so that repairs and stored snapshots find the record."""
-        key = key_of(KEPT, pack_parts(inode))
+        self._add_hidden(key_of(KEPT, pack_parts(inode)), inode)
+
+    def let_go(self, inode: int) -> None:
+        """Remove the entry that `keep` has made. The record stays."""
+        self._remove_hidden(key_of(KEPT, pack_parts(inode)))
+
+    def compose(self, inode: int, parts: Iterable[int]) -> None:
+        """Enter the files `parts`, in order, as the parts of the composed file `inode`."""
+        for index, part in enumerate(parts):
+            self._add_hidden(key_of(PARTS | inode, index.to_bytes(4, "big")), part)
+
+    def take_apart(self, inode: int) -> list[int]:
+        """Remove the entries of a composed file's parts, and return the inodes of the parts."""
+        parts = self.parts_of(inode)
+        for key in list(self._part_keys(inode)):
+            self._remove_hidden(key)
+        return parts
+
+    def _add_hidden(self, key: bytes, inode: int) -> None:
+        """Add an entry that is in no folder."""
         if self._frozen is not None:
             self._keep_entry(key)
         self._weight += _weight_of(key, inode)
         self.entries[key] = inode
 
-    def let_go(self, inode: int) -> None:
-        """Remove the entry that `keep` has made. The record stays."""
-        key = key_of(KEPT, pack_parts(inode))
+    def _remove_hidden(self, key: bytes) -> None:
         if self._frozen is not None:
             self._keep_entry(key)
         self._weight -= _weight_of(key, self.entries.pop(key))
-
-    def compose(self, inode: int, parts: Iterable[int]) -> None:
-        """Enter the files `parts`, in order, as the parts of the composed file `inode`."""
-        for index, part in enumerate(parts):
-            key = key_of(PARTS | inode, index.to_bytes(4, "big"))
-            if self._frozen is not None:
-                self._keep_entry(key)
-            self._weight += _weight_of(key, part)
-            self.entries[key] = part
-
-    def take_apart(self, inode: int) -> list[int]:
-        """Remove the entries of a composed file's parts, and return the inodes of the parts."""
-        parts = []
-        for key in list(self._part_keys(inode)):
-            if self._frozen is not None:
-                self._keep_entry(key)
-            part = self.entries.pop(key)
-            self._weight -= _weight_of(key, part)
-            parts.append(part)
-        return parts
 
     def set_leaf(self, inode: int, record: FileInode | SymlinkInode, facts: Facts | None = None) -> None:
         """Store the record of a file or link, new or changed. Without `facts`, the inode keeps those that it has."""
@@ -433,7 +432,7 @@ class Tables:
             self._keep_record(inode)
         if inode in self.leaves:
             self._weight -= _weight_of(self.leaves[inode], inode)
-            if facts is None and self.leaves[inode][1] == _FACTS_TAG:
+            if facts is None and self.leaves[inode][_TAG_AT] == _FACTS_TAG:
                 facts = self.facts(inode)
         packed = encode(record if facts is None else LeafWithFacts(record, facts))
         self._weight += _weight_of(packed, inode)
@@ -564,7 +563,7 @@ class Tables:
             entries.update(zip(block.keys, block.inodes, strict=True))
             self.leaves.update(zip(block.inodes, block.records, strict=True))
         self.entries = SortedDict(entries)
-        for inode in [inode for inode, record in self.leaves.items() if record[1] in _FOLDER_TAGS]:
+        for inode in [inode for inode, record in self.leaves.items() if record[_TAG_AT] in _FOLDER_TAGS]:
             record = decode_record(self.leaves.pop(inode))
             if isinstance(record, FolderWithFacts):
                 self.folder_facts[inode] = record.facts
@@ -583,7 +582,7 @@ class Tables:
         for inode in self.folders.keys() & places.keys():
             parent = self.folders[inode].parent
             self.subfolders[parent] = self.subfolders.get(parent, 0) + 1
-        with_facts = [inode for inode, packed in self.leaves.items() if packed[1] == _FACTS_TAG and inode in places]
+        with_facts = [each for each, packed in self.leaves.items() if packed[_TAG_AT] == _FACTS_TAG and each in places]
         keys = [places.pop(inode) for inode in with_facts]  # all at once, since an inode may be another file's id
         places.update(zip(map(self.id_of, with_facts), keys, strict=True))
         self.places = places

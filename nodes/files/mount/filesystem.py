@@ -107,8 +107,10 @@ class MountedFiles:
     def version_of(self, seen: Seen) -> OpenFile | None:
         """Return the open file that stands for the file in an answer, if there is one."""
         stat = seen.found.stat
-        for file in reversed(self.versions(seen.found.era, stat.id)) if stat is not None else ():
-            if stat is not None and (file.leads_to(stat) or file.is_newer_than(seen)):
+        if stat is None:
+            return None
+        for file in reversed(self.versions(seen.found.era, stat.id)):
+            if file.leads_to(stat) or file.is_newer_than(seen):
                 return file
         return None
 
@@ -162,8 +164,9 @@ class MountedFiles:
         retry = self._retries.get(thread)
         only_appends = flags & os.O_ACCMODE == os.O_WRONLY and flags & os.O_APPEND
         needs_content = not (flags & os.O_TRUNC or only_appends)
+        lock = self.lock_of(node.id) if node.file is None else node.file.lock
         try:
-            async with self.lock_of(node.id) if node.file is None else node.file.lock:
+            async with lock:
                 file = await self._choose(node, needs_content=needs_content, is_retry=retry is not None)
                 descriptor = Descriptor(node, file, thread, flags)
                 self._attach(descriptor)
@@ -458,9 +461,10 @@ class MountedFiles:
         """Return up to `size` bytes from `offset` on. A read that reaches the end looks for appends."""
         descriptor = self.descriptors[handle]
         file = descriptor.file
+        reaches_end = offset + size > file.size and file.change is None
         if offset >= file.size and file.change is None:
             await self.catch_up(file)
-        elif (offset + size > file.size and file.change is None) or time.monotonic() - file.checked_s > CHECK_S:
+        elif reaches_end or time.monotonic() - file.checked_s > CHECK_S:
             with suppress(OSError):  # the bytes may be at hand, and a restore is noted all the same
                 await self.catch_up(file)
         return await self._read(descriptor, offset, size)
@@ -563,14 +567,12 @@ class MountedFiles:
 
     async def _store_appends(self, file: OpenFile) -> None:
         """Store what descriptors with `O_APPEND` have written, in whole writes. A failure goes to those descriptors."""
-        for _ in range(PIECES_MAX):
+        for waits in range(PIECES_MAX + 1):
             async with file.lock:
-                if time.monotonic() >= file.write_ends_s:
+                if time.monotonic() >= file.write_ends_s or waits == PIECES_MAX:
                     await self._store_if_appended(file)
                     return
             await asyncio.sleep(PIECE_GAP_S)
-        async with file.lock:
-            await self._store_if_appended(file)
 
     async def _store_if_appended(self, file: OpenFile) -> None:
         writers = [each for each in file.descriptors if each.has_changes]

@@ -134,11 +134,13 @@ class MountLocks:
             if self._is_local:
                 self._note(descriptor, lock)
                 return
-            errors = [await self._files.store_or_discard(file) for file in self._changed_under(descriptor, lock)]
+            first_error = None
+            for file in self._changed_under(descriptor, lock):
+                error = await self._files.store_or_discard(file)
+                first_error = first_error or error
             await self._request(descriptor, lock)
-        for error in errors:
-            if error is not None:
-                raise error
+        if first_error is not None:
+            raise first_error
 
     def _changed_under(self, descriptor: Descriptor, lock: FileLock) -> list[OpenFile]:
         """Return the versions that must be stored before `lock` replaces what its owner holds."""
@@ -146,8 +148,8 @@ class MountLocks:
         is_exclusive = any(each.kind == "exclusive" for each in self._held.replaced_by(lasting_id, lock))
         holders = [each for each, owners in self._holders.items() if _whole(lock) in owners]
         same_file = [each for each in (descriptor, *holders) if each.file.stat.id == lasting_id]
-        changed = [each.file for each in same_file if each.file.change and (is_exclusive or each.has_changes)]
-        return list(dict.fromkeys(changed))
+        writers = [each for each in same_file if is_exclusive or each.has_changes]
+        return list({each.file: None for each in writers if each.file.change})
 
     async def _request(self, descriptor: Descriptor, lock: FileLock) -> LockState:
         """Ask the metadata server to set a lock, and note the outcome."""

@@ -220,7 +220,8 @@ class MountedNames:
                     raise
             else:
                 self._files.unname(self._files.versions(self._remote.era, removed.id))
-            self._files.unname([] if new is None else [new])
+            if new is not None:
+                self._files.unname([new])
 
     async def rename(self, folder: Node, name: str, to_folder: Node, to_name: str, *, may_replace: bool = True) -> None:
         """Rename as rename(2) does. What was written is stored first, so that no overwritten content gets the name."""
@@ -232,9 +233,7 @@ class MountedNames:
             raise refusal(errno.EEXIST, to_name)
         if place == to:
             return
-        written = [file for file in self._files.all_open() if (file.change or file.reservation) and not file.is_gone]
-        moving_id = self._nodes.id_at(place)
-        moving = [file for file in written if any(node.id == moving_id for node in file.node.way_up())]
+        moving = self._written_at_or_below(place)
         async with locked([*moving, *self._open_at(to)]):
             for file in moving:
                 await self._files.store_now(file)
@@ -242,11 +241,18 @@ class MountedNames:
             moved = await self._remote.change(folder, change, Moved)
             era = self._remote.era
             self._files.unname(self._files.versions(era, moved.replaced))
-            self._files.unname([self._files.new_files[to]] if to in self._files.new_files else [])
+            if to in self._files.new_files:
+                self._files.unname([self._files.new_files[to]])
             versions = self._files.versions(era, moved.stat.id)
             for node in [self._nodes.latest(era, moved.stat.id), *(file.node for file in versions)]:
                 if node is not None and node.place == place:  # of any other node the kernel has another name
                     self._nodes.move(node, to_folder, to_name)
+
+    def _written_at_or_below(self, place: Place) -> list[OpenFile]:
+        """Return the open files with something to store that have a name, or are in the folder with that name."""
+        top = self._nodes.id_at(place)
+        written = [file for file in self._files.all_open() if file.change or file.reservation]
+        return [file for file in written if not file.is_gone and file.node.is_within(top)]
 
     def _open_at(self, place: Place) -> list[OpenFile]:
         return self._files.versions(self._remote.era, self._nodes.id_at(place))

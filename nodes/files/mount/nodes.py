@@ -73,6 +73,10 @@ class Node:
         """The last known name. The root has none."""
         return None if self.parent is None else Place(self.parent.id, self.name)
 
+    def is_within(self, lasting_id: int) -> bool:
+        """Return whether this node, or a folder above it, has an id."""
+        return any(node.id == lasting_id for node in self.way_up())
+
     def way_up(self) -> Iterator[Node]:
         """Yield this node and the folders above it."""
         node: Node | None = self

@@ -19,8 +19,7 @@ from typing import NamedTuple
 from zactor.errors import Failure, Forbidden, OutcomeUnknown, ZactorError
 from zactor.replication.client import GIVE_UP_S, RETRIED
 
-from ..clients.by_id import IdClient
-from ..clients.client import FilesClient
+from ..clients.client import FilesClient, IdClient
 from ..clients.metadata import OutcomeT
 from ..clients.os_errors import errno_of
 from ..clients.upload import Progress

@@ -214,7 +214,7 @@ def test_a_snapshot_has_the_parts_that_there_were_at_its_call(machine: Machine) 
     change_amid_a_snapshot(machine)
 
 
-@pytest.mark.parametrize("function", ["compose", "take_apart"])
+@pytest.mark.parametrize("function", ["_add_hidden", "_remove_hidden"])
 def test_a_snapshot_that_misses_a_change_of_parts_is_found(machine: Machine, function: str) -> None:
     with mistaken(Tables, function, "self._frozen is not None", "False"), pytest.raises((AssertionError, Corrupt)):
         change_amid_a_snapshot(machine)

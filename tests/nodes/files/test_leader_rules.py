@@ -133,7 +133,7 @@ def test_servers_are_evened_out_after_an_unbroken_time_and_much_later_after_a_va
 
     def is_unequal(now_ns: int, **coming: int) -> bool:
         balance.refresh(BOTH, coming, now_ns)
-        return balance.is_unequal(10, now_ns)
+        return balance.note_inequality(10, now_ns)
 
     assert not any([is_unequal(0), is_unequal(9), is_unequal(10, empty=150_000), is_unequal(11), is_unequal(20)])
     assert is_unequal(21)

@@ -29,7 +29,7 @@ from nodes.files.messages import (
     TooMany,
     inode_of,
 )
-from nodes.files.metaserver import folder_snapshots, queries, sharing, snapshots
+from nodes.files.metaserver import folder_snapshots, sharing, snapshots
 from nodes.files.metaserver.merging import choose_run
 from nodes.files.metaserver.tables import pack_parts
 from tests.nodes.files.machine import MIB, Machine
@@ -508,7 +508,7 @@ async def _all(items: AsyncIterator[Any]) -> list[Any]:
 
 
 def test_du_and_df_count_shared_content_once(machine, monkeypatch) -> None:
-    monkeypatch.setattr(queries, "PAGE_SIZE_MAX", 2)
+    monkeypatch.setattr("nodes.files.metaserver.namespace.PAGE_SIZE_MAX", 2)
     for path, size in (("/d/one/a", 100), ("/d/one/own", 7), ("/d/one/own2", 1)):
         machine.put(path, size, below="/")
     machine.all(*(op.CopyFile("/d/one/a", path, below="/") for path in ("/d/one/z", "/d/two/a")))

@@ -22,7 +22,7 @@ from nodes.files.messages import (
     StaleVersion,
     TooMany,
 )
-from nodes.files.metaserver import folder_snapshots, queries, sharing, snapshots
+from nodes.files.metaserver import folder_snapshots, sharing, snapshots
 from tests.nodes.files.machine import MIB, Machine, restored
 from tests.nodes.files.test_sharing import SharingMachine
 from zactor.errors import Refused
@@ -431,7 +431,7 @@ def test_a_problem_of_shared_content_is_named_by_each_file_that_has_it(machine) 
 
 
 def test_a_page_of_shares_ends_at_the_most_names_or_the_most_parts(machine, monkeypatch) -> None:
-    monkeypatch.setattr(queries, "PAGE_SIZE_MAX", 3)
+    monkeypatch.setattr("nodes.files.metaserver.namespace.PAGE_SIZE_MAX", 3)
     log_of(machine, 3)
     for name in "mnop":
         machine.put(f"/{name}", 1)

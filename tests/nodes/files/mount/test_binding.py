@@ -30,6 +30,7 @@ pytestmark = pytest.mark.linux
 ROOT = 1
 USER = 1_000
 GROUP = 100
+FATTR_ATIME = 1 << 4
 
 
 class Device:
@@ -153,7 +154,7 @@ async def test_a_time_may_be_left_out_or_be_now_or_be_beyond_what_is_stored(m):
     device = Device(m.a, m.said)
     node = (await device.look_up(b"f")).node
 
-    await device.set(node, protocol.FATTR_ATIME)
+    await device.set(node, FATTR_ATIME)
     assert (await m.files.stat("/f")).mtime_ns == 5
     await device.set(node, protocol.FATTR_MTIME | protocol.FATTR_MTIME_NOW)
     assert (await m.files.stat("/f")).mtime_ns > 10**18
