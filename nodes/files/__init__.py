@@ -72,7 +72,7 @@ KINDS: dict[str, type[Actor]] = {
     "files.workload": FilesWorkload,
 }
 MACHINES = {"files.namespace": "nodes.files.metaserver.namespace:Namespace"}
-MODELS = {"files.names": "nodes.files.model:FolderModel"}
+MODELS = {"files.names": "nodes.files.clients.trial_model:FolderModel"}
 INVARIANTS = {
     "files.is_sound": "nodes.files.invariants:IsSound",
     "files.keeps_copies": "nodes.files.invariants:KeepsCopies",

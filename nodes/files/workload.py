@@ -2,8 +2,8 @@
 
 A judge must know which put each read has seen. So every put has a unique size, and the content follows from the size
 (`content_of`). A size then names the version, also in a listing, and bytes that do not match their size are damage that
-the file system has missed. Each answer also has the file's id (`model.py`). Each user also has private files, where
-every change must succeed exactly once.
+the file system has missed. Each answer also has the file's id (`clients/trial_model.py`). Each user also has private
+files, where every change must succeed exactly once.
 """
 
 from __future__ import annotations

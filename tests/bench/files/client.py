@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 
 from nodes.files.clients.client import FilesClient
-from nodes.files.clients.gathering import GatheringClient
+from nodes.files.clients.connect import GatheringClient
 from nodes.files.operations import Create, Denied, Operation, Outcome, Remove
 from tests.bench.files.content import PIECE_BYTES, SMALL, Check, Source
 from tests.bench.worker import Case, serve

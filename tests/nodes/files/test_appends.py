@@ -8,7 +8,7 @@ import pytest
 
 from nodes.files import operations as op
 from nodes.files.clients.client import FilesClient
-from nodes.files.clients.gathering import GatheringClient
+from nodes.files.clients.connect import GatheringClient
 from nodes.files.invariants import is_whole
 from nodes.files.messages import SMALL_SIZE_MAX, IsAFolder, NoRoom, NotUpgraded
 from nodes.files.metaserver import merging

@@ -12,7 +12,7 @@ from nodes.files import operations as op
 from nodes.files.chunks import content_crc
 from nodes.files.clients import cli_transfers, fsck, trees
 from nodes.files.clients.client import FilesClient
-from nodes.files.clients.gathering import GatheringClient
+from nodes.files.clients.connect import GatheringClient
 from nodes.files.clients.metadata import UPGRADE_ASK_AGAIN_NS, UPGRADE_WAIT_S
 from nodes.files.messages import (
     SMALL_SIZE_MAX,
