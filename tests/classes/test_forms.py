@@ -22,8 +22,9 @@ import tenacity
 import zactor
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Failure, Message, Stream, on
-from zactor.actor import describe
+from zactor.actor import NodeConfig, describe
 from zactor.testing import Stage
+from zactor.topology.idle_settings import idle_settings
 
 
 class Quote(Message[int]):
@@ -159,6 +160,7 @@ def test_a_form_works_or_is_refused(virtual: Stage, define: Callable[[Form], Any
         with pytest.warns(UserWarning, match=rf"form\.py:\d+: .*{re.escape(text)}"):
             kind = define(form)
         assert answers(virtual, kind, form) == [int(value)] * 2
+        assert text in "".join(idle_settings(kind, NodeConfig("node", {}, {}, {})))
     elif sort == "fails":
         kind = define(form)
         raised = ""

@@ -18,11 +18,11 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar, overload
 import msgspec
 
 from zactor.classes import constructors
-from zactor.classes.callables import is_async, is_marked, never_runs, place_of
+from zactor.classes.callables import is_async, is_marked, never_runs, place_of, warn_of_class
 from zactor.classes.method_messages import MessageMethod, has_keywords, spreading
 from zactor.classes.methods import ClassMethod, classes_of, members_of
 from zactor.context import Later
-from zactor.errors import Failure, warn_user
+from zactor.errors import Failure
 from zactor.message import Message, bulk_fields, check_sendable, decoder, is_stream, item_type
 from zactor.units import TimeSpan, to_ns
 from zactor.values.hints import type_hints, written_annotations
@@ -283,7 +283,7 @@ def read_handlers(kind: type) -> tuple[dict[type, Handler], frozenset[str]]:
             try:
                 handlers[message] = _read_override(method, handlers[message])
             except _NoOverride as because:
-                warn_user(str(because))
+                warn_of_class(kind, str(because))
                 continue
             handlers[message].function = read.setdefault(method, handlers[message].function)
             break

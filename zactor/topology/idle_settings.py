@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zactor.actor import Actor, NodeConfig, describe
+from zactor.classes.callables import WARNINGS_BY_CLASS
 from zactor.kernel.runtime import HOOK_NAMES, class_of
 
 _POOL = "thread_pool_size"
@@ -13,6 +14,7 @@ _POOL = "thread_pool_size"
 def idle_settings(kind: type[Actor], node: NodeConfig) -> Iterator[str]:
     """Yield a sentence for each setting, link or hook of a node that has no effect."""
     about = describe(kind)
+    yield from sorted(WARNINGS_BY_CLASS.get(kind, ()))
     is_durable = kind._durability is not None
     size = node.settings.get(_POOL, getattr(kind, _POOL, None))
     if size is not None and (not isinstance(size, int) or size < 0):
