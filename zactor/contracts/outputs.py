@@ -20,6 +20,7 @@ from zactor.values.secret import BLANK, hidden, holds_secret, is_secret
 from zactor.values.shapes import (
     arms_of,
     class_of,
+    is_array_like,
     is_model,
     is_struct,
     item_types,
@@ -109,14 +110,10 @@ def form_of(annotation: Any) -> Literal["plain", "fields", "other"]:
     if holds_secret(annotation):
         return "other"
     kind = resolved(annotation)
-    if _is_array(class_of(kind)) and tag_of(class_of(kind)) is None:
+    if is_array_like(class_of(kind)) and tag_of(class_of(kind)) is None:
         parts = (part for field in types_of(kind).values() for part in types_in(field))
         return "fields" if all(map(_travels_as_rendered, parts)) else "other"
     return "plain" if all(map(_travels_as_rendered, types_in(kind))) else "other"
-
-
-def _is_array(own: Any) -> bool:
-    return isinstance(own, type) and issubclass(own, msgspec.Struct) and bool(own.__struct_config__.array_like)
 
 
 def _travels_as_rendered(kind: Any) -> bool:

@@ -66,7 +66,7 @@ STORED_NAMES = {
         "arguments arrivals awaiting backlog callers calls checking debugging driver effects ending"
         " execution handlers history limits=capacity messages outputs plain_agents queries recorded_state"
         " result_types retrying rewriting run_events run_loop run_state run_values run_view stored_runs"
-        " surroundings turns waiting_answers workflow",
+        " surroundings turns useless_locks waiting_answers workflow",
     ),
     **_rows(
         "zactor.workflows.agents",
@@ -399,7 +399,7 @@ MOVED = {
     **_rows(
         "zactor.upgrades",
         "zactor.stateful.checks",
-        "entity_folders entity_shapes kept_messages run_files"
+        "entity_folders entity_shapes kept_messages orphaned_entities renamed_attributes rewriting run_files"
         " run_folders runs_verdict stored_entities stored_state trial unfinished_steps waiting_runs",
     ),
     **_rows("zactor.view", "zactor.stateful.workflows.viewer", "run_details run_list run_reader"),

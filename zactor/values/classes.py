@@ -16,6 +16,7 @@ import copy
 import dataclasses
 import datetime
 import decimal
+import enum
 import functools
 import importlib
 import inspect
@@ -24,7 +25,7 @@ import uuid
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import PurePath
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -116,6 +117,11 @@ def field_names(kind: Any) -> tuple[str, ...] | None:
     if is_struct(kind):
         return tuple(name for name, _ in names_of(kind))
     return tuple(kind._fields) if is_row(kind) else None
+
+
+def has_shape(kind: Any) -> bool:
+    """Return whether a type is an enum or a class with fields, whose changes concern stored values."""
+    return isinstance(kind, enum.EnumType) or (isinstance(kind, type) and field_names(cast("Any", kind)) is not None)
 
 
 def fields_in(value: Any) -> dict[str, Any]:

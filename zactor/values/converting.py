@@ -36,6 +36,7 @@ from zactor.values.shapes import (
     cached_by_type,
     class_of,
     hints_of,
+    is_array_like,
     is_model,
     is_row,
     is_struct,
@@ -164,7 +165,7 @@ class Converter:
     def _object(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         kind = resolved(annotation)
         own = class_of(kind)
-        if self.is_written and isinstance(plain, list) and _is_array_like(own):
+        if self.is_written and isinstance(plain, list) and is_array_like(own):
             return self._by_msgspec(annotation, plain, path)
         if not isinstance(plain, dict):
             plain = self._checked(dict, kind, floats(plain), path)
@@ -521,10 +522,6 @@ def _by_wire_names(own: Any, plain: dict[Any, Any]) -> dict[Any, Any]:
 
 def _item_types(kind: Any, count: int) -> tuple[Any, ...]:
     return tuple(types_of(kind).values()) if is_row(class_of(kind)) else item_types(kind, count)
-
-
-def _is_array_like(own: Any) -> bool:
-    return hasattr(own, "__struct_config__") and bool(own.__struct_config__.array_like)
 
 
 def _was_checked(annotation: Any) -> bool:

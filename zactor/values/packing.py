@@ -31,7 +31,7 @@ from msgspec.msgpack import Ext
 from zactor.units import Duration, Nanoseconds
 from zactor.values import arrays, models, stored
 from zactor.values.array_pieces import ArrayPiece
-from zactor.values.classes import attributes_in, field_names, is_shipped, may_change_when_made, without_imports
+from zactor.values.classes import attributes_in, has_shape, is_shipped, may_change_when_made, without_imports
 from zactor.values.comparing import COLLECTIONS, fits, same
 from zactor.values.nested_arrays import current_piece
 from zactor.values.origins import module_for_receiver
@@ -56,6 +56,7 @@ from zactor.values.shapes import (
     arms_of,
     class_of,
     hints_of,
+    is_array_like,
     is_model,
     is_optional_array,
     is_row,
@@ -228,7 +229,9 @@ class _PackBuilder:
         by_class = {dict if is_typed_dict(own) else own: pack for own, pack in arms}
         if Any in by_class:
             return by_class[Any]
-        by_class |= {each: pack for own, pack in arms if concrete(own) not in (None, dict) for each in COLLECTIONS}
+        for own, pack in arms:
+            if concrete(own) not in (None, dict):  # a tuple may stand for a list, and so on
+                by_class |= dict.fromkeys(COLLECTIONS, pack)
         if is_optional_array(kind):
             return next(pack for own, pack in arms if own is not type(None))
         classes = [(own, pack) for own, pack in by_class.items() if isinstance(own, type)]
@@ -288,7 +291,7 @@ class _PackBuilder:
         found = []
         for name, type_ in types_of(kind).items():
             is_variable = isinstance(hints.get(name), typing.TypeVar)
-            is_open = is_variable and not any(map(_is_enum_or_has_fields, types_in(type_)))
+            is_open = is_variable and not any(has_shape(class_of(each)) for each in types_in(type_))
             if (pack := self._of(Any if is_open else type_)) is not None:
                 found.append((name, pack))
         return found
@@ -365,15 +368,10 @@ def _changes(kind: type, fields: list[tuple[str, Pack]], get: Any) -> dict[str, 
     return changes
 
 
-def _is_enum_or_has_fields(kind: Any) -> bool:
-    own = class_of(kind)
-    return isinstance(own, type) and (field_names(own) is not None or issubclass(own, enum.Enum))
-
-
 def _is_map(kind: Any) -> bool:
     """Return whether the objects of a class are encoded as maps of their fields."""
     own = class_of(kind)
-    return is_model(own) or (is_struct(own) and not getattr(getattr(own, "__struct_config__", None), "array_like", 0))
+    return is_model(own) or (is_struct(own) and not is_array_like(own))
 
 
 def _is_path(kind: Any) -> bool:

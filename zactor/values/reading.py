@@ -24,6 +24,7 @@ from msgspec import Raw, ValidationError
 from zactor.values import arrays, classes, models, stored
 from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
 from zactor.values.comparing import fits
+from zactor.values.fields import tag_of
 from zactor.values.plain import Decode, decode_any, extension, simple_of, unchanged
 from zactor.values.secret import is_secret
 from zactor.values.shapes import (
@@ -31,6 +32,7 @@ from zactor.values.shapes import (
     arms_of,
     cached_by_type,
     class_of,
+    is_array_like,
     is_model,
     is_row,
     is_struct,
@@ -256,12 +258,14 @@ class ValueReader:
     def _with_fields(self, kind: Any, body: bytes | Raw, problem: ValidationError) -> Any:
         own = class_of(kind)
         types = types_of(kind)
-        config: Any = getattr(own, "__struct_config__", None)
-        tag = [] if config is None or config.tag is None else [config.tag_field]
-        keys = dict(names_of(own)) or {name: name for name in types}
-        is_array = is_row(own) or (config is not None and config.array_like)
-        parts = dict(zip([*tag, *keys.values()], _items(body), strict=False)) if is_array else _by_name(body)
-        if tag and config.tag_field in parts and msgspec.msgpack.decode(parts[config.tag_field]) != config.tag:
+        keys = dict(names_of(own)) or {name: name for name in types}  # the names on the wire, by attribute
+        tag = tag_of(own)
+        if is_row(own) or is_array_like(own):
+            order = keys.values() if tag is None else (tag.field, *keys.values())
+            parts = dict(zip(order, _items(body), strict=False))
+        else:
+            parts = _by_name(body)
+        if tag is not None and tag.field in parts and msgspec.msgpack.decode(parts[tag.field]) != tag.value:
             raise problem
         fields = {name: self.part(types[name], parts[key]) for name, key in keys.items() if key in parts}
         return classes.made_as_by_msgspec(own, fields) if dataclasses.is_dataclass(own) else own(**fields)

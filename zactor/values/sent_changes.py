@@ -17,12 +17,12 @@ import msgspec
 
 from zactor.values import models
 from zactor.values.changes import Migration, Shape, ShapeMismatch, Shapes, are_current
-from zactor.values.classes import class_named, field_names, generic_of, is_shipped
+from zactor.values.classes import class_named, generic_of, has_shape, is_shipped
 from zactor.values.comparing import fits
+from zactor.values.fields import tag_of
 from zactor.values.plain import PLAIN, UNDECODABLE, encoded, extension, unchanged
 from zactor.values.reading import OBJECTS, concrete, reader_of
 from zactor.values.shapes import (
-    Ref,
     arms_of,
     class_of,
     is_model,
@@ -42,7 +42,7 @@ from zactor.values.stored import StoredObject, class_for, loads
 def classes_in_type(annotation: Any) -> frozenset[type]:
     """Return the user's enums and classes with fields that a type contains, at any depth."""
     found = (class_of(each) for each in types_in(annotation))
-    return frozenset(generic_of(each) for each in found if _has_shape(each) and not is_shipped(each))
+    return frozenset(generic_of(each) for each in found if has_shape(each) and not is_shipped(each))
 
 
 def read_changed(annotation: Any, body: bytes, shapes: Shapes, migration: Migration) -> Any:
@@ -107,7 +107,7 @@ class _ChangedReader:
             return self._of_union(arms, plain, old_type, is_dump=is_dump)
         if plain is None and own is not type(None) and not (isinstance(own, type) and issubclass(own, enum.Enum)):
             raise _OtherType("is None")
-        if _has_shape(own) and not is_shipped(own):
+        if has_shape(own) and not is_shipped(own):
             return self._object(kind, plain, is_dump=is_dump)
         if is_typed_dict(own) and isinstance(plain, dict):
             types = types_of(kind)
@@ -144,12 +144,11 @@ class _ChangedReader:
 
     def _suits(self, kind: Any, plain: Any) -> bool:
         """Return whether a part may be an object of `kind`, judged by its tag and by the names of its fields."""
-        if not _has_shape(kind) or issubclass(kind, enum.Enum) or generic_of(kind) not in self._old_names:
+        if not has_shape(kind) or issubclass(kind, enum.Enum) or generic_of(kind) not in self._old_names:
             return True
-        config = getattr(kind, "__struct_config__", None)
-        if config is not None and config.tag is not None:
-            tag = plain.get(config.tag_field) if isinstance(plain, dict) else next(iter(plain or ()), None)
-            return bool(tag == config.tag)
+        if (tag := tag_of(kind)) is not None:
+            found = plain.get(tag.field) if isinstance(plain, dict) else next(iter(plain or ()), None)
+            return bool(found == tag.value)
         if not (is_model(kind) and isinstance(plain, dict)):
             return True
         old = self._shapes[self._old_names[generic_of(kind)]]
@@ -202,9 +201,7 @@ class _ChangedReader:
         if not isinstance(plain, dict):
             raise _OtherType(f"is no {kind.__name__}")
         aliases = {field.serialization_alias: name for name, field in getattr(kind, "model_fields", {}).items()}
-        named: dict[Any, Any] = {
-            key if key in old.fields else aliases.get(key, key): item for key, item in plain.items()
-        }
+        named = _by_old_names(plain, aliases, old)
         return {name: item for name, item in named.items() if name in old.fields or old.sort == "open model"}
 
     def _note_lost_class(self) -> None:
@@ -217,30 +214,24 @@ class _ChangedReader:
             self.lost_class = str(problem)
 
 
-def _has_shape(kind: Any) -> bool:
-    if not isinstance(kind, type) or kind is Ref:
-        return False
-    own: Any = kind
-    return issubclass(own, enum.Enum) or field_names(own) is not None
-
-
 def _fields_of_struct(kind: Any, plain: Any, old: Shape) -> dict[str, Any]:
     """Return the fields of a struct, a dataclass or a named tuple by their old names."""
-    config = getattr(kind, "__struct_config__", None)
-    has_tag = config is not None and config.tag is not None
+    tag = tag_of(kind)
     if isinstance(plain, list | tuple):
-        return dict(zip(old.fields, plain[1:] if has_tag else plain, strict=False))
+        return dict(zip(old.fields, plain if tag is None else plain[1:], strict=False))
     if not isinstance(plain, dict):
         raise _OtherType(f"is no {kind.__name__}")
-    attributes = {sent: name for name, sent in names_of(kind)}
-    named: dict[Any, Any] = {
-        key if key in old.fields else attributes.get(key, key): item for key, item in plain.items()
-    }
-    if config is not None and has_tag:
-        named.pop(config.tag_field, None)
+    named = _by_old_names(plain, {sent: name for name, sent in names_of(kind)}, old)
+    if tag is not None:
+        named.pop(tag.field, None)
     if unknown := named.keys() - old.fields.keys():  # msgspec's `rename` gave the field another name on the wire
         raise ShapeMismatch(f"{kind.__name__}.{min(unknown)} is stored: keep that field while it is stored")
     return named
+
+
+def _by_old_names(plain: dict[Any, Any], attributes: dict[Any, str], old: Shape) -> dict[Any, Any]:
+    """Return a map with attributes in place of their names on the wire. A key that is an old field stays."""
+    return {key if key in old.fields else attributes.get(key, key): item for key, item in plain.items()}
 
 
 def _member_value(old: Shape, plain: Any) -> Any:

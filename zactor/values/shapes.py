@@ -170,6 +170,11 @@ def is_struct(kind: Any) -> bool:
     return isinstance(kind, type) and (issubclass(kind, msgspec.Struct) or dataclasses.is_dataclass(kind))
 
 
+def is_array_like(kind: Any) -> bool:
+    """Return whether a type is a struct that travels as an array of its fields, as a message does."""
+    return isinstance(kind, type) and issubclass(kind, msgspec.Struct) and kind.__struct_config__.array_like
+
+
 def is_array_type(kind: Any) -> bool:
     """Return whether a type is `numpy.ndarray`, also as `NDArray[float32]`. This does not import numpy."""
     ndarray = getattr(sys.modules.get("numpy"), "ndarray", None)

@@ -11,7 +11,7 @@ import pytest
 
 from zactor import Actor, Message, on
 from zactor.plugins import registry
-from zactor.stateful.checks import outboxes
+from zactor.stateful.checks import kept_messages
 from zactor.stateful.checks.stored_state import objection
 from zactor.stateful.durable.kept_values import KeptValue
 from zactor.stateful.durable.messages import GetCopy, KeptPage, RemoveTimers
@@ -120,12 +120,12 @@ def test_a_return_is_refused_for_a_timer_without_a_handler(virtual) -> None:
 @pytest.mark.parametrize(("counts", "waiting"), [([3, 1, 0], []), ([3, 2], ["audit"])])
 def test_a_handler_stays_until_its_messages_have_left_the_outboxes(counts, waiting, monkeypatch) -> None:
     clock = iter(range(1000))
-    monkeypatch.setattr(outboxes, "time", SimpleNamespace(monotonic=lambda: next(clock)))
-    monkeypatch.setattr(outboxes, "PAUSE_S", 0)
+    monkeypatch.setattr(kept_messages, "time", SimpleNamespace(monotonic=lambda: next(clock)))
+    monkeypatch.setattr(kept_messages, "PAUSE_S", 0)
 
     async def ask(_address, message):
         count = (counts.pop(0) if counts[1:] else counts[0]) if message.marks else 0
         values = [KeptValue("audit#3", "~1", "shop.Noted#1~1", b"")] * count
         return KeptPage({"~1": b""}, [*values, KeptValue("audit", "~1", "shop.Sum#1~1", b"")], None)
 
-    assert list(asyncio.run(outboxes.wait_for(ask, {"orders": False}, {"audit": {"shop.Noted"}}, 100))) == waiting
+    assert list(asyncio.run(kept_messages.wait_for(ask, {"orders": False}, {"audit": {"shop.Noted"}}, 100))) == waiting

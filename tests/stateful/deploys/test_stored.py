@@ -18,7 +18,7 @@ from tests.support.user_modules import forgotten_afterwards
 from zactor.errors import ConnectionLost
 from zactor.home.folders import Home
 from zactor.launchers.state.files import states_in
-from zactor.stateful.checks import kept_messages, outboxes, returns
+from zactor.stateful.checks import kept_messages, returns
 from zactor.stateful.checks.returns import try_return
 from zactor.stateful.checks.saves import try_save
 from zactor.stateful.durable.kept_values import FAILURE, KeptValue
@@ -36,7 +36,7 @@ def noted(receiver: str) -> KeptValue:
 
 @virtual
 async def test_the_outboxes_of_each_shard_and_page_count_and_a_silent_sender_holds_up_nothing(monkeypatch) -> None:
-    monkeypatch.setattr(outboxes, "time", SimpleNamespace(monotonic=now_s))
+    monkeypatch.setattr(kept_messages, "time", SimpleNamespace(monotonic=now_s))
 
     async def ask(address: str, message: Any) -> Any:
         if address == "silent":
@@ -46,7 +46,7 @@ async def test_the_outboxes_of_each_shard_and_page_count_and_a_silent_sender_hol
         receivers = ("audit/1", "audit:key") if message.start else ("audit", "auditor", "")
         return KeptPage({"~1": b""}, list(map(noted, receivers)), None if message.start else b"more")
 
-    waiting = await outboxes.wait_for(ask, {"silent": False, "orders": True}, LOST, 0)
+    waiting = await kept_messages.wait_for(ask, {"silent": False, "orders": True}, LOST, 0)
 
     assert list(waiting) == ["audit"]
     assert "orders still keeps 6 messages" in waiting["audit"]
@@ -59,12 +59,12 @@ async def test_the_outboxes_of_each_shard_and_page_count_and_a_silent_sender_hol
 async def test_outboxes_are_awaited_while_they_shrink_and_within_the_timeout(
     monkeypatch: pytest.MonkeyPatch, pace_s: int, timeout_s: int, waited_s: int, is_left: bool
 ) -> None:
-    monkeypatch.setattr(outboxes, "time", SimpleNamespace(monotonic=now_s))
+    monkeypatch.setattr(kept_messages, "time", SimpleNamespace(monotonic=now_s))
 
     async def ask(_address: str, _message: Any) -> KeptPage:
         return KeptPage({"~1": b""}, [noted("audit")] * (3 - int(now_s() / pace_s)), None)
 
-    waiting = await outboxes.wait_for(ask, {"orders": False}, LOST, timeout_s)
+    waiting = await kept_messages.wait_for(ask, {"orders": False}, LOST, timeout_s)
 
     assert (round(now_s()), bool(waiting)) == (waited_s, is_left)
 

@@ -56,7 +56,7 @@ class _ChecksOfState:
         return try_return(home, topology, names, timeout_s, answering)
 
     def undelivered(self, home: Home, lost: Mapping[str, Collection[str]], timeout_s: float) -> dict[str, str]:
-        from zactor.stateful.checks.outboxes import undelivered
+        from zactor.stateful.checks.kept_messages import undelivered
 
         return undelivered(home, lost, timeout_s)
 

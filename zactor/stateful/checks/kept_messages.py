@@ -1,12 +1,24 @@
-"""Tries new code on the values that a node keeps for other nodes: the messages in outboxes, and kept answers."""
+"""Checks the values that a node keeps for other nodes: the messages in outboxes, and kept answers.
+
+`objection` and `KeptRows` try the new code of the sender on these values. `undelivered` waits until the senders have
+delivered the messages that their receivers are about to lose the handlers for.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from typing import Any
+import contextlib
+import re
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from functools import partial
+from typing import Any, TypeAlias
 
-from zactor.errors import Unhandled
+from zactor.clients.topology_client import TopologyClient
+from zactor.errors import Failure, Unhandled
+from zactor.home.folders import Home
+from zactor.kernel.formats.layouts import MARK
 from zactor.stateful.durable.entries import IDEMPOTENT, LAYOUT
 from zactor.stateful.durable.kept_shapes import SHAPES_MARK
 from zactor.stateful.durable.kept_values import (
@@ -27,11 +39,21 @@ LOOK_S = 0.1
 LOOKS_MAX = 20
 """How long the check of a return waits for a message to leave its outbox: so many looks, with these seconds between."""
 
+ASK_S = 2.0
+"""Seconds for a sender to show its outboxes. One that does not answer must not hold up the deploy that repairs it."""
+
+PAUSE_S = 0.1
+
+STALLED_S = 5.0
+"""Seconds without any delivery after which the wait ends."""
+
+Ask: TypeAlias = Callable[[str, Any], Awaitable[Any]]
+
 _SHAPES_ROWS = rows.OWN + (LAYOUT + SHAPES_MARK).encode()
 _ANSWER_ROWS = rows.OWN + IDEMPOTENT.encode()
 
 
-async def objection(ask: Callable[[str, Any], Awaitable[Any]], node: str, *, has_shards: bool) -> str:
+async def objection(ask: Ask, node: str, *, has_shards: bool) -> str:
     """Return why the code of this process cannot read the kept values of a node, or "". Raises `Failure`."""
     check = KeptCheck(node)
     for address in await shard_addresses(ask, node) if has_shards else [node]:
@@ -41,26 +63,22 @@ async def objection(ask: Callable[[str, Any], Awaitable[Any]], node: str, *, has
             continue
         marks = (*changed_marks(shapes), FAILURE)
         if not dropped_fields.is_counting():
-            async for values in kept_pages(ask, address, marks):
+            async for values in _pages(ask, address, marks):
                 check.add(values, shapes)
             continue
         # Under load, messages of the newer code are always on their way. Only those that stay hold up a return.
-        staying = [
-            each async for values in kept_pages(ask, address, marks) for each in check.unreadable(values, shapes)
-        ]
-        for _ in range(LOOKS_MAX if not check.objection() else 0):
-            if not any(each.receiver for each in staying):
+        staying = [each async for values in _pages(ask, address, marks) for each in check.unreadable(values, shapes)]
+        for _ in range(LOOKS_MAX):
+            if check.objection() or not any(each.receiver for each in staying):  # to wait would change nothing
                 break
             await asyncio.sleep(LOOK_S)
-            again = {each async for values in kept_pages(ask, address, marks) for each in values}
+            again = {each async for values in _pages(ask, address, marks) for each in values}
             staying = [each for each in staying if each in again]
         check.add(staying, shapes)
     return check.objection()
 
 
-async def kept_pages(
-    ask: Callable[[str, Any], Awaitable[Any]], address: str, marks: tuple[str, ...]
-) -> AsyncIterator[list[KeptValue]]:
+async def _pages(ask: Ask, address: str, marks: tuple[str, ...]) -> AsyncIterator[list[KeptValue]]:
     """Yield the kept values of an actor or a shard that have one of `marks`, page by page."""
     start: bytes | None = b"" if marks else None
     while start is not None:
@@ -100,3 +118,57 @@ class KeptRows:
         found = kept_in(answers, (*self.changed, FAILURE), now_ns)
         self._check.add((each for _, each in found), self.changed)
         return self._check.objection()
+
+
+# --- messages whose handler goes away
+def undelivered(home: Home, lost: Mapping[str, Collection[str]], timeout_s: float) -> dict[str, str]:
+    """Wait for the messages with the wire names `lost`, by receiver. See `StateChecks`."""
+
+    async def work() -> dict[str, str]:
+        async with TopologyClient(home) as client:
+            book = client.book
+            ask = partial(client.ask, timeout_s=ASK_S)
+            running = (name for name in (*book.sharded, *book.durable) if name not in book.stopped)
+            senders = {name: name in book.sharded for name in running}
+            return await wait_for(ask, senders, lost, timeout_s)
+
+    return asyncio.run(work())
+
+
+async def wait_for(
+    ask: Ask, senders: Mapping[str, bool], lost: Mapping[str, Collection[str]], timeout_s: float
+) -> dict[str, str]:
+    """Return why each receiver has to wait longer. `senders` says for each whether it has shards."""
+    deadline_s = time.monotonic() + timeout_s
+    progress_s = time.monotonic()
+    fewest = None
+    while True:
+        counts: Counter[tuple[str, str]] = Counter()
+        for sender, has_shards in senders.items():
+            with contextlib.suppress(Failure):
+                for address in await shard_addresses(ask, sender) if has_shards else [sender]:
+                    counts.update((sender, each) for each in await _receivers(ask, address, lost))
+        if fewest is None or counts.total() < fewest:
+            fewest = counts.total()
+            progress_s = time.monotonic()
+        if not counts or time.monotonic() > min(deadline_s, progress_s + STALLED_S):
+            break
+        senders = {sender: senders[sender] for sender, _ in counts}
+        await asyncio.sleep(PAUSE_S)
+    return {
+        receiver: f"it runs as before, since {sender} still keeps {count:,} messages for it that it would not take"
+        for (sender, receiver), count in counts.items()
+    }
+
+
+async def _receivers(ask: Ask, address: str, lost: Mapping[str, Collection[str]]) -> list[str]:
+    """Return the receiver of each such message in the outboxes of an actor or a shard."""
+    marks = tuple((await ask(address, ReadKept())).shapes)
+    found = []
+    async for values in _pages(ask, address, marks):
+        for value in values:
+            receiver = re.split("[#:/]", value.receiver)[0]  # the node of a shard, an entity or a replica
+            wire, _, _ = value.kind.partition(MARK)
+            if wire in lost.get(receiver, ()):
+                found.append(receiver)
+    return found

@@ -61,11 +61,8 @@ async def exported(client: TopologyClient, nodes: Collection[str], timeout_s: fl
 
 def _is_needed(run: StoredRun) -> bool:
     """Return whether new code can fail on a run: it has not ended, or its outcome has objects."""
-    return (
-        run.header.status not in ENDED
-        or has_objects(read_turn(run.history[-1]).outcome)
-        or run.header.status == REFUSED
-    )
+    status = run.header.status
+    return status not in ENDED or status == REFUSED or has_objects(read_turn(run.history[-1]).outcome)
 
 
 def _line_of(node: str, run: StoredRun) -> _Run:
@@ -76,7 +73,8 @@ def _line_of(node: str, run: StoredRun) -> _Run:
 def verdicts_of_file(topology: Topology, content: bytes, name: str) -> list[RunsVerdict]:
     """Replay the runs of a file against the workflows of a topology that it has, too. Raises `UserError`."""
     found: dict[str, list[StoredRun]] = {}
-    end, number = None, 0
+    end: _End | None = None
+    number = 0
     hint = "make it again with: zactor workflow export"
     try:
         for number, line in enumerate(text_of(content).split("\n"), 1):  # noqa: B007 - the error names it
@@ -84,8 +82,8 @@ def verdicts_of_file(topology: Topology, content: bytes, name: str) -> list[Runs
             if isinstance(each, _Run):
                 header = read_header(each.header)
                 if header.status != UNSTARTED and not each.arrivals:
-                    read_turn(each.history[-1])
-                end = None
+                    read_turn(each.history[-1])  # raises for a damaged run, while its line is known
+                end = None  # several files may be joined, and the last one has to be whole
                 run = StoredRun(each.key, header, each.history, each.signals, each.arrivals, each.shapes)
                 found.setdefault(each.node, []).append(run)
             elif each is not None:

@@ -28,8 +28,9 @@ from zactor.stateful.checks.entity_shapes import (
     version_in,
 )
 from zactor.stateful.checks.kept_messages import KeptRows
+from zactor.stateful.checks.orphaned_entities import may_have_orphans
+from zactor.stateful.checks.renamed_attributes import has_defaults
 from zactor.stateful.checks.stored_state import SAMPLE_COUNT, NoStart, hint_for_timers, refusals_of
-from zactor.stateful.checks.unread_values import may_have_unread
 from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.steps import has_unfinished_steps
@@ -40,7 +41,6 @@ from zactor.stateful.entities.shard_files import shard_files
 from zactor.stateful.entities.store import ENTITY
 from zactor.topology.model import Instance
 from zactor.values import dropped_fields
-from zactor.values.codec import decode_any
 from zactor.values.text import one_line
 
 BATCH_COUNT = 1000
@@ -195,12 +195,12 @@ def objection_of_folders(
     shared = {}
     stored = 0
     kept = KeptRows(instance.node)
-    for row, value in kept.passed(shard_files().read_own_rows(folders, shards, is_keyed=is_keyed)):
-        name = row[1:].decode()
+    for row in kept.passed(shard_files().read_own_rows(folders, shards, is_keyed=is_keyed)):
+        [(name, entry)] = rows.own_entries([row]).items()  # one by one, since all shards have entries of one name
         if name.startswith(rows.SHARED):
-            shared[name] = decode_any(value)
+            shared[name] = entry
         elif name.startswith(rows.STORED):
-            stored += decode_any(value)
+            stored += entry
     if kept.changed:  # so the messages in the outboxes have to be read
         deque(kept.passed(every_row()), 0)
     if objection := kept.objection(time.time_ns()):
@@ -229,7 +229,7 @@ def _rows_of_entities(found: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[by
 def _warnings(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> list[str]:
     """Return warnings about values in the first entities that the code would leave unread. Shapes do not show these."""
     kind = registry.find(instance.kind, Path(instance.folder))
-    if not may_have_unread(kind, shared.values()):  # then no shard has to be opened again
+    if not has_defaults(kind) and not may_have_orphans(kind, shared.values()):  # then no shard has to be opened again
         return []
     first = entities_in(itertools.islice(_rows_of_entities(found), WARNING_ROWS), shared)
     return stored_state.warnings_of(instance, {key: copy for key, _, copy in first})

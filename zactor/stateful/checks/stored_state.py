@@ -19,7 +19,8 @@ from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import Cell
 from zactor.plugins import registry
 from zactor.sim.virtual import Virtual
-from zactor.stateful.checks.unread_values import warning_of
+from zactor.stateful.checks.orphaned_entities import warning_of_orphan
+from zactor.stateful.checks.renamed_attributes import warning_of_rename
 from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.entries import Entries, name_of
 from zactor.stateful.durable.export import read_copy
@@ -94,7 +95,11 @@ def warnings_of(instance: Instance, copies: Mapping[str, bytes]) -> list[str]:
     kind = registry.find(instance.kind, Path(instance.folder))
     name = instance.node if instance.sharding else instance.name
     for key in sorted(copies):
-        if because := warning_of(kind, read_copy(copies[key])):
+        entries = read_copy(copies[key])
+        because = warning_of_orphan(kind, entries)
+        if not because and not dropped_fields.is_counting():  # in a return, an unused attribute is one of newer code
+            because = warning_of_rename(kind, entries)
+        if because:
             address = one_line(f"{name}:{key}") if key else name
             return [f"{address}: {because}"]
     return []

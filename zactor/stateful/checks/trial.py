@@ -65,8 +65,9 @@ def _verdicts(home: Home, topology: Topology, timeout_s: float) -> list[RunsVerd
 
     async def work() -> list[RunsVerdict]:
         async with TopologyClient(home) as client:
-            idle = _idle((await states(client))[0])
-            return [await _whole_verdict(client, home, topology, each, idle, timeout_s) for each in instances]
+            rows, _ = await states(client)
+            trial = StateTrial(client, home, topology, rows, timeout_s, timeout_s)
+            return [await trial.verdict_with_feeds(each) for each in instances]
 
     return asyncio.run(work())
 
@@ -84,42 +85,6 @@ def _objection_when_stopped(home: Home, topology: Topology, instance: Instance) 
     return objection_in_folders(home, topology, instance, notes=[])
 
 
-async def _whole_verdict(
-    client: TopologyClient, home: Home, topology: Topology, instance: Instance, idle: Collection[str], timeout_s: float
-) -> RunsVerdict:
-    """Return the verdict on the waiting runs of a node, and on the feeds of these runs."""
-    verdict = await _verdict(client, home, topology, instance, idle, timeout_s)
-    if verdict.objection or verdict.unread:
-        return verdict
-    if not _serves(client, instance.node, idle):
-        return replace(verdict, objection=objection_in_folders(home, topology, instance, notes=[]))
-    with within(environment_of(topology, instance)):
-        return replace(verdict, objection=await stored_entities.objection_of_running(client, instance, timeout_s))
-
-
-async def _verdict(
-    client: TopologyClient, home: Home, topology: Topology, instance: Instance, idle: Collection[str], timeout_s: float
-) -> RunsVerdict:
-    """Replay the runs of a node: from its shards if all of them have a majority, else from its folders."""
-    if not _serves(client, instance.node, idle):
-        return await asyncio.to_thread(verdict_of_folders, home, topology, instance)
-    with within(environment_of(topology, instance)):
-        return await waiting_runs.verdict_of_running(client, instance, timeout_s)
-
-
-def _serves(client: TopologyClient, node: str, idle: Collection[str]) -> bool:
-    """Return whether a node runs as a workflow, with enough processes for a majority in each shard."""
-    if not waiting_runs.is_workflow(client, node):
-        return False
-    down = sum(name in idle or name in client.book.stopped for name in client.names(node))
-    return 2 * down < (client.topology.nodes[node].sharding or Sharding()).copies
-
-
-def _idle(rows: list[NodeRow]) -> dict[str, str]:
-    """Return the state of each node that cannot answer now, by name. A failed start leaves stored state unchanged."""
-    return {row["node"]: row["state"] for row in rows if row["state"] in ("gone", "restarting", "away")}
-
-
 def _tried(
     home: Home, topology: Topology, names: Collection[str], timeout_s: float, is_strict: bool
 ) -> tuple[list[str], str, list[str]]:
@@ -129,7 +94,8 @@ def _tried(
     async def work() -> tuple[list[str], str, list[str]]:
         async with TopologyClient(home) as client:
             shard_s = timeout_s if is_strict else min(timeout_s, SHARD_S)
-            trial = StateTrial(client, home, topology, (await states(client))[0], timeout_s, shard_s)
+            rows, _ = await states(client)
+            trial = StateTrial(client, home, topology, rows, timeout_s, shard_s)
             objection = await trial.run(names)
         if is_strict and trial.untried and not objection:
             hint = f"try again; or, to restart all the same, name the nodes: {command_name()} restart NODE..."
@@ -156,7 +122,8 @@ class StateTrial:
         self._home = home
         self._topology = topology
         self._rows = rows
-        self._idle = _idle(rows)
+        # The state of each node that cannot answer now, by name. A failed start leaves stored state unchanged.
+        self._idle = {row["node"]: row["state"] for row in rows if row["state"] in ("gone", "restarting", "away")}
         self._workflows = workflows_in(topology)
         self._timeout_s = timeout_s
         self._shard_s = shard_s
@@ -175,12 +142,40 @@ class StateTrial:
                 return objection
         return ""
 
+    async def verdict_with_feeds(self, instance: Instance) -> RunsVerdict:
+        """Return the verdict on the waiting runs of a node, and on the feeds of these runs."""
+        verdict = await self._verdict(instance)
+        if verdict.objection or verdict.unread:
+            return verdict
+        if not self._serves(instance.node):
+            return replace(verdict, objection=self._try_folders(instance))
+        with within(environment_of(self._topology, instance)):
+            objection = await stored_entities.objection_of_running(self._client, instance, self._shard_s)
+        return replace(verdict, objection=objection)
+
+    async def _verdict(self, instance: Instance) -> RunsVerdict:
+        """Replay the runs of a node: from its shards if all of them have a majority, else from its folders."""
+        if not self._serves(instance.node):
+            return await asyncio.to_thread(verdict_of_folders, self._home, self._topology, instance)
+        with within(environment_of(self._topology, instance)):
+            return await waiting_runs.verdict_of_running(self._client, instance, self._shard_s)
+
+    def _serves(self, node: str) -> bool:
+        """Return whether a node runs as a workflow, with enough processes for a majority in each shard."""
+        if not waiting_runs.is_workflow(self._client, node):
+            return False
+        down_count = sum(map(self._is_down, self._client.names(node)))
+        return 2 * down_count < (self._client.topology.nodes[node].sharding or Sharding()).copies
+
+    def _is_down(self, name: str) -> bool:
+        return name in self._idle or name in self._client.book.stopped
+
     async def _try_sharded(self, instance: Instance) -> str:
         client = self._client
         node = instance.node
-        serves = _serves(client, node, self._idle)
+        serves = self._serves(node)
         if node in self._workflows or serves:
-            verdict = await _verdict(client, self._home, self._topology, instance, self._idle, self._shard_s)
+            verdict = await self._verdict(instance)
             if verdict.unread and not verdict.objection:
                 self.untried.append(verdict.note)
             if verdict.warning:
@@ -196,7 +191,7 @@ class StateTrial:
             return self._try_folders(instance)
         if client.book.sharded[node] != instance.keyed:
             return ""
-        if all(name in self._idle or name in client.book.stopped for name in client.names(node)):
+        if all(map(self._is_down, client.names(node))):
             if not folders_of(self._home, self._topology, node):
                 self.untried.append(f"no process of {node} runs, so its code was not tried on its state")
             return self._try_folders(instance)
@@ -208,10 +203,7 @@ class StateTrial:
             return ""
 
     async def _warn_of_actors(self, instance: Instance) -> None:
-        """Warn if a workflow replaces a running keyed actor.
-
-        The actor is asked, since its folders may be on other hosts.
-        """
+        """Warn if a workflow replaces a running keyed actor. It is asked, since its folders may be on other hosts."""
         node = instance.node
         if not self._client.book.sharded.get(node) or waiting_runs.is_workflow(self._client, node):
             return
@@ -239,10 +231,7 @@ class StateTrial:
         return stored_state.objection(instance, copies)
 
     def _is_old(self, node: str) -> bool:
-        """Return whether a node runs zactor 0.1 or 0.2, which gives only copies.
-
-        Other requests would be dead letters.
-        """
+        """Return whether a node runs zactor 0.1 or 0.2, which gives only copies. Other requests would be lost."""
         versions = [row["version"] for row in self._rows if node in (row["node"], row["node"].partition("/")[0])]
         return any(each.startswith(("0.1.", "0.2.")) for each in versions if each)
 
@@ -254,7 +243,7 @@ class StateTrial:
         book = self._client.book
         if name not in book.durable:
             return ""
-        if name in book.stopped or name in self._idle:
+        if self._is_down(name):
             if copies := copies_with_steps(self._home, self._topology, [name]):
                 return objection_to_copy(self._topology, instance, copies[name], self.notes)
             if name not in book.stopped:

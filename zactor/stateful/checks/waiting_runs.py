@@ -14,11 +14,11 @@ from zactor.errors import Failure
 from zactor.plugins.progress import CHECK_S, ProgressLine
 from zactor.sim.virtual import Virtual
 from zactor.stateful.checks.runs_verdict import RunsVerdict
+from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.export import read_copy
-from zactor.stateful.durable.messages import GetCopy
 from zactor.stateful.entities.client import shard_addresses
 from zactor.stateful.entities.messages import NoSuchEntity, ReadEntities
-from zactor.stateful.entities.rows import OWN, RETENTION, SHARED
+from zactor.stateful.entities.rows import OWN, RETENTION, SHARED, own_entries
 from zactor.stateful.entities.store import ENTITY
 from zactor.stateful.workflows.checking import RunCheck
 from zactor.stateful.workflows.history import RunHeader
@@ -65,11 +65,8 @@ async def stored_runs(
 
 
 async def _large_run(client: TopologyClient, node: str, key: str, timeout_s: float) -> list[StoredRun]:
-    content, size = b"", 1
     try:
-        while len(content) < size:
-            piece, size = await client.ask(f"{node}:{key}", GetCopy(offset=len(content)), timeout_s)
-            content += piece
+        content = await copy_of(client, f"{node}:{key}", timeout_s)
     except NoSuchEntity:  # it was erased meanwhile
         return []
     return [run] if (run := run_of(key, read_copy(content))) else []
@@ -127,7 +124,7 @@ def runs_in_rows(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[StoredRun]:
             continue
         for row, value in found:
             if row.startswith(_SHARED_ROWS):
-                shared[row[1:].decode()] = decode_any(value)
+                shared |= own_entries([(row, value)])
             elif row == _RETENTION_ROW:
                 retention_ns = max(retention_ns, decode_any(value))
 

@@ -69,9 +69,10 @@ async def retry_all(client: TopologyClient, address: str, timeout_s: float) -> N
             check_durable(client, name)
         parked += await parked_at(client, name, timeout_s)
     troubles = []
-    for name in await _possible_parkers(client):
+    others = [name for name in await _possible_parkers(client) if name not in own]
+    for name in others:
         try:
-            parked += await parked_at(client, name, timeout_s) if name not in own else ()
+            parked += await parked_at(client, name, timeout_s)
         except Failure as problem:
             troubles.append(f"messages that {name} has parked may be left, since it does not answer: {problem}")
     meant = [each for each in parked if _is_within(each.target, address) or _is_within(parker_of(each.id), address)]

@@ -21,7 +21,7 @@ from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, layout_of
 from zactor.message import Message
 from zactor.stateful.durable.error_changes import migrated_error, migrated_wire
 from zactor.system.checksum import crc32c
-from zactor.values.changes import Migration, Shapes, classes_named_in, shape_of, shapes_of
+from zactor.values.changes import Migration, Shapes, are_current, classes_named_in, shape_of, shapes_of
 from zactor.values.classes import class_named, is_shipped, with_subclasses
 from zactor.values.codec import check_readable, encode, encoded, packed
 from zactor.values.sent_changes import classes_in_type, read_changed
@@ -122,12 +122,9 @@ read_kept_shapes = functools.lru_cache(maxsize=1024)(msgspec.msgpack.Decoder(Kep
 def has_changed(content: bytes) -> bool:
     """Return whether the code has other classes than the entry of some shapes says."""
     kept = read_kept_shapes(content)
+    if not are_current(kept.shapes):
+        return True
     with contextlib.suppress(Exception):  # a module does not import
-        for name, shape in kept.shapes.items():
-            module, _, own_name = name.partition(":")
-            kind = class_named(module, own_name)
-            if kind is None or kind.__qualname__ != own_name or kind.__module__ != module or shape_of(kind) != shape:
-                return True
         message = class_named(kept.module, kept.name) if kept.name else None
         return message is not None and _layout_mark(kept.form, message) != kept.layout_mark
     return True

@@ -152,13 +152,14 @@ class RealCall:
             self.captured.append(Owner(owner))  # but not the workflow itself
 
     def _of_function(self, function: FunctionType, former: tuple[str, ...], depth: int) -> list[RealFunction]:
+        """Return a global `def` itself; for a lambda or a decorator what it calls; for any other closure both."""
         code = function.__code__
         is_lambda = code.co_name == LAMBDA
         if not is_lambda and "<locals>" not in code.co_qualname:
             self.outermost = self.outermost or function
-            return (
-                [_described(function, former)] if former else _plain_function(function, function.__module__).functions
-            )
+            if former:
+                return [_described(function, former)]
+            return _plain_function(function, function.__module__).functions
         if is_lambda:
             self.lambdas += (code,)
         called = []
@@ -171,7 +172,7 @@ class RealCall:
         passes_on = _passes_on(code)
         if not (called and passes_on):  # the options of a decorator are no arguments
             self.captured += used
-        if len(called) > 1:
+        if len(called) > 1:  # beside the user's function, one such as `json.dumps` only prepares an argument
             called = [each for each in called if not _is_standard(each)] or called
         if is_lambda or passes_on:
             inner = [found for each in called for found in self._behind(each, former, depth + 1)]

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType, ModuleType
 from typing import Any
 
+from zactor.introspection.bytecode import names_in
 from zactor.introspection.members import closure_of, function_in
 from zactor.stateful.introspection.step_functions import WRAPPERS_MAX
 from zactor.values.lazy_imports import imported
@@ -152,9 +153,7 @@ def _names_in(codes: tuple[CodeType, ...], kind: type) -> frozenset[str]:
     names: set[str] = set()
     waiting = list(codes)
     while waiting:
-        code = waiting.pop()
-        waiting += [each for each in code.co_consts if isinstance(each, CodeType)]
-        for name in set(code.co_names) - names:
+        for name in names_in(waiting.pop()) - names:
             names.add(name)
             member = inspect.getattr_static(kind, name, None)
             member = member.fget if isinstance(member, property) else function_in(member)
