@@ -6,8 +6,9 @@ import pytest
 
 from zactor import Actor, ActorFailed, Failure, Message, Ref, Refused, on
 from zactor.debug.replay import Replay
-from zactor.errors import ActorStopped, AskCancelled, AskTimeout, NotBegun
+from zactor.errors import ActorStopped, AskCancelled, AskTimeout, NotBegun, TooLarge
 from zactor.kernel.asking.retries import AskRetries
+from zactor.message import MESSAGE_SIZE_MAX
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
@@ -61,6 +62,30 @@ def test_it_outlasts_the_process_of_its_target(simulated: Simulated, retry: bool
     simulated.kill("store")
 
     assert answer.result() == result
+
+
+class Careless(Asker):
+    @on
+    async def go(self, message: Go) -> str:
+        answer = self.ask(self.store, Get(what="x" * (MESSAGE_SIZE_MAX + 1)), 20.0, retry=True)
+        try:
+            return await answer if message.what == "await" else "begun"
+        except TooLarge:
+            return "too large"
+
+
+@pytest.mark.parametrize(("what", "result", "failures"), [("await", "too large", 0), ("", "begun", 1)])
+def test_a_message_that_only_a_later_attempt_finds_unsendable_is_reported(simulated, what, result, failures) -> None:
+    simulated.allow_failures(TooLarge, "asker")
+    simulated.add("asker", Careless, store="store")
+    answer = simulated.start_ask("asker", Go(what=what), timeout_s=30)
+    simulated.run(0.1)
+
+    simulated.add("store", Store)
+
+    assert answer.result() == result
+    simulated.run(10)
+    assert len(simulated.logged("handler_failed")) == failures
 
 
 def test_it_outlasts_a_failure_by_another_message_and_is_replayed() -> None:

@@ -16,7 +16,7 @@ from zactor.backoff import Backoff
 from zactor.context import Later
 from zactor.errors import ActorFailed, ActorStopped, ConnectionLost, Failure, NotBegun
 from zactor.kernel.actors.tasks import resume
-from zactor.kernel.cell import WITHDRAWN, Cell, Mail, Wait
+from zactor.kernel.cell import WITHDRAWN, Cell, Wait
 from zactor.message import Message, Ref, detached, is_idempotent
 
 if TYPE_CHECKING:
@@ -116,51 +116,67 @@ def ask_again(
     if mail.ask is not None:
         deadline_ns = min(deadline_ns, mail.ask.deadline_ns)
     result = Wait(cell, 0, deadline_ns, target, mail.ask, message=message, mail=mail)
+
+    def attempt() -> Wait:
+        return kernel.ask(cell, target, message, deadline_ns - kernel.now_ns)
+
     try:
-        _Attempts(kernel, result, mail).ask()
+        AskAttempts(result, attempt, AskRetries(deadline_ns).failed).ask()
     finally:
         kernel.current = before
     return result
 
 
-class _Attempts:
-    """The attempts of one ask. `result` has the latest attempt's id, for a cancel and for the search for cycles."""
+class AskAttempts:
+    """Does `until_answered` without a coroutine: makes the attempts of one ask, and settles `result` with the last.
 
-    def __init__(self, kernel: Kernel, result: Wait, mail: Mail) -> None:
-        self._kernel = kernel
+    `result` has the latest attempt's id, for a cancel and for the search for cycles.
+    """
+
+    def __init__(
+        self, result: Wait, attempt: Callable[[], Wait], failed: Callable[[Any, int], int | BaseException]
+    ) -> None:
+        self._kernel: Kernel = result.cell.kernel
         self._result = result
-        self._mail = mail
-        self._retries = AskRetries(result.deadline_ns)
+        self._attempt = attempt
+        self._failed = failed
 
-    def ask(self, _pause: Wait | None = None) -> None:
-        kernel = self._kernel
+    def ask(self) -> None:
+        """Make an attempt. Raises if the message cannot be sent."""
         result = self._result
-        if result.awaited and not result.is_awaited:
-            return  # its handler was cancelled
-        if result.flags & WITHDRAWN:
-            result.done = True
-            result.error = NotBegun("the ask was cancelled between two attempts")
-            resume(kernel, result.cell, result)
-            return
-        assert result.target is not None
-        assert result.message is not None
-        attempt = kernel.ask(result.cell, result.target, result.message, result.deadline_ns - kernel.now_ns)
+        attempt = self._attempt()
         attempt.notify = self._ended
-        attempt.mail = self._mail
+        attempt.mail = result.mail
         result.id = attempt.id
         result.depth = attempt.depth
         result.chain = None
 
     def _ended(self, attempt: Wait) -> None:
-        kernel = self._kernel
-        result = self._result
-        verdict = None if attempt.error is None else self._retries.failed(attempt.error, kernel.now_ns)
+        verdict = None if attempt.error is None else self._failed(attempt.error, self._kernel.now_ns)
         if isinstance(verdict, int):
-            pause = kernel.waits.sleep(result.cell, verdict)
-            pause.notify = self.ask
-            pause.mail = self._mail
+            pause = self._kernel.waits.sleep(self._result.cell, verdict)
+            pause.notify = self._again
+            pause.mail = self._result.mail
+        else:
+            self._settle(attempt.value, verdict)
+
+    def _again(self, _pause: Wait) -> None:
+        result = self._result
+        if result.awaited and not result.is_awaited:
+            return  # its handler was cancelled
+        if result.flags & WITHDRAWN:
+            self._settle(None, NotBegun("the ask was cancelled between two attempts"))
             return
+        try:
+            self.ask()
+        except Exception as error:  # the message cannot be sent, which did not show while the process was away
+            if not result.is_awaited and result.notify is None:
+                raise  # nobody would hear of the result, so the actor fails
+            self._settle(None, error)
+
+    def _settle(self, value: Any, error: BaseException | None) -> None:
+        result = self._result
         result.done = True
-        result.value = attempt.value
-        result.error = attempt.error
-        resume(kernel, result.cell, result)
+        result.value = value
+        result.error = error
+        resume(self._kernel, result.cell, result)

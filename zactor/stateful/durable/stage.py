@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.asking.numbered import ask_numbered
+from zactor.kernel.asking.retries import AskAttempts
 from zactor.kernel.caller import Caller
 from zactor.kernel.cell import Cell, Wait
 from zactor.message import Message, Ref
@@ -27,7 +28,7 @@ class NumberedProbeAsks:
         """Ask a durable node in the probe's session with that node."""
         if node not in self._sessions:
             self._sessions[node] = NumberedAsks(node, cell.kernel.world.wall_ns(), crc32c(cell.name.encode()))
-        return RepeatedAsk(cell, self._sessions[node], message, timeout_ns).result
+        return _ask_in(self._sessions[node], cell, message, timeout_ns)
 
     def with_key(
         self, cell: Cell, node: str, message: Message[Any], timeout_ns: int, key: str | IdempotencyKey, stage: Stage
@@ -38,47 +39,24 @@ class NumberedProbeAsks:
             return None
         if stage.is_sharded(node):  # the router repeats the ask
             return ask_numbered(cell, Caller(cell).ref(node), message, NumberedAsk(session, 0).numbers(), timeout_ns)
-        return RepeatedAsk(cell, session, message, timeout_ns).result
+        return _ask_in(session, cell, message, timeout_ns)
 
 
 PROBE_ASKS.provider(NumberedProbeAsks)
 
 
-class RepeatedAsk:
-    """All attempts of one ask. `result` ends with the last attempt. Raises if the first attempt cannot be sent."""
+def _ask_in(session: NumberedAsks, cell: Cell, message: Message[Any], timeout_ns: int) -> Wait:
+    """Return one `Wait` for all attempts of an ask. Raises if the first attempt cannot be sent."""
+    now_ns = cell.kernel.world.now_ns
+    call = NumberedAsk(session, now_ns() + timeout_ns)
 
-    def __init__(self, cell: Cell, calls: NumberedAsks, message: Message[Any], timeout_ns: int) -> None:
-        self._cell = cell
-        self._target = Ref[Any](calls.target)
-        self._message = message
-        self._call = NumberedAsk(calls, cell.kernel.world.now_ns() + timeout_ns)
-        self.result = Wait(cell, 0)
-        try:
-            self._attempt()
-        except Exception:
-            self._call.end()
-            raise
+    def attempt() -> Wait:
+        return ask_numbered(cell, Ref(session.target), message, call.numbers(), call.deadline_ns - now_ns())
 
-    def _attempt(self) -> None:
-        left_ns = self._call.deadline_ns - self._cell.kernel.world.now_ns()
-        ask_numbered(self._cell, self._target, self._message, self._call.numbers(), left_ns).notify = self._ended
-
-    def _again(self, _pause: Wait) -> None:
-        try:
-            self._attempt()
-        except Exception as error:  # the message cannot be sent, which did not show while the process was away
-            self._end(None, error)
-
-    def _ended(self, attempt: Wait) -> None:
-        kernel = self._cell.kernel
-        verdict = None if attempt.error is None else self._call.failed(attempt.error, kernel.world.now_ns())
-        if isinstance(verdict, int):
-            kernel.waits.sleep(self._cell, verdict).notify = self._again
-        else:
-            self._end(attempt.value, verdict)
-
-    def _end(self, value: Any, error: BaseException | None) -> None:
-        self._call.end()
-        self.result.done = True
-        self.result.value = value
-        self.result.error = error
+    result = Wait(cell, 0, notify=lambda _result: call.end())
+    try:
+        AskAttempts(result, attempt, call.failed).ask()
+    except Exception:
+        call.end()
+        raise
+    return result
