@@ -73,7 +73,7 @@ class Process:
                     asked.notify(asked)
 
     def die_in(self, number: int) -> None:
-        assert self.strikes.may_try("client", number)
+        assert self.strikes.mark_unless_killer("client", number)
         self.strikes = None
 
 
@@ -92,10 +92,10 @@ def test_a_message_that_has_killed_two_processes_does_not_reach_the_third(number
         victim.die_in(number)
         victim.start()
 
-    assert not last.strikes.may_try("client", number)
+    assert not last.strikes.mark_unless_killer("client", number)
     assert not last.strikes.hold_if_in_doubt("client", number)
-    assert last.strikes.may_try("client", 8)
-    assert last.strikes.may_try("another", number)
+    assert last.strikes.mark_unless_killer("client", 8)
+    assert last.strikes.mark_unless_killer("another", number)
 
 
 def test_a_death_counts_once_however_often_the_process_starts_and_beside_later_strikes():
@@ -105,8 +105,8 @@ def test_a_death_counts_once_however_often_the_process_starts_and_beside_later_s
         process.start()
         process.start()
 
-    assert not process.strikes.may_try("client", 7)
-    assert process.strikes.may_try("client", 100)
+    assert not process.strikes.mark_unless_killer("client", 7)
+    assert process.strikes.mark_unless_killer("client", 100)
 
 
 @pytest.mark.parametrize("returns", [False, True])
@@ -128,7 +128,7 @@ def test_after_one_strike_a_leader_waits_a_while_for_the_process_that_is_away(re
     leader.deliver()
 
     assert (leader.strikes.hold_if_in_doubt("client", 7), leader.wakes) == (False, wakes + 1)
-    assert leader.strikes.may_try("client", 7) is not returns
+    assert leader.strikes.mark_unless_killer("client", 7) is not returns
 
 
 def test_a_leader_that_has_started_again_collects_the_strikes_of_the_others():
@@ -139,10 +139,10 @@ def test_a_leader_that_has_started_again_collects_the_strikes_of_the_others():
 
     leader.start()
 
-    assert not leader.strikes.may_try("client", 7)
+    assert not leader.strikes.mark_unless_killer("client", 7)
 
 
-@pytest.mark.parametrize("way", ["may_try", "mark_unless_suspect"])
+@pytest.mark.parametrize("way", ["mark_unless_killer", "mark_unless_suspect"])
 @pytest.mark.parametrize(
     ("copies", "span_ns", "is_strike"),
     [(3, ELECTION_TIMEOUT_NS, False), (3, ELECTION_TIMEOUT_NS + 1, True), (1, 100 * ELECTION_TIMEOUT_NS, False)],

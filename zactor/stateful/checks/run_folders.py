@@ -98,12 +98,13 @@ def stored_folders(
     processes = (each for each in topology.processes if any(one.node == node for one in each.instances))
     own = (place_of(each, topology) for each in processes)
     places: dict[str, StatePlace] = {each.key: each for each in (*known.values(), *own)}
-    reached = {key: files_at(place, home) for key, place in places.items() if not (place.host and place.host.pod)}
+    in_pods = {key for key, place in places.items() if place.host and place.host.pod}
+    reached = {key: files_at(place, home) for key, place in places.items() if key not in in_pods}
     with ThreadPoolExecutor(max(1, len(reached))) as threads:  # each host takes a while to connect
         surveys = {key: threads.submit(files.do, StateJob("survey")) for key, files in reached.items()}
     for key, place in places.items():
         try:
-            if key not in reached:
+            if key in in_pods:
                 raise UserError("they are in the volumes of pods")
             survey = surveys[key].result().survey
             for name, found in survey.plain.items() if survey else ():

@@ -38,7 +38,18 @@ if TYPE_CHECKING:
 class JournalState:
     """The store of one actor, and the owner of the `shell`. `noted` are the events that were logged once."""
 
-    __slots__ = ("_actor", "_cell", "_given", "_journal", "_strikes", "may_try", "node", "noted", "shell", "title")
+    __slots__ = (
+        "_actor",
+        "_cell",
+        "_given",
+        "_journal",
+        "_strikes",
+        "mark_unless_killer",
+        "node",
+        "noted",
+        "shell",
+        "title",
+    )
 
     strike_reason = "it killed its process twice"
 
@@ -51,7 +62,7 @@ class JournalState:
         self.title = self.node
         self.noted: tuple[str, ...] = ()
         self._strikes = StrikeCounter(journal, self.node, self._suspect_returns)
-        self.may_try = self._strikes.may_try
+        self.mark_unless_killer = self._strikes.mark_unless_killer
         self.shell = DurableShell(actor.cell, self, Entries({}), KnownReceivers())
 
     def open(self, values: dict[str, Any]) -> None:

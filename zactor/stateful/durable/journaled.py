@@ -180,7 +180,7 @@ class JournaledActor(DurableContext):
         error: Failure | None = None
         is_unhandled = False
         try:
-            if self.state.may_try("", number):
+            if self.state.mark_unless_killer("", number):
                 self.handle_kept(timer.kept, name)
             else:
                 error = self.shell.park("", timer.kept, name, None)

@@ -82,7 +82,7 @@ class Receiving:
             context = store.activate(request.key)
         except Corrupt as damage:
             return _failed(damage)
-        if not store.may_try(source, number):
+        if not store.mark_unless_killer(source, number):
             return _failed(self._park(request, None))
         if (error := context.open()) is not None:
             return _failed(error)

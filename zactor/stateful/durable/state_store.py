@@ -113,7 +113,7 @@ class StateStore(Protocol):
         """Record and return a fact that a replay cannot work out. In a replay, return the recorded fact."""
 
     # --- messages that kill
-    def may_try(self, source: str, number: int) -> bool:
+    def mark_unless_killer(self, source: str, number: int) -> bool:
         """Name a message on the crash marker. Return False instead after too many strikes: see `strikes.py`."""
 
     @property

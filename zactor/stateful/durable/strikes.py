@@ -50,7 +50,7 @@ class StrikeCounter:
         self._on_return = on_return
         self.counts: dict[Suspect, int] = {}
 
-    def may_try(self, source: str, number: int) -> bool:
+    def mark_unless_killer(self, source: str, number: int) -> bool:
         """Name a message on the crash marker. Return False instead if the message has too many strikes."""
         checksum = crc32c(source.encode())
         strikes = self.counts.get((checksum, number), 0) if self.counts else 0

@@ -116,7 +116,7 @@ class PageRewriter:
     def _rewrite(self, entity: Entity) -> Failure | None:
         """Open an entity with today's classes. Return the failure, if any."""
         runtime = self._shard.runtime
-        if not runtime.strikes.may_try(f"upgrade {entity.key}", self._message.command):
+        if not runtime.strikes.mark_unless_killer(f"upgrade {entity.key}", self._message.command):
             return Refused("it killed or blocked its process twice")
         if self._rewrite_run is None:
             error = entity.open()

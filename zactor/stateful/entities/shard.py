@@ -114,7 +114,7 @@ class Shard:
         self.feeds: ShardFeeds = ShardFeeds(self)
         self.erased_offset = self.feeds.erased_offset
         self.take_items = self.feeds.queue
-        self.may_try = runtime.strikes.may_try
+        self.mark_unless_killer = runtime.strikes.mark_unless_killer
         self.is_running: bool = True
         self.is_loaded: bool = False
         self.active: int = 0  # the count of its entities in memory

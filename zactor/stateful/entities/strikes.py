@@ -141,16 +141,16 @@ class Strikes:
         self._doubts[suspect] -= 1
         self._runtime.wake_all()
 
-    def may_try(self, source: str, number: int) -> bool:
+    def mark_unless_killer(self, source: str, number: int) -> bool:
         """Write a message on the crash marker. Return False instead if the message has too many strikes."""
-        if not self._counter.may_try(source, number or 1):  # in the file, the number 0 is an empty place
+        if not self._counter.mark_unless_killer(source, number or 1):  # in the file, the number 0 is an empty place
             return False
         if self._runtime.sharding.copies > 1:
             self._began_ns = self._kernel.world.now_ns()
         return True
 
     def mark_unless_suspect(self, session: str, number: int) -> bool:
-        """Write a usual call on the crash marker, faster than `may_try`. Return False if the call has any strike."""
+        """Do `mark_unless_killer` faster, for a usual call. Return False if the call has any strike."""
         if session != self._session:
             self._session = session
             self._checksum, _ = suspect_of(session, number)

@@ -196,7 +196,7 @@ class ShardTimers:
     def _handle_timer(self, entity: Entity, timer: Timer, number: int, due_ns: int) -> int:
         shard = self._shard
         name = f"{TIMER}{number}"
-        is_tried = shard.runtime.strikes.may_try(f"{entity.key} {number}", due_ns)
+        is_tried = shard.runtime.strikes.mark_unless_killer(f"{entity.key} {number}", due_ns)
         if is_tried and entity.open() is not None:
             return FAILED_NS
         if not is_tried:
