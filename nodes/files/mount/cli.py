@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 import zlib
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from zactor.cli.common import DirOption, TopologyOption, find_running, say, seconds
+from zactor.cli.common import INTERRUPTED, OK, DirOption, TopologyOption, catch_signals, find_running, say, seconds
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.replication.client import GIVE_UP_S
@@ -43,9 +44,11 @@ def mount(
     from zactor.live.process import calm_allocator
 
     from ..clients.cli_transfers import text_of
+    from ..clients.connect import AsyncFiles
+    from . import serving
     from .filesystem import MountOptions
     from .mount_point import MountPoint, require_fuse
-    from .serving import serve
+    from .remote import Remote
 
     timeout_s = seconds(call_timeout)
     if not 0 < timeout_s <= GIVE_UP_S:
@@ -62,9 +65,30 @@ def mount(
     point.check()
     raise_limit()
     calm_allocator()
-    options = MountOptions(cache_s, allow_other, local_locks)
+
+    async def serve() -> int:
+        caught: list[int] = []
+        stopping = asyncio.Event()
+
+        def stop(number: int) -> None:
+            caught.append(number)
+            stopping.set()
+
+        async with AsyncFiles(home) as files:
+            catch_signals(stop)
+            await serving.serve(
+                Remote(files, say, timeout_s),
+                point,
+                drafts,
+                name=home.name,
+                options=MountOptions(cache_s, allow_other, local_locks),
+                on_mounted=lambda: typer.echo(f"{home.name}: mounted on {point.folder}"),
+                stopping=stopping,
+            )
+        return INTERRUPTED if signal.SIGINT in caught else OK
+
     try:
-        code = asyncio.run(serve(home, point, drafts, options, timeout_s))
+        code = asyncio.run(serve())
     except OSError as error:
         raise UserError(text_of(error)) from error
     raise typer.Exit(code)

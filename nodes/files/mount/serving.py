@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import signal
+from collections.abc import Callable
 from pathlib import Path
 
-import typer
-
-from zactor.cli.common import INTERRUPTED, OK, catch_signals, say
 from zactor.errors import UserError
-from zactor.home.folders import Home
 
-from ..clients.connect import AsyncFiles
 from ..messages import NotUpgraded
 from .binding import FuseCalls
 from .filesystem import MountedFiles, MountOptions
@@ -22,24 +17,17 @@ from .remote import Remote
 from .reservations import clean_up
 
 
-async def serve(home: Home, point: MountPoint, folder: Path, options: MountOptions, timeout_s: float) -> int:
-    """Serve a mount until it is unmounted, or a signal comes. Return the exit code. `folder` takes drafts and notes."""
-    caught: list[int] = []
-    stopping = asyncio.Event()
-
-    def stop(number: int) -> None:
-        caught.append(number)
-        stopping.set()
-
-    async with AsyncFiles(home) as files:
-        catch_signals(stop)
-        await _serve(Remote(files, say, timeout_s), point, folder, home.name, options, stopping)
-    return INTERRUPTED if signal.SIGINT in caught else OK
-
-
-async def _serve(
-    remote: Remote, point: MountPoint, folder: Path, name: str, options: MountOptions, stopping: asyncio.Event
+async def serve(
+    remote: Remote,
+    point: MountPoint,
+    folder: Path,
+    *,
+    name: str,
+    options: MountOptions,
+    on_mounted: Callable[[], None],
+    stopping: asyncio.Event,
 ) -> None:
+    """Serve a mount until it is unmounted, or `stopping` is set. `folder` takes drafts and notes."""
     try:
         await remote.metadata.check_ids()
     except NotUpgraded as error:
@@ -53,7 +41,7 @@ async def _serve(
         await _either(channel.has_ended, calls.is_mounted)
         if not calls.is_mounted.is_set():
             raise UserError(f"the kernel has ended the mount on {point.folder} at once; see: dmesg")
-        typer.echo(f"{name}: mounted on {point.folder}")
+        on_mounted()
         await _either(channel.has_ended, stopping)
     finally:
         try:
