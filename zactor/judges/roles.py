@@ -1,7 +1,7 @@
 """Tells a user's judge from a user's invariant, and finds code whose role is not certain.
 
 A topology names judges and invariants in one list. A judge that is taken for an invariant gets a few actors in place of
-many operations, finds nothing wrong, and every seed passes. So the role must be certain. Either the annotations or the
+many operations, finds nothing wrong, and every seed passes. So the role is not guessed. Either the annotations or the
 name of the parameter show the role, or a trial call shows that the code looks up an actor. Other code may be a right
 invariant that only counts the actors, so it runs as one, with a warning. It is refused if it makes a `Verdict`.
 """
