@@ -9,9 +9,9 @@ import pytest
 
 from tests.launchers.virtual_runs import built, node
 from zactor.kernel.formats.wire import MAIL
-from zactor.sim.budget import FaultBudget
 from zactor.sim.disk_queues import INLINE_BYTES
 from zactor.sim.heap import SECOND_NS
+from zactor.sim.nemesis import FaultBudget
 from zactor.sim.world import Knobs, Simulation
 from zactor.topology.trials import Fault
 from zactor.world import Append, Read, Sync, Write
@@ -198,16 +198,16 @@ def test_damage_is_counted_by_computers_and_a_stopped_one_counts(damage: Any, st
     found = budget(damage)
     rot = Fault(at_ns=0, do="rot", nodes=())
 
-    hit = [name for name in ("kv/1", "kv/0", "web", "kv/2") if found.allows(rot, (name,), set(stopped.split()))]
+    hit = [name for name in ("kv/1", "kv/0", "web", "kv/2") if found.grant(rot, (name,), set(stopped.split()))]
 
     assert hit == allowed.split()
 
 
 def test_no_process_stops_for_good_while_another_is_damaged() -> None:
     found = budget(1)
-    found.allows(Fault(at_ns=0, do="rot", nodes=()), ("kv/0",), set())
+    found.grant(Fault(at_ns=0, do="rot", nodes=()), ("kv/0",), set())
 
-    assert [found.allows(Fault(at_ns=0, do="stop", nodes=()), (name,), set()) for name in ("kv/0", "kv/1")] == [
+    assert [found.grant(Fault(at_ns=0, do="stop", nodes=()), (name,), set()) for name in ("kv/0", "kv/1")] == [
         True,
         False,
     ]

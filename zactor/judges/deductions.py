@@ -116,7 +116,8 @@ def shown_of_queue(items: Sequence[SearchItem], ordered: bool) -> CallFacts:
         taker = taken.get(enqueue.call.arguments[0])
         if not ordered or (taker is None and unsure):
             continue  # an unknown dequeue may have taken the value
-        before = [each for each in takers if each.end < (NEVER if taker is None else taker.start)]
+        taken_from = NEVER if taker is None else taker.start
+        before = [each for each in takers if each.end < taken_from]
         guards[enqueue.id] = after(before)  # values are dequeued in the order in which they were enqueued
     absent = {item.id for item in enqueues if item.end == NEVER and item.call.arguments[0] not in taken}
     return CallFacts(contrary, absent, guards)

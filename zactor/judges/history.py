@@ -22,6 +22,7 @@ from typing import Any, Literal
 import msgspec
 
 from zactor.errors import UserError
+from zactor.values.phrases import shortened
 from zactor.values.text import lines_of
 
 FORMAT = 1
@@ -339,4 +340,4 @@ def _leaves(value: Any) -> Iterator[Any]:
 
 def _shown(value: object) -> str:
     text = repr(list(value)) if isinstance(value, tuple) else repr(value)
-    return text if len(text) <= SHOWN_LENGTH_MAX else f"{text[: SHOWN_LENGTH_MAX - 3]}..."
+    return shortened(text, SHOWN_LENGTH_MAX)

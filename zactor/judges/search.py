@@ -136,8 +136,8 @@ def waiting(items: Iterable[tuple[Hashable, SearchItem]]) -> dict[int, Guard]:
     for own in by_client.values():
         finished = [item for item in own if item.end != NEVER]
         overlap = any(one.end > other.start for one, other in pairwise(finished))
-        guarded = own if overlap else [item for item in own if item.end == NEVER]
-        for item in guarded:
+        optional = [item for item in own if item.end == NEVER]
+        for item in own if overlap else optional:
             before = [each for each in finished if each.end < item.start]
             if before:
                 guards[item.id] = after(before)
@@ -186,7 +186,7 @@ class LinearizationSearch:
         self._ends = [head.end for head in self._heads]
         self._weights = _weights(self._chains)
         self._progress = 0  # all positions as one number: see `_weights`
-        self._required_left = len([item for chain in chains for item in chain if item.end != NEVER])
+        self._required_left = len([item for item in self._items() if item.end != NEVER])
         # For each call done: its chain, and the state, `_before_optional` and untried moves to restore on the way back.
         self._path: list[tuple[int, Any, Any, list[_Move]]] = []
 

@@ -51,9 +51,8 @@ def _seconds(at_ns: int) -> str:
 
 def _timeline(operations: Sequence[Operation]) -> list[str]:
     """Draw a bar for each operation, from invocation to answer. Each event has its own column, whatever its time is."""
-    events = sorted(
-        event for operation in operations for event in (operation.invoked, operation.completed) if event is not None
-    )
+    answers = [operation.completed for operation in operations if operation.completed is not None]
+    events = sorted([operation.invoked for operation in operations] + answers)
     column = {event: 2 * index for index, event in enumerate(events)}
     bars = []
     for operation in operations:

@@ -109,7 +109,10 @@ class Shell:
             self._carry_out(self._waiting.popleft().effect)
 
     def is_due(self, message: Due) -> bool:
-        """Return whether a timer is still valid, and was not cancelled or set again while its message was in flight."""
+        """Return whether a timer is still valid, and was not cancelled or set again while its message was in flight.
+
+        A valid timer is used up by this call, so call it once for each message.
+        """
         timer = self._timers.get(message.name)
         if timer is None or timer.number != message.number:
             return False

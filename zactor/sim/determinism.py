@@ -163,8 +163,11 @@ class _SimulationRules:
 
 def _clients() -> dict[str, Any]:
     """Return the objects that `_CLIENTS` names, by dotted name, from the modules that are already imported."""
-    loaded = ((module, name) for module, names in _CLIENTS.items() if module in sys.modules for name in names)
-    return {f"{module}.{name}": getattr(sys.modules[module], name, None) for module, name in loaded}
+    found: dict[str, Any] = {}
+    for module, names in _CLIENTS.items():
+        if module in sys.modules:
+            found |= {f"{module}.{name}": getattr(sys.modules[module], name, None) for name in names}
+    return found
 
 
 Known = dict[Any, tuple[str, str]]

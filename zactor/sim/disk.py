@@ -211,7 +211,10 @@ class SimFolder:
                 self.durable.pop(key, None)
                 if file is not None:
                     self.durable[key] = file
-        for other, there in [self.moves.pop(here) for here in list(self.moves) if here <= self.settled]:
+        due = [self.moves[here] for here in self.moves if here <= self.settled]
+        # These moves are forgotten first, since the other folder settles this folder in turn.
+        self.moves = {here: half for here, half in self.moves.items() if here > self.settled}
+        for other, there in due:
             other.settle(there)
 
     def has_changed(self, keys: list[Key]) -> bool:
@@ -347,14 +350,15 @@ class Machine(MemoryDisk):
         """Flip a random bit in a file whose name contains `pattern`. Describe the bit, or return None without a
         file.
         """
-        found = [key for key, file in self.files.items() if file and pattern in key[1] and _is_of_a_node(key)]
+        written = [key for key, file in self.files.items() if file and _is_of_a_node(key)]
+        found = [(folder, name) for folder, name in written if pattern in name]
         if not found:
             return None
         key = self.rng.pick(sorted(found))
         bit = self.rng.below(8 * len(self.files[key]))
         self.flip(key, bit)
         self._acted["rot"] += 1
-        return f"bit {bit} of {key[0]}/{key[1]}"
+        return f"bit {bit} of {'/'.join(key)}"
 
     def flip(self, key: Key, bit: int) -> None:
         """Flip a bit of a file, both in the page cache and in the durable content."""
@@ -441,12 +445,8 @@ class Machine(MemoryDisk):
         found = super()._read(operation)
         if self.misdirected_reads and found and _is_of_a_node((operation.folder, operation.file)):
             self.misdirected_reads -= 1
-            others = [
-                file
-                for key, file in self.files.items()
-                if key[0] == operation.folder and len(file) >= len(found) and _is_of_a_node(key)
-            ]
-            other = self.rng.pick(others)
+            own = [file for key, file in self.files.items() if key[0] == operation.folder and _is_of_a_node(key)]
+            other = self.rng.pick([file for file in own if len(file) >= len(found)])
             offset = self.rng.below(len(other) - len(found) + 1)
             self._acted["misdirect"] += 1
             return bytes(other[offset : offset + len(found)])

@@ -120,7 +120,7 @@ class DiskQueues:
 
     def _finish_next(self, folder: str, marks: Any) -> None:
         """Finish the first operation in a folder's queue, and start the next. Only a `SyncFolder` has `marks`."""
-        if self._world.is_away(self._finish_next, folder, marks):
+        if self._world.defer_if_away(self._finish_next, folder, marks):
             return
         queue = self._queues[folder]
         token, operation = queue.popleft()
@@ -140,5 +140,5 @@ class DiskQueues:
     def _finish_sync(self, token: int, operation: Sync | SyncFolder, marks: Any) -> None:
         if self.machine.stalled is not None:
             self.machine.stalled.append(partial(self._finish_sync, token, operation, marks))
-        elif not self._world.is_away(self._finish_sync, token, operation, marks):
+        elif not self._world.defer_if_away(self._finish_sync, token, operation, marks):
             self._world.complete(token, None, self.machine.settle(operation, marks))

@@ -166,8 +166,11 @@ def watch_this_thread() -> None:
 
 def escape(because: str) -> SimulationEscape:
     """Return a `SimulationEscape` that names the user's calling line. The escape is noted, in case it is caught."""
-    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe(1)) if is_users_file(frame.f_code.co_filename))
-    text = next((f"{frame.f_code.co_filename}:{frame.f_lineno}: {because}" for frame in frames), because)
+    text = because
+    for frame, line in traceback.walk_stack(sys._getframe(1)):
+        if is_users_file(frame.f_code.co_filename):
+            text = f"{frame.f_code.co_filename}:{line}: {because}"
+            break
     if _watches:
         _watches[-1].escapes.append(text)
     return SimulationEscape(text)

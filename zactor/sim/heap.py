@@ -49,7 +49,10 @@ class Heap:
 
     def next_ns(self) -> int | None:
         """Return the time of the next event, or None if no event is planned."""
-        return self.heap[0][0] if self.heap else None
+        if not self.heap:
+            return None
+        at_ns, _, _, _ = self.heap[0]
+        return at_ns
 
     def every(self, is_meant: Callable[[Callable[..., object], tuple[Any, ...]], bool]) -> bool:
         """Return whether `is_meant(function, arguments)` is true for all planned events."""

@@ -148,34 +148,35 @@ class SimLauncher:
 
     def missing(self) -> list[str]:
         """Return the nodes that are not ready, each with the reason if its process will not come back."""
-        return [
-            f"{instance.name} ({member.gone})" if member.gone else instance.name
-            for member in self.members.values()
-            for instance in member.process.instances
-            if instance.name not in member.ready and instance.name not in member.finished
-        ]
+        missing = []
+        for member in self.members.values():
+            because = f" ({member.gone})" if member.gone else ""
+            for instance in member.process.instances:
+                if instance.name not in member.ready and instance.name not in member.finished:
+                    missing.append(instance.name + because)
+        return missing
 
     def at_place(self, place: str) -> list[str]:
         """Return the processes at a place, such as `host:b`."""
         return [process.name for process in at_place(self.topology, place)] if self.topology else []
 
     def _boot(self, member: SimulatedProcess) -> None:
-        if self._is_held(member):
+        if self._wait_if_held(member):
             return
         member.incarnation += 1
         member.bound = False
         span_ns = self._sim.knobs.boot_ns
         self._sim.push(self._sim.now_ns + span_ns + self._rng.below(span_ns + 1), self._bind, member)
 
-    def _is_held(self, member: SimulatedProcess) -> bool:
-        """Return whether the next incarnation of a process has to wait. If so, note that `let` must start it."""
-        held = member.process.name in self._held
-        if held:
-            self._held[member.process.name] = True
-        return held
+    def _wait_if_held(self, member: SimulatedProcess) -> bool:
+        """If a process is held, leave the start of its next incarnation to `let`, and return True."""
+        if member.process.name not in self._held:
+            return False
+        self._held[member.process.name] = True
+        return True
 
     def _bind(self, member: SimulatedProcess) -> None:
-        if self._is_held(member):
+        if self._wait_if_held(member):
             return
         world = self._sim.boot(member.process.name, member.process.number, member.incarnation, member.process.host)
         member.world = world
@@ -283,10 +284,11 @@ class SimLauncher:
 
 def _fixed_links(process: Process) -> dict[str, dict[str, tuple[str, ...]]]:
     """Return, for each instance of a process, the links without `follow=True`: a change of these needs a restart."""
-    return {
-        each.name: {role: names for role, names in each.links.items() if role not in (each.follows or ())}
-        for each in process.instances
-    }
+    fixed = {}
+    for each in process.instances:
+        followed = each.follows or ()
+        fixed[each.name] = {role: names for role, names in each.links.items() if role not in followed}
+    return fixed
 
 
 Member = SimulatedProcess  # the former name, which programs may import

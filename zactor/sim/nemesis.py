@@ -1,6 +1,6 @@
 """The nemesis causes the faults of a schedule in a simulation, and undoes them at the end.
 
-`budget.py` prevents the faults that the system does not promise to survive. A prevented fault counts as *spared*. A
+`FaultBudget` prevents the faults that the system does not promise to survive. A prevented fault counts as *spared*. A
 *crew* is a group of processes that a fault hits together, such as all processes of a host.
 """
 
@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from functools import partial
 
-from zactor.sim.budget import ENDINGS as ENDINGS
-from zactor.sim.budget import FaultBudget
 from zactor.sim.clock import SimClock
 from zactor.sim.disk import Machine
 from zactor.sim.launcher import SimLauncher
@@ -25,6 +24,12 @@ OF_COMPUTERS = frozenset(
     | {"step", "wrong_clock", "drift"}
 )
 """The faults of power, disk and clock, which hit all processes of a host."""
+
+ENDINGS = frozenset({"kill", "power", "blink", "fail_sync"})
+"""The faults that end a process."""
+
+MISREADS_MAX = 12
+"""The most misdirected reads in a row in a topology with shards. After 16, a copy takes its file for damaged."""
 
 
 class Nemesis:
@@ -175,7 +180,7 @@ class Nemesis:
     def _hit(self, fault: Fault, crew: tuple[str, ...]) -> bool:
         """Hit a group of processes with a fault. Return whether anything was done."""
         sim = self._sim
-        if not sim.machines.keys() >= {*crew} or not self._budget.allows(fault, crew, self._stopped.keys()):
+        if not sim.machines.keys() >= {*crew} or not self._budget.grant(fault, crew, self._stopped.keys()):
             self.spared[fault.do] += 1
             return False
         members = [self._launcher.members[each] for each in crew]
@@ -329,6 +334,61 @@ class Nemesis:
     def _restore(self, way: NetworkPath, name: str, value: object) -> None:
         setattr(way, name, value)
         way.judge()
+
+
+class FaultBudget:
+    """Decides whether a fault may hit some processes. `damaged` has the processes whose data it has let be damaged.
+
+    A process must not end so often that the launcher's policy gives the process up. And the durable data of at most
+    `damage` computers may be damaged: in all, or for each node. None sets no limit.
+    """
+
+    def __init__(self, sim: Simulation, launcher: SimLauncher, damage: int | Mapping[str, int] | None) -> None:
+        self._sim = sim
+        self._launcher = launcher
+        self._damage = damage
+        self.damaged: set[str] = set()
+
+    def grant(self, fault: Fault, crew: tuple[str, ...], stopped: AbstractSet[str]) -> bool:
+        """Book the damage of a fault that may hit `crew` while others are `stopped`. Return False if it may not."""
+        if fault.do in ENDINGS:
+            return all(self.may_end(each, fault.times) for each in crew)
+        topology = self._launcher.topology
+        if fault.do == "misdirect" and topology and any(node.sharding for node in topology.nodes.values()):
+            return all(self._sim.machines[each].misdirected_reads + fault.times <= MISREADS_MAX for each in crew)
+        if fault.do in DAMAGE:
+            return self._book_damage(crew, stopped)
+        # A stopped process may have the only copy of data that others have lost.
+        return fault.do != "stop" or (stopped.isdisjoint(crew) and self.damaged <= {*crew})
+
+    def may_end(self, process: str, times: int) -> bool:
+        """Return whether a process may be killed `times` more times, and the launcher would still restart it.
+
+        Its planned failures of syncs count as ends, too.
+        """
+        member = self._launcher.members[process]
+        times += self._sim.machines[process].failing_syncs
+        return member.restarts.leaves_room(member.policy(), self._sim.now_ns, times)
+
+    def neighbours(self, process: str) -> tuple[str, ...]:
+        """Return the processes on the computer of `process`, without those that have left the topology."""
+        return tuple(each for each in self._sim.neighbours(process) if each in self._launcher.members)
+
+    def _book_damage(self, crew: tuple[str, ...], stopped: AbstractSet[str]) -> bool:
+        # The processes of a computer share its disk, so they count once.
+        computers = {self.neighbours(each) for each in (*self.damaged, *stopped, *crew)}
+        if isinstance(self._damage, Mapping):
+            nodes = Counter(node for processes in computers for node in self._nodes_in(processes))
+            too_many = any(count > self._damage.get(node, 0) for node, count in nodes.items())
+        else:
+            too_many = self._damage is not None and len(computers) > self._damage
+        if too_many:
+            return False
+        self.damaged.update(crew)
+        return True
+
+    def _nodes_in(self, processes: tuple[str, ...]) -> set[str]:
+        return {each.node for name in processes for each in self._launcher.members[name].process.instances}
 
 
 def _is_client(name: str) -> bool:

@@ -114,13 +114,15 @@ class SimOperator:
     # --- watching
     def cells(self) -> dict[str, Cell]:
         """Return the kernel's cell of each ready node, by name, without the internal children of sharded nodes."""
-        return {
-            name: member.world.kernel.cells[name]
-            for member in self.launcher.members.values()
-            if member.world is not None
-            for name in sorted(member.ready)
-            if not any(each.sharding and name.startswith(f"{each.name}/") for each in member.process.instances)
-        }
+        cells = {}
+        for member in self.launcher.members.values():
+            if member.world is None:
+                continue
+            below_sharded = tuple(f"{each.name}/" for each in member.process.instances if each.sharding)
+            for name in sorted(member.ready):
+                if not name.startswith(below_sharded):
+                    cells[name] = member.world.kernel.cells[name]
+        return cells
 
     def actor(self, name: str) -> Actor | None:
         """Return the actor of a ready node instance, or None."""

@@ -7,6 +7,7 @@ while the other replicas are up. Peers that were given up return when they can r
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import product
 from typing import NamedTuple
 
 from zactor.kernel.cell import Cell
@@ -93,12 +94,12 @@ class Procedures:
         """Return the actors that `up` asks when the replicas of a node change."""
         node = _node_of(name)
         is_sharded = bool(self._topology.nodes[node].sharding)
-        return [
-            instance
-            for each in self._topology.nodes.values()
-            if each.asked and (node == each.name or (node in _targets(each) and not is_sharded and not each.sharding))
-            for instance in each.instances()
-        ]
+        asked = []
+        for each in self._topology.nodes.values():
+            is_affected = node in _targets(each) and not is_sharded and not each.sharding
+            if each.asked and (node == each.name or is_affected):
+                asked += each.instances()
+        return asked
 
     def _machine(self, name: str) -> Machine:
         return self._sim.machines[self._nemesis.processes([name])[0]]
@@ -171,9 +172,12 @@ class Procedures:
         yield from self._operator.until_healthy()
         hosts = [self._operator.cells()[each] for each in self._replicas_of(name)]
         flipped = shard_faults().flip_blocks([(self._machine(host.name), host) for host in hosts], self._rng)
-        yield from self._operator.until(
-            lambda: next((f"{'/'.join(key)} is not repaired" for machine, key in flipped if key in machine.files), "")
-        )
+
+        def lack() -> str:
+            left = ["/".join(key) for machine, key in flipped if key in machine.files]
+            return f"{left[0]} is not repaired" if left else ""
+
+        yield from self._operator.until(lack)
         return bool(flipped)
 
     def _flip_members(self, name: str) -> Steps[bool]:
@@ -373,8 +377,12 @@ class Procedures:
         self._open(hidden)
 
     def _shut(self, names: list[str], processes: list[str]) -> list[tuple[str, str]]:
+        """Cut the nodes `names` off from the `processes`, in both directions. Return the paths, for `_open`."""
         own = self._nemesis.processes(names)
-        ways = [way for each in own for other in processes if other != each for way in ((each, other), (other, each))]
+        ways = []
+        for each, other in product(own, processes):
+            if other != each:
+                ways += [(each, other), (other, each)]
         for way in ways:
             self._sim.network.shut(*way)
         return ways

@@ -12,6 +12,7 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Literal
 
@@ -99,9 +100,11 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
     rng = IntegerRng(streams.stream("swarm"))
     clients = rng.between(max(2, trial.clients - 1), trial.clients + 2)
     replicas = {name: rng.between(*bounds) for name, bounds in trial.replicas.items()}
-    sharding = {name: {key: rng.pick(each) for key, each in lists.items()} for name, lists in trial.sharding.items()}
+    sharding = {}
+    for name, choices in trial.sharding.items():
+        sharding[name] = {key: rng.pick(each) for key, each in choices.items()}
     topology = as_drawn(topology, replicas, sharding)
-    nodes = [instance.name for process in topology.processes for instance in process.instances]
+    nodes = [instance.name for instance in _instances(topology)]
     steady = {_computer(process) for process in topology.processes if _has_any(process, trial.steady)}
     unsteady = [
         instance.name
@@ -165,13 +168,17 @@ def places(topology: Topology) -> list[str]:
     return [*(f"host:{name}" for name in hosts), *(f"zone:{name}" for name, count in zones.items() if count > 1)]
 
 
+def _instances(topology: Topology) -> list[Instance]:
+    return [instance for process in topology.processes for instance in process.instances]
+
+
 def _computer(process: Process) -> str:
     return process.host or process.name
 
 
 def _has_any(process: Process, names: Collection[str]) -> bool:
     """Return whether any of these nodes or instances runs in a process."""
-    return any(name in names for each in process.instances for name in (each.node, each.name))
+    return any(each.node in names or each.name in names for each in process.instances)
 
 
 def _away(topology: Topology, names: Collection[str]) -> list[str]:
@@ -182,12 +189,12 @@ def _away(topology: Topology, names: Collection[str]) -> list[str]:
     needed = {name for name, node in topology.nodes.items() if node.sharding and node.sharding.copies < LEAST}
     names = [name for name in names if name.partition("/")[0] not in needed]
     if not topology.hosts:
-        found = [each.name for process in topology.processes for each in process.instances]
-        return [each for each in found if not {each, each.partition("/")[0]}.isdisjoint(names)]
-    others = {
-        process.host for process in topology.processes if not _has_any(process, names) or _has_any(process, needed)
-    }
-    return [f"host:{name}" for name in dict.fromkeys(each.host for each in topology.processes) if name not in others]
+        return [each.name for each in _instances(topology) if each.name in names or each.node in names]
+    hosts = dict.fromkeys(process.host for process in topology.processes)
+    for process in topology.processes:
+        if not _has_any(process, names) or _has_any(process, needed):
+            hosts.pop(process.host, None)
+    return [f"host:{name}" for name in hosts]
 
 
 def trial_of(topology: Topology) -> Trial:
@@ -247,8 +254,8 @@ def run(
             gc.enable()
 
 
-class _Over(Exception):
-    """Raised to end a run early, with the run's verdict."""
+class TrialEnd(Exception):
+    """Raised to end a trial early, with its verdict: in a simulation, or on real processes."""
 
     def __init__(self, verdict: Word, because: str, rule: str = "") -> None:
         super().__init__(because)
@@ -287,7 +294,7 @@ class _Run:
         self._ready: dict[str, Actor] = {}
         if self._invariants:
             sim.after = self._look
-        self._wrong: _Over | None = None
+        self._wrong: TrialEnd | None = None
         sim.listen.append(lambda log: self._seen.hear(*log[1:]))
         if listen is not None:
             sim.listen.append(listen)
@@ -320,8 +327,8 @@ class _Run:
         self._escapes = escapes
         try:
             self._course()
-            over = _Over("ok", "")
-        except _Over as end:
+            over = TrialEnd("ok", "")
+        except TrialEnd as end:
             over = end
         if self._bug is not None:
             raise self._bug
@@ -332,7 +339,7 @@ class _Run:
         self._launcher.start()
         self._go_on(READY_NS, self._launcher.all_ready)
         if not self._launcher.all_ready():
-            raise _Over("stuck", f"not ready after {READY_NS // SECOND_NS} s: {', '.join(self._launcher.missing())}")
+            raise TrialEnd("stuck", f"not ready after {READY_NS // SECOND_NS} s: {', '.join(self._launcher.missing())}")
         names = [self._add_client(client) for client in self._clients]
         self._launcher.publish()
         self._nemesis.schedule([fault for fault in self._plan.faults if fault.do not in OPERATIONS])
@@ -348,7 +355,7 @@ class _Run:
         self._go_on(trial.heal_ns, lambda: not self._seen.late(names))
         late = self._seen.late(names)
         if late:
-            raise _Over("stuck", self._stuck(late), "progress")
+            raise TrialEnd("stuck", self._stuck(late), "progress")
         self._nemesis.bring_back()
         if self._settles or self._last_client:
             for name in names:
@@ -365,7 +372,7 @@ class _Run:
         self._launcher.publish()
         self._go_on(self._trial.heal_ns, lambda: name in finished)
         if name not in finished:
-            raise _Over("stuck", self._stuck([client.kind]), "progress")
+            raise TrialEnd("stuck", self._stuck([client.kind]), "progress")
         self._sim.end(self._sim.processes[name])
 
     def _settle(self) -> None:
@@ -377,7 +384,7 @@ class _Run:
         if found is not None:
             rule, because = found
             span_s = self._trial.heal_ns // SECOND_NS
-            raise _Over("violation", f"{span_s} s after the last client had gone: {because}", rule)
+            raise TrialEnd("violation", f"{span_s} s after the last client had gone: {because}", rule)
 
     def _fill(self, kernel: Kernel, process: Process) -> None:
         fill(kernel, process)
@@ -391,9 +398,9 @@ class _Run:
         return client.name
 
     def _go_on(self, span_ns: int, enough: Callable[[], bool] | None = None) -> None:
-        """Let `span_ns` of simulated time pass, or less once `enough` returns True. Raises `_Over` at a violation.
+        """Let `span_ns` of simulated time pass, or less once `enough` returns True. Raises `TrialEnd` at a violation.
 
-        `_Over` is also raised if the operator is stuck, or at a message storm. All is checked every 0.1 s.
+        `TrialEnd` is also raised if the operator is stuck, or at a message storm. All is checked every 0.1 s.
         """
         sim = self._sim
         end_ns = sim.now_ns + span_ns
@@ -406,17 +413,17 @@ class _Run:
             except Exception as error:
                 place = traceback.extract_tb(error.__traceback__)[-1]
                 text = f"{type(error).__name__}: {error} ({place.filename}:{place.lineno})"
-                raise _Over("violation", f"zactor itself failed: {text}", "kernel") from error
+                raise TrialEnd("violation", f"zactor itself failed: {text}", "kernel") from error
             if self._bug is not None:
                 raise self._bug
             if self._escapes:
-                raise _Over("violation", self._escapes[0], "escape")
+                raise TrialEnd("violation", self._escapes[0], "escape")
             if self._wrong is not None:
                 raise self._wrong
             if self._operator.stuck:
-                raise _Over("stuck", self._operator.stuck, "operator")
+                raise TrialEnd("stuck", self._operator.stuck, "operator")
             if sim.inputs() - before > INPUTS_MAX:
-                raise _Over("stuck", f"more than {INPUTS_MAX} events in 0.1 s; busiest: {self._busiest()}", "storm")
+                raise TrialEnd("stuck", f"more than {INPUTS_MAX} events in 0.1 s; busiest: {self._busiest()}", "storm")
 
     def _stuck(self, late: list[str]) -> str:
         span_s = self._trial.heal_ns // SECOND_NS
@@ -425,7 +432,8 @@ class _Run:
         return f"{span_s} s after the healing {', '.join(late)} did not get on{not_ready}; busiest: {self._busiest()}"
 
     def _busiest(self) -> str:
-        cells = [cell for world in self._sim.processes.values() if world.up for cell in world.kernel.cells.values()]
+        running = [world for world in self._sim.processes.values() if world.up]
+        cells = [cell for world in running for cell in world.kernel.cells.values()]
         cells.sort(key=lambda cell: (-cell.handled, cell.name))
         return ", ".join(f"{cell.name} ({cell.handled})" for cell in cells[:3])
 
@@ -459,13 +467,14 @@ class _Run:
 
     def _actors(self, worlds: Iterable[ProcessWorld] | None = None, without: Collection[str] = ()) -> dict[str, Actor]:
         """Return the ready actors by name, except in the processes `without`, which are damaged and promise nothing."""
-        return {
-            name: cell.actor
-            for world in (self._sim.processes.values() if worlds is None else worlds)
-            if world.up and world.process[:1] != "@" and world.process not in without
-            for name, cell in world.kernel.cells.items()
-            if cell.state == "ready" and cell.actor is not None
-        }
+        actors = {}
+        for world in self._sim.processes.values() if worlds is None else worlds:
+            if not world.up or world.process[:1] == "@" or world.process in without:
+                continue
+            for name, cell in world.kernel.cells.items():
+                if cell.state == "ready" and cell.actor is not None:
+                    actors[name] = cell.actor
+        return actors
 
     def _file_of(self, actor: Actor, file: str) -> bytes:
         """Return a file in the folder of an actor, as the page cache has it."""
@@ -480,7 +489,7 @@ class _Run:
 
     def _accuse(self, because: str, rule: str) -> None:
         if self._wrong is None:
-            self._wrong = _Over("violation", because, rule)
+            self._wrong = TrialEnd("violation", because, rule)
             self._sim.wrong_ns = self._sim.now_ns
 
     def _did(self, fault: Fault, what: str) -> None:
@@ -504,15 +513,15 @@ class _Run:
         found = self._seen.judge(judges, Path(self._topology.folder), apart)
         if found is not None:
             name, verdict = found
-            raise _Over(verdict.word, "\n".join(lines(verdict)), name)
+            raise TrialEnd(verdict.word, "\n".join(lines(verdict)), name)
 
-    def _result(self, over: _Over) -> SeedResult:
+    def _result(self, over: TrialEnd) -> SeedResult:
         sim = self._sim
         finished = self._seen.finished()
         acted = {name: count for name, count in sorted(sim.acted.items()) if count}
         faults = dict(sorted(self._nemesis.faults.items()))
         if over.verdict == "ok" and (idle := self._idle()):
-            over = _Over("idle", idle)
+            over = TrialEnd("idle", idle)
         return SeedResult(
             seed=self._plan.seed,
             verdict=over.verdict,
@@ -543,7 +552,7 @@ class _Run:
 
 def classes(acted: Mapping[str, int]) -> list[str]:
     """Return the classes of faults that had an effect. Other counts in `acted`, such as lost bytes, are left out."""
-    return sorted(name for name, count in acted.items() if count and (name in FAULTS or name in OPERATIONS))
+    return sorted(name for name in {*FAULTS, *OPERATIONS} if acted.get(name))
 
 
 def workload_kind(topology: Topology) -> type[Workload]:
@@ -611,7 +620,10 @@ def invariants_of(topology: Topology, names: Sequence[str]) -> dict[str, Invaria
     """Return the invariants among the judges of a topology. Raises `UserError`."""
     known = registry.invariants()
     folder = Path(topology.folder)
-    found = [name for name in names if name in known or (registry.is_file(name) and not _is_judge(name, topology))]
+    found = []
+    for name in names:
+        if name in known or (registry.is_file(name) and not _is_judge(name, topology)):
+            found.append(name)
     return {name: invariant_named(name, folder) for name in found}
 
 
@@ -636,7 +648,7 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
     Raises `UserError` if a required link has no target.
     """
     given = trial_of(topology).links
-    instances = [instance for process in topology.processes for instance in process.instances]
+    instances = _instances(topology)
     found: dict[str, tuple[str, ...]] = {}
     for role, link in describe(kind).links.items():
         targets = given.get(role)
@@ -656,11 +668,11 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
 def bypass_warnings(topology: Topology) -> Iterator[str]:
     """Yield a warning for each link of the workload that `sim.links` leaves out, and that bypasses a balancer."""
     given = trial_of(topology).links
-    instances = [instance for process in topology.processes for instance in process.instances]
-    forwarders = [each for each in instances if Opaque in _handled_by(each)]
+    forwarders = [each for each in _instances(topology) if Opaque in _handled_by(each)]
     for role, targets in links_of(workload_kind(topology), topology).items():
-        front = next((each for each in forwarders if any(targets[0] in names for names in each.links.values())), None)
-        if front is not None and role not in given:
+        fronts = [each for each in forwarders if targets[0] in chain(*each.links.values())]
+        if fronts and role not in given:
+            front = fronts[0]
             yield (
                 f"the workload's link {role} leads straight to {targets[0]}, so no request passes {front.node};"
                 f" choose its target under sim, as in links: {{{role}: {front.node}}}"

@@ -139,12 +139,13 @@ def _fault(rng: IntegerRng, kind: str, at_ns: int, nodes: list[str], clients: li
 
 def _between(rng: IntegerRng, kind: str, at_ns: int, for_ns: int, nodes: list[str], clients: list[str]) -> Fault:
     side = rng.some(nodes, rng.between(1, max(1, len(nodes) // 2)))
-    others = ["*"] if rng.bits(1) else [rng.pick([name for name in nodes + clients if name not in side] or ["*"])]
+    rest = [name for name in nodes + clients if name not in side]
+    other = "*" if rng.bits(1) else rng.pick(rest or ["*"])
     return Fault(
         at_ns=at_ns,
         do=kind,
         nodes=tuple(side),
-        others=tuple(others),
+        others=(other,),
         for_ns=for_ns,
         one_way="one_way" in FAULTS[kind].takes and rng.percent(40),
         by_ns=rng.pick((5, 50, 400)) * MILLISECOND_NS if kind == "slow" else 0,

@@ -164,7 +164,12 @@ class Simulation(Heap):
 
     def forget(self, is_meant: Callable[[Callable[..., object], tuple[Any, ...]], bool]) -> None:
         """Remove the planned events for which `is_meant(function, arguments)` is true."""
-        self.heap[:] = [entry for entry in self.heap if not is_meant(entry[2], entry[3])]
+        kept = []
+        for entry in self.heap:
+            _, _, event, values = entry
+            if not is_meant(event, values):
+                kept.append(entry)
+        self.heap[:] = kept  # in place: `run_until` holds this list
         heapq.heapify(self.heap)
 
     def inputs(self) -> int:
@@ -265,8 +270,8 @@ class ProcessWorld:
         for event, values in missed:
             event(*values)
 
-    def is_away(self, event: Callable[..., object], *values: Any) -> bool:
-        """Return whether the process is dead or paused. If it is paused, keep the event for `resume`."""
+    def defer_if_away(self, event: Callable[..., object], *values: Any) -> bool:
+        """Keep an event of a paused process for `resume`. Return whether the process is paused or dead."""
         if self.missed is not None and self.up:
             self.missed.append((event, values))
             return True
@@ -275,7 +280,7 @@ class ProcessWorld:
     def take(self, source: str, frame: bytes, blobs: Sequence[bytes]) -> None:
         """Give an arriving frame to the kernel, and run or plan a pass."""
         if self.missed is not None or not self.up:
-            self.is_away(self.take, source, frame, blobs)
+            self.defer_if_away(self.take, source, frame, blobs)
             return
         kernel = self.kernel
         now_ns = self.sim.now_ns
@@ -294,14 +299,14 @@ class ProcessWorld:
 
     def lost_source(self, source: str) -> None:
         """Tell the kernel that an incoming connection has ended."""
-        if not self.is_away(self.lost_source, source):
+        if not self.defer_if_away(self.lost_source, source):
             self.kernel.disconnected(source, "its connection has ended")
 
     def use_book(
         self, nodes: dict[str, str], entries: dict[str, ProcessEntry], links: FollowedLinks | None = None
     ) -> None:
         """Take an address book, and disconnect from incarnations that are gone. The first book starts the nodes."""
-        if self.is_away(self.use_book, nodes, entries, links):
+        if self.defer_if_away(self.use_book, nodes, entries, links):
             return
         known = {process: entry.incarnation for process, entry in entries.items() if entry.reachable}
         self._trace.value(self.sim.now_ns, self.number, BOOK, known)
@@ -319,7 +324,7 @@ class ProcessWorld:
         if self.missed is None and self.up:
             self._pass(self.sim.now_ns)
         else:
-            self.is_away(self.run)
+            self.defer_if_away(self.run)
 
     def _pass(self, now_ns: int) -> None:
         kernel = self.kernel
@@ -359,7 +364,7 @@ class ProcessWorld:
         self.sim.push(max(self._clock.true_ns(at_ns), self._busy_ns), self._ring, number)
 
     def _ring(self, number: int) -> None:
-        if number != self._alarm or self.is_away(self._ring, number) or self.kernel.armed:
+        if number != self._alarm or self.defer_if_away(self._ring, number) or self.kernel.armed:
             return
         if self.now_ns() < self._alarm_ns:  # the clock was slowed down since the alarm was set
             self.alarm(self._alarm_ns)
@@ -400,7 +405,7 @@ class ProcessWorld:
 
     def complete(self, token: int, value: Any, error: BaseException | None) -> None:
         """Give the kernel the result or the error of the operation `token`, unless the operation was cancelled."""
-        if self.is_away(self.complete, token, value, error):
+        if self.defer_if_away(self.complete, token, value, error):
             return
         self._trace.value(self.sim.now_ns, self.number, DISK, (token, value, str(error) if error else None))
         if token in self._cancelled:
@@ -422,7 +427,7 @@ class ProcessWorld:
 
     def _plan_for_steps(self, at_ns: int, event: Callable[[], None]) -> None:
         def happen() -> None:
-            if not self.is_away(happen):
+            if not self.defer_if_away(happen):
                 event()
 
         self.sim.push(at_ns, happen)

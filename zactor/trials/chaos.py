@@ -33,7 +33,7 @@ from zactor.recording.file import RING_BYTES, Mapped
 from zactor.recording.recorder import Recorder
 from zactor.sim import runner, swarm
 from zactor.sim.heap import Heap
-from zactor.sim.runner import Word
+from zactor.sim.runner import TrialEnd, Word
 from zactor.sim.seen import ClientHistory
 from zactor.topology.hosts import at_place, off_hosts
 from zactor.topology.instances import add_instance
@@ -93,15 +93,6 @@ class ChaosResult(msgspec.Struct, kw_only=True):
     in_flight: int = 0
     faults: dict[str, int] = {}
     skipped: dict[str, int] = {}
-
-
-class _TrialEnd(Exception):
-    """Ends a trial with a verdict."""
-
-    def __init__(self, verdict: Word, because: str, rule: str) -> None:
-        super().__init__(because)
-        self.verdict: Word = verdict
-        self.rule = rule
 
 
 def schedule_of(topology: Topology) -> tuple[Fault, ...]:
@@ -277,7 +268,7 @@ class ChaosTrial:
         self._nemesis = LiveNemesis(self._processes, say, self._count_in_flight)
         self._clients: list[_Client] = []
         self._in_flight = 0
-        self._violation: _TrialEnd | None = None
+        self._violation: TrialEnd | None = None
         self._began_s = 0.0
         self.kill = self._processes.kill
 
@@ -290,8 +281,8 @@ class ChaosTrial:
             try:
                 await self._processes.start(STARTUP_S)
                 await self._run_phases()
-                outcome = _TrialEnd("ok", "", "")
-            except _TrialEnd as end:
+                outcome = TrialEnd("ok", "")
+            except TrialEnd as end:
                 outcome = end
             finally:
                 self._nemesis.heal()
@@ -301,7 +292,7 @@ class ChaosTrial:
         return self._result(outcome)
 
     async def _run_phases(self) -> None:
-        """Run the workload under faults, heal, wait for progress, and judge. Raises `_TrialEnd` unless all is well."""
+        """Run the workload under faults, heal, wait for progress, and judge. Raises `TrialEnd` unless all is well."""
         trial = self._trial
         loop = asyncio.get_running_loop()
         names = [self._add_client(runner.client_of(self._topology, number)) for number in range(trial.clients)]
@@ -323,13 +314,13 @@ class ChaosTrial:
         await self._wait(trial.heal_ns, lambda: not self._history.late(names))
         self._check_logs()
         if late := self._history.late(names):
-            raise _TrialEnd("stuck", f"{span_s} s after the healing {', '.join(late)} did not get on", "progress")
+            raise TrialEnd("stuck", f"{span_s} s after the healing {', '.join(late)} did not get on", "progress")
         if last := runner.last_client_of(self._topology, trial.clients):
             await self._run_last(last)
         self._judge()
 
     async def _run_last(self, instance: Instance) -> None:
-        """End the workload's clients, and run its `last_client` to its end. Raises `_TrialEnd` if that is stuck."""
+        """End the workload's clients, and run its `last_client` to its end. Raises `TrialEnd` if that is stuck."""
         while self._clients:
             await self._clients.pop().close()
         self._say(f"the clients have gone: {instance.kind} begins")
@@ -338,7 +329,7 @@ class ChaosTrial:
         await self._wait(self._trial.heal_ns, lambda: name in finished)
         self._check_logs()
         if name not in finished:
-            raise _TrialEnd("stuck", f"{instance.kind} did not end in {self._trial.heal_ns // 10**9} s", "progress")
+            raise TrialEnd("stuck", f"{instance.kind} did not end in {self._trial.heal_ns // 10**9} s", "progress")
 
     def _add_client(self, instance: Instance) -> str:
         book = self._book()
@@ -371,7 +362,7 @@ class ChaosTrial:
 
     def _on_violation(self, because: str, rule: str) -> None:
         if self._violation is None:
-            self._violation = _TrialEnd("violation", because, rule)
+            self._violation = TrialEnd("violation", because, rule)
 
     def _count_in_flight(self) -> None:
         self._in_flight += self._history.in_flight
@@ -391,13 +382,13 @@ class ChaosTrial:
         found = self._history.judge(judges, Path(self._topology.folder))
         if found is not None:
             name, verdict = found
-            raise _TrialEnd(verdict.word, "\n".join(lines(verdict)), name)
+            raise TrialEnd(verdict.word, "\n".join(lines(verdict)), name)
         if not self._nemesis.faults:
-            raise _TrialEnd("idle", "no fault was done", "")
+            raise TrialEnd("idle", "no fault was done")
         if not self._history.finished():
-            raise _TrialEnd("idle", "no operation was answered", "")
+            raise TrialEnd("idle", "no operation was answered")
 
-    def _result(self, outcome: _TrialEnd) -> ChaosResult:
+    def _result(self, outcome: TrialEnd) -> ChaosResult:
         return ChaosResult(
             verdict=outcome.verdict,
             because=str(outcome),
