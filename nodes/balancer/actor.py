@@ -449,7 +449,8 @@ class Broker(Actor):
         """Drain the workers that will be stopped. Answer `wait` while they hold a request or a stream."""
         for name in message.going:
             self.linked_workers.let_go(name)
-        busy = [f"{name} holds {count}" for name in message.going if (count := self.linked_workers.held_by(name))]
+        held = {name: self.linked_workers.held_by(name) for name in message.going}
+        busy = [f"{name} holds {count}" for name, count in held.items() if count]
         if busy:
             return ResizeVerdict("wait", f"requests and streams have to end first: {', '.join(busy)}")
         return ResizeVerdict("yes")

@@ -360,8 +360,11 @@ class Balancer:
 
     def cancel(self, is_meant: Callable[[Request], bool]) -> int:
         """Withdraw each request for which `is_meant` is true. Return how many of the requests had not ended before."""
-        withdrawn = [request for request in list(self.under_way()) if is_meant(request) and self.withdraw(request)]
-        return len(withdrawn)
+        count = 0
+        for request in list(self.under_way()):
+            if is_meant(request) and self.withdraw(request):
+                count += 1
+        return count
 
     def under_way(self) -> Iterator[Request]:
         """Yield the requests that wait or are at workers. A hedged request comes twice."""

@@ -62,8 +62,10 @@ class RequestDispatch:
                 self._balancer.end(request, request.error or bug)
                 continue
             if worker is None:
-                if self._backlog.declined_reason and self._is_declined(request, now_ns):
-                    self._pass_declined(queue, now_ns)
+                if self._backlog.declined_reason:  # only a user's policy has such a reason
+                    self._note_no_pick(request, now_ns)
+                    if request.is_declined:
+                        self._pass_declined(queue, now_ns)
                 return
             run_length = policy.run_length(worker, workers) if queue.count > 1 and policy.has_runs else 1
             queue.take(request)
@@ -118,15 +120,11 @@ class RequestDispatch:
         return bool(names) and all(name in request.tried for name in names)
 
     # --- requests that a user's policy declines
-    def _is_declined(self, request: Request, now_ns: int) -> bool:
-        """Return whether the policy has kept a request from idle workers for `DECLINED_NS`.
-
-        The first time, mark the request as declined, and log that.
-        """
+    def _note_no_pick(self, request: Request, now_ns: int) -> None:
+        """Mark a request as declined, and log that, when the policy has kept it from idle workers for `DECLINED_NS`."""
         if not request.is_declined and not self._balancer.held_count and now_ns - request.arrived_ns > DECLINED_NS:
             request.is_declined = True
             self._balancer.note("request_declined", "", self._backlog.declined_reason)
-        return request.is_declined
 
     def _pass_declined(self, queue: RequestQueue, now_ns: int) -> None:
         """Send the requests that wait behind the head of the queue, for which the policy keeps picking no worker."""
@@ -141,5 +139,7 @@ class RequestDispatch:
             if worker is not None:
                 queue.take(request)
                 self.send(request, worker, now_ns)
-            elif not self._is_declined(request, now_ns):
+                continue
+            self._note_no_pick(request, now_ns)
+            if not request.is_declined:
                 return

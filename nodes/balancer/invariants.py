@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from zactor.actor import Actor
@@ -12,7 +12,6 @@ from .actor import Broker
 from .core import Balancer
 from .demo_worker import BATCH, CONCURRENCY, HOLD_STEP_S, DemoWorker, Hold, Lookup, Score
 from .linked import LinkedWorker, name_of
-from .workers import Request
 
 OUTLIVED_S = 10
 """The time after which a cancellation or the loss of a caller must have reached a worker, whatever is slow."""
@@ -51,7 +50,7 @@ class RequestsAddUp:
         """Return the violation if a balancer's counts of requests do not add up, or None."""
         for name, actor in actors.items():
             if isinstance(actor, Broker):
-                here = sum(len({id(request) for request in _under_way(each)}) for each in actor.all_queues)
+                here = sum(map(_open_count, actor.all_queues))
                 ended = actor.answered + actor.refused + actor.given_up
                 if actor.asked != ended + here or here != len(actor.open_requests):
                     return f"{name} was asked for {actor.asked}, of which {ended} have ended and {here} are here"
@@ -99,8 +98,9 @@ class JobsAddUp:
         return None
 
 
-def _under_way(service: Balancer) -> Iterator[Request]:
-    return (request for request in service.under_way() if not request.has_ended)
+def _open_count(service: Balancer) -> int:
+    """Count the open requests of a queue. A hedged request is at two workers, and counts once."""
+    return len({id(request) for request in service.under_way() if not request.has_ended})
 
 
 class PlacesAreKept:

@@ -53,8 +53,10 @@ def _external_status_of(worker: PoolWorker, service: str) -> WorkerStatus:
 
 def _status_of(records: Sequence[PoolWorker], service: str = "") -> WorkerStatus:
     """Add up the records of a worker. A linked worker has a record in each queue, of which the used records count."""
-    used = [each for each in records if each.held or each.left or each.answered or each.errors]
-    used = used or [each for each in records if each.is_parallel] or list(records)
+    used = [each for each in records if _is_used(each)]
+    if not used:
+        parallel = [each for each in records if each.is_parallel]
+        used = parallel or list(records)
     counted = used
     if any(each.is_stuck for each in used):  # the free places of other handlers do not help the stuck handler
         counted = [each for each in used if each.is_stuck or each.held or each.left]
@@ -72,6 +74,10 @@ def _status_of(records: Sequence[PoolWorker], service: str = "") -> WorkerStatus
         latencies=tuple(map(sum, zip(*[each.latencies for each in used], strict=True))),
         left=sum([each.left for each in used]),
     )
+
+
+def _is_used(record: PoolWorker) -> bool:
+    return bool(record.held or record.left or record.answered or record.errors)
 
 
 def _state(records: Sequence[PoolWorker]) -> str:
