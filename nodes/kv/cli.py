@@ -479,7 +479,7 @@ def status(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
     async def work(kv: KvClient) -> int:
         question = Query(body=encode(op.GetStatus()), level="eventual")
         answers = [(each.name, kv.door.ask(each, question, STATUS_S)) for each in kv.targets]
-        rows: list[tuple[object, ...]] = []
+        rows: list[tuple[object, ...]] = []  # the row of a replica that has failed is short: its name, and the error
         has_answer = False
         for name, answer in answers:
             try:
@@ -493,9 +493,11 @@ def status(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
             rows.append((name, state.revision, state.keys, size, state.leases, state.compacted + 1, digest))
         head = ("REPLICA", "REVISION", "KEYS", "SIZE", "LEASES", "WATCH FROM", "DIGEST")
         if as_json:
+            keys = [each.lower().replace(" ", "_") for each in head]
             for row in rows:
-                fields = dict(zip([each.lower().replace(" ", "_") for each in head], row, strict=False))
-                print_json(fields | {"node": row[0]} | ({"error": row[1]} if len(row) < len(head) else {}))
+                replica, second, *more = row
+                failure = {} if more else {"error": second}
+                print_json(dict(zip(keys, row, strict=False)) | {"node": replica} | failure)
         else:
             print_table(head, [(*row, *[""] * (len(head) - len(row))) for row in rows])
         return await _check_leader(kv) if has_answer else FAILED

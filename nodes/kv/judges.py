@@ -118,7 +118,7 @@ def _not_older_than_bound(operations: Sequence[Operation]) -> None:
         newest.append(max(newest[-1], each, key=revision_of))
     slow, exact = DRIFT
     for read in _answered(operations, "get_bounded"):
-        bound_ms = read.call.arguments[1]
+        _name, bound_ms = read.call.arguments
         bound_ns = bound_ms * 1_000_000 * slow // exact
         count = bisect_right(times, read.invoked_ns - bound_ns)
         if count:
@@ -252,13 +252,17 @@ def _asked(operation: Operation) -> Iterator[tuple[Name, Any]]:
     arguments = operation.call.arguments
     match operation.call.function:
         case "put":
-            yield (group, arguments[0]), arguments[1]
+            name, value = arguments
+            yield (group, name), value
         case "delete":
-            yield (group, arguments[0]), None
+            (name,) = arguments
+            yield (group, name), None
         case "cas":
-            yield (group, arguments[0]), arguments[2]
+            name, _expected, value = arguments
+            yield (group, name), value
         case "txn":
-            for name, value in arguments[1]:
+            _expected, values = arguments
+            for name, value in values:
                 yield (group, name), value
 
 
@@ -290,8 +294,11 @@ def _check_watches(operations: Sequence[Operation]) -> None:
             own[each.client, each.call.key].append(each)
     _check_beginnings(operations, own)
     for asked in _answered(operations, "changed"):
-        for change in () if asked.call.result else own[asked.client, asked.call.key]:
-            if (change.completed or 0) < asked.invoked and revision_of(change) >= asked.call.arguments[0]:
+        if asked.call.result:
+            continue  # only the answer "nothing has changed" can be wrong
+        (start,) = asked.call.arguments
+        for change in own[asked.client, asked.call.key]:
+            if (change.completed or 0) < asked.invoked and revision_of(change) >= start:
                 raise Wrong(f"`changed` has missed the client's change at {revision_of(change)}", asked, change)
 
 
@@ -325,6 +332,7 @@ def _check_locks(operations: Sequence[Operation]) -> None:
     held: defaultdict[str, list[Operation]] = defaultdict(list)
     for operation in _answered(operations, "acquire"):
         held[operation.call.key].append(operation)
+    # By lock and token. The history is read backwards, so that the first release of a token counts.
     released = {
         (each.call.key, each.call.arguments[0]): each.invoked_ns
         for each in reversed(operations)
@@ -338,7 +346,7 @@ def _check_locks(operations: Sequence[Operation]) -> None:
 
 def _tokens_grow(holds: Sequence[Operation]) -> None:
     """Check that no token is used twice, and that each token is above all tokens answered before its request."""
-    highest: list[Operation] = []
+    highest: list[Operation] = []  # for each hold: the hold with the highest token up to there
     for hold in holds:
         if highest and _token(hold) == _token(highest[-1]):
             raise Wrong(f"two hold the lock with token {_token(hold)}", hold, highest[-1])
@@ -359,12 +367,12 @@ def _one_is_sure(holds: Sequence[Operation], released: Mapping[int, int]) -> Non
     last: Operation | None = None  # of the earlier holders, the holder that is sure for longest
     last_end_ns = 0
     for hold in holds:
-        ttl_ms = hold.call.arguments[0]
-        left_ms = hold.call.result[1]
+        (ttl_ms,) = hold.call.arguments
+        token, left_ms = hold.call.result
         drift_ns = ttl_ms * 1_000_000 * (slow - exact) // slow
         begin_ns = hold.ended_ns or 0
         expiry_ns = begin_ns + left_ms * 1_000_000 - drift_ns
-        end_ns = min(expiry_ns, released.get(_token(hold), expiry_ns))
+        end_ns = min(expiry_ns, released.get(token, expiry_ns))
         if last is not None and begin_ns < min(last_end_ns, end_ns):
             raise Wrong("two are sure that they hold the lock", last, hold)
         if last is None or end_ns > last_end_ns:
@@ -373,8 +381,7 @@ def _one_is_sure(holds: Sequence[Operation], released: Mapping[int, int]) -> Non
 
 
 def _token(hold: Operation) -> int:
-    token: int = hold.call.result[0]
-    return token
+    return revision_of(hold)
 
 
 def _counted_once(operations: Sequence[Operation]) -> None:
@@ -388,8 +395,9 @@ def _counted_once(operations: Sequence[Operation]) -> None:
             doubtful[count.client] += 1
             continue
         before = last.get(count.client)
-        least = 1 if before is None else before.call.result[1] + 1
-        version = count.call.result[1]
+        _, version_before = (0, 0) if before is None else before.call.result
+        _, version = count.call.result
+        least = version_before + 1
         if not least <= version <= least + doubtful[count.client]:
             because = f"version {version} of what only {count.client} changes, where {least} was due"
             if doubtful[count.client]:

@@ -76,7 +76,8 @@ class _Lease:
 
     def settle(self) -> None:
         """Drop the operations that prove no expiry, and sort the renewals. Call this after the last `add`."""
-        self.gone = [each for each in self.gone if (each.completed or 0) < self.revoked and self._had_key(each)]
+        before_revocation = [each for each in self.gone if (each.completed or 0) < self.revoked]
+        self.gone = list(filter(self._had_key, before_revocation))
         self.renewals.sort(key=revision_of)
 
     def _had_key(self, operation: Operation) -> bool:

@@ -184,22 +184,22 @@ class KvWorkload(Workload):
         """Put `name`, and put or delete `other`. The condition is that the first or both keys are as last seen."""
         values = {name: self._value(), other: self._value() if self.rng.getrandbits(1) else None}
         expected = {each: self._seen.get((group, each)) for each in (name, other)[: 1 + self.rng.getrandbits(1)]}
+        conditions = [_condition(_key(group, each), value) for each, value in expected.items()]
+        changes = [_step(_key(group, each), value) for each, value in values.items()]
+        reads = [op.Get(_key(group, each)) for each in values]
         done = await self._do(
-            lambda: self._kv.transaction(
-                [_condition(_key(group, each), value) for each, value in expected.items()],
-                [_step(_key(group, each), value) for each, value in values.items()],
-                [op.Get(_key(group, each)) for each in values],
-            ),
+            lambda: self._kv.transaction(conditions, changes, reads),
             lambda done: [done.revision, done.succeeded],
             "txn",
             [*expected.items()],
             [*values.items()],
             key=group,
         )
-        if done is not None and not done.succeeded:
+        if done is None:
+            return
+        if not done.succeeded:
             values = {each: _text(found.item) for each, found in zip(values, done.answers, strict=True)}
-        if done is not None:
-            self._seen.update({(group, each): value for each, value in values.items()})
+        self._seen.update({(group, each): value for each, value in values.items()})
 
     async def _get(self, group: str, name: str, level: Level) -> None:
         function = "get" if level == "linearizable" else f"get_{level}"

@@ -10,17 +10,18 @@ clients, with a stratum one higher than its own server's.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Iterator
 
 from zactor.actor import Actor, NodeConfig, link, on
 from zactor.backoff import Backoff
 from zactor.clocks.clock import Steering
 from zactor.clocks.status import ClockStatus, Stamps, Status
-from zactor.clocks.steps import STEP_NS_MAX
+from zactor.clocks.steps import STEP_NS_MAX, check_step_max
 from zactor.context import Later
 from zactor.errors import UserError
 from zactor.message import Envelope, Message, Refs
-from zactor.units import Duration, UdpAddress
+from zactor.units import Duration, UdpAddress, format_duration
 
 from .association import Association
 from .gateway import NtpGateway, Reading
@@ -30,19 +31,28 @@ from .messages import Measure, Request, Response, Skew
 from .packet import POLL_MAX, STRATUM_MAX, identity
 from .resolver import HostResolver
 from .responder import Reference
-from .settings import (
-    POLL_HOST_NS,
-    POLL_HOST_TIMES_MAX,
-    POLL_MIN,
-    POLL_NS,
-    POLL_NS_MAX,
-    POLL_REMOTE_NS_MIN,
-    SECOND_NS,
-    client_errors,
-    client_idle_settings,
-)
 from .skew import MeasureOn, SkewMeter
 from .system import SystemProcess
+
+SECOND_NS = 1_000_000_000
+
+POLL_MIN = -4
+"""The shortest poll interval that can be set, as log2 of seconds."""
+
+POLL_NS = SECOND_NS
+"""The default `poll` for a server that is an actor."""
+
+POLL_NS_MAX = 8 * SECOND_NS
+"""The default `poll_max` for a server that is an actor."""
+
+POLL_HOST_NS = 64 * SECOND_NS
+"""The default `poll` for an external server, as in ntpd."""
+
+POLL_HOST_TIMES_MAX = 16
+"""The default `poll_max` for an external server is this many times its `poll`, as in ntpd."""
+
+POLL_REMOTE_NS_MIN = 16 * SECOND_NS
+"""The shortest poll interval for a server on another machine (RFC 5905, 7.2: MINPOLL)."""
 
 RETRY_S = 0.05
 """The first interval between polls of an actor, until there is an estimate. Each unanswered poll doubles it."""
@@ -97,11 +107,11 @@ class NtpClient(Actor):
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Report a client without servers, and settings with which the client would never get the time."""
-        return client_errors(placed)
+        return _errors(placed)
 
     @classmethod
     def _idle_settings(cls, placed: NodeConfig) -> Iterator[str]:
-        return client_idle_settings(placed)
+        return _idle_settings(placed)
 
     async def on_start(self) -> None:
         """Read the drift file, open the UDP port, and poll every server."""
@@ -116,8 +126,8 @@ class NtpClient(Actor):
         self._sources |= {name: self._new_association(name, host.address) for name, host in hosts.items()}
         self._system = SystemProcess(self.agree, self.step_max)
         self._resolver = HostResolver(self, hosts, self._sources, self._on_new_address, self._poll_after)
-        self._leap_seconds = LeapSeconds(self, self._system)
-        self._skew_meter = SkewMeter(self)
+        self._leap_seconds = LeapSeconds(self, self._system, steers=self.steers)
+        self._skew_meter = SkewMeter(self, self._system)
         self._gateway = NtpGateway(self, self._read, self.rate, self._on_datagram, self._on_left)
         needs_network = self.listen == LISTEN and any(map(_is_remote_ipv4, hosts.values()))
         await self._gateway.open(ANYWHERE if needs_network else self.listen, self.stamps)
@@ -420,3 +430,47 @@ def _frequency_in(saved: bytes) -> float:
     except ValueError:
         return 0.0
     return frequency if abs(frequency) < 1e-3 else 0.0
+
+
+# --- the checks of the settings, for `zactor check`
+def _errors(placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    """Yield the name of each setting with which a client would never get the time, with the allowed values."""
+    settings = placed.settings
+    hosts = [parse_host(each) for each in settings["hosts"]]
+    count = len(placed.links.get("servers", ())) + len(set(hosts))
+    if not count:
+        yield "servers", "the client has no server: expected `servers`, or `hosts` for external ones"
+    for written, host in zip(settings["hosts"], hosts, strict=True):
+        if host is None:
+            yield "hosts", f"expected {FORMS}, found {written[:200]!r}"
+    if count and not 0 <= settings["agree"] <= count:
+        yield "agree", f"expected a number from 1 to {count}, the number of its servers, found {settings['agree']}"
+    yield from check_step_max(settings["step_max"])
+
+
+def _idle_settings(placed: NodeConfig) -> Iterator[str]:
+    """Yield a sentence for each setting of a client that has no effect."""
+    settings = placed.settings
+    hosts = [host for host in map(parse_host, settings["hosts"]) if host]
+    for host, count in Counter(hosts).items():
+        if count > 1:
+            yield f"its hosts name {host.host} {count} times, and it counts as one server"
+    poll_ns = settings["poll"] or (POLL_HOST_NS if hosts else POLL_NS)
+    if 0 < settings["poll_max"] < poll_ns:
+        yield f"its poll_max has no effect where it is below the poll of {format_duration(poll_ns)}"
+    remote = [host.host for host in hosts if is_remote(host.at(host.host))]
+    if remote and poll_ns < POLL_REMOTE_NS_MIN:
+        yield f"its poll has no effect on {remote[0]}: other computers are asked at most every 16s"
+    least_ns = SECOND_NS >> -POLL_MIN
+    most_ns = SECOND_NS << POLL_MAX
+    for name in ("poll", "poll_max"):
+        if settings[name] and not least_ns <= settings[name] <= most_ns:
+            limits = f"{format_duration(least_ns)} to {format_duration(most_ns)}"
+            yield f"its {name} has no effect beyond the limits of {limits}"
+    if settings["stamps"] == "zeromq" and hosts:
+        yield "`stamps: zeromq` has no effect on its hosts, which are asked by UDP"
+    if settings["rate"] <= 0:
+        yield f"with a rate of {settings['rate']} it stops answering each of its own clients after a few requests"
+    for server in placed.linked.get("servers", ()):
+        if server.settings.get("stratum") == 15 and "offset" in server.settings:
+            yield f"it cannot pass on the time of {server.name}, whose stratum 15 is the last one"

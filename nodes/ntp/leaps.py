@@ -15,7 +15,7 @@ from zactor.message import Message
 from .system import SystemProcess
 
 if TYPE_CHECKING:
-    from .client import NtpClient
+    from zactor.actor import Actor
 
 DAY_NS = 86_400_000_000_000
 
@@ -38,9 +38,10 @@ class Leap(Message[None]):
 class LeapSeconds:
     """The timers of one client for leap seconds. While `is_passing`, the client must not select among its servers."""
 
-    def __init__(self, client: NtpClient, system: SystemProcess) -> None:
+    def __init__(self, client: Actor, system: SystemProcess, *, steers: bool) -> None:
         self._client = client
         self._system = system
+        self._steers = steers
         self._applied_day_ns = 0  # the end of the last day whose leap second was applied
         self._timer = 0
         self.is_passing = False
@@ -73,7 +74,7 @@ class LeapSeconds:
         self._applied_day_ns = leap.day_ns
         self._timer = 0
         self.is_passing = True
-        if client.steers:
+        if self._steers:
             client.clock.steer(widened, is_step=True)
         wait_s = (widened.latest_ns - widened.earliest_ns) / 1e9 + LEAP_S
         client.after(wait_s, Leap(day_ns=leap.day_ns, by_ns=leap.by_ns, is_over=True))

@@ -9,11 +9,11 @@ from zactor.message import Message, Ref
 
 from .messages import ONCE, Request, Response, Skew
 from .packet import STRATUM_MAX, to_ns
+from .system import SystemProcess
 
 if TYPE_CHECKING:
+    from zactor.actor import Actor
     from zactor.context import Later
-
-    from .client import NtpClient
 
 MEASURE_COUNT = 8
 """The number of exchanges in a measurement. The exchange with the shortest round trip gives the result."""
@@ -43,8 +43,9 @@ class _Measurement:
 class SkewMeter:
     """Runs the measurements of one client: at most one for each other node."""
 
-    def __init__(self, client: NtpClient) -> None:
+    def __init__(self, client: Actor, system: SystemProcess) -> None:
         self._client = client
+        self._system = system
         self._measurements: dict[str, _Measurement] = {}
 
     def begin(self, name: str, later: Later[Skew | None]) -> None:
@@ -94,7 +95,7 @@ class SkewMeter:
         client.tell(measurement.node, Request(transmit=measurement.transmit, poll=ONCE))
 
     def _skew(self, name: str, best: Exchange | None) -> Skew | None:
-        steering = self._client.steering
+        steering = self._system.steering
         if best is None or steering is None:
             return None
         ahead_ns = best.middle_ns + best.offset_ns - steering.guess(best.middle_ns)

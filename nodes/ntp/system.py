@@ -95,7 +95,7 @@ class SystemProcess:
 
         # 11.3: slew, step or panic.
         step = step_between(self.steering, steering)
-        if not self._allows(step, peer, events):
+        if not self._accept_step(step, peer, events):
             return False, events
         self._follow(peer, steering, events)
         return step is not None, events
@@ -111,8 +111,8 @@ class SystemProcess:
                 chosen = each
         return next(each for each in sources if each.name == chosen.name)
 
-    def _allows(self, step: Step | None, peer: Association, events: list[ClockEvent]) -> bool:
-        """Return whether a step of the time, if any, is within `step_max`. If not, begin a holdover, and set `refusal`.
+    def _accept_step(self, step: Step | None, peer: Association, events: list[ClockEvent]) -> bool:
+        """Accept a step of the time, if any. Beyond `step_max`, set `refusal`, begin a holdover, and return False.
 
         Each step, and the first of many refusals, is added to `events`.
         """
@@ -183,7 +183,9 @@ class SystemProcess:
         self, sources: Sequence[Association], candidates: Sequence[Candidate], events: list[ClockEvent]
     ) -> None:
         """Note for each server which `candidates` contradict it, so that users see why there is no majority."""
-        apart = {one.name: tuple(other.name for other in candidates if _are_apart(one, other)) for one in candidates}
+        apart = {}
+        for one in candidates:
+            apart[one.name] = tuple(other.name for other in candidates if _are_apart(one, other))
         for source in sources:
             was_contradicted = bool(source.contradicts)
             source.contradicts = apart.get(source.name, ())
@@ -194,11 +196,6 @@ class SystemProcess:
                 events.append(_selection_event("contradicted", source.name, because))
 
     # --- for the client
-    @property
-    def is_panicking(self) -> bool:
-        """Whether the time of the majority is refused, since it is more than `step_max` away."""
-        return bool(self.refusal)
-
     @property
     def leap(self) -> int:
         """The system peer's leap indicator: 1 and 2 announce a leap second at the end of the day."""

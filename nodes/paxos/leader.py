@@ -283,7 +283,8 @@ class PaxosLeadership:
         """Return the highest number that a quorum of phase 2 has reached. `own` is the number of the leader itself."""
         found = {each.acceptor: value(each) for each in self.progress.values()}
         found[self._paxos.identity] = own
-        return sorted([found.get(name, 0) for name in self.quorums.acceptors])[-self.quorums.phase2]
+        ascending = sorted([found.get(name, 0) for name in self.quorums.acceptors])
+        return ascending[-self.quorums.phase2]
 
     # --- phase 2
     def propose(self, value: bytes) -> int | None:

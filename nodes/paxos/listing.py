@@ -37,7 +37,8 @@ def paxos_page(slots: Slots, configs: Configs, identity: str, asked: ReadLog) ->
 
 def stored_reader(stored: StoredLog) -> tuple[str, PageReader]:
     """Return the name of the state machine, and the slots in a member's files. Raises msgspec's errors."""
-    begin: PaxosJournalHead = decoder(PaxosJournalHead)(stored.journals[0][0])
+    oldest_journal = stored.journals[0]
+    begin: PaxosJournalHead = decoder(PaxosJournalHead)(oldest_journal[0])
     head: PaxosHead = decoder(PaxosHead)(stored.snapshot_head) if stored.snapshot_head else PaxosHead(0, "")
     records: list[PaxosRecord] = [decoder(PaxosRecord)(each) for journal in stored.journals for each in journal[1:]]
     chosen = max((record.chosen for record in records), default=0)

@@ -17,6 +17,7 @@ from zactor.plugins.machines import code_of, machine_in, wrong_machine
 from zactor.replication import member, peering
 from zactor.replication.batches import BULK_SIZE
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
+from zactor.replication.idle_settings import idle_settings_of_member, others_of
 from zactor.replication.lineage import Superseded
 from zactor.replication.log_pages import LogPage, ReadLog, with_machine
 from zactor.replication.saving import Full
@@ -27,7 +28,6 @@ from .configs import Config, Configs
 from .core import MultiPaxos, PaxosSettings, shown
 from .emptymachine import EmptyMachine
 from .founding import PaxosFounding
-from .idle_settings import disjoint_quorums, idle_settings_of_role
 from .listing import paxos_page
 from .messages import (
     AcceptSlots,
@@ -57,6 +57,8 @@ from .storage import PaxosDiskState, PaxosStorage
 
 NO_LEASE_NS = 3600 * 10**9
 """Any long lease will do for an acceptor that is no replica, and so has no clients."""
+
+NEVER_LEAD = ("paxos.acceptor", "paxos.learner")
 
 _HEARTBEATS = (Heartbeat, HeartbeatReply)
 """The messages on which digests travel."""
@@ -353,6 +355,47 @@ class PaxosMember(member.Member[MultiPaxos]):
 def _described(paxos: MultiPaxos) -> str:
     role = "proposer" if paxos.role == "replica" else paxos.role  # `paxos status --json` keeps the former word
     return f"{role}, ballot {shown(paxos.slots.promised)}, chosen {paxos.slots.chosen}"
+
+
+# --- the checks of the settings and links of the roles, for `zactor check`
+
+
+def disjoint_quorums(placed: NodeConfig, acceptor_count: int) -> Iterator[str]:
+    """Yield a sentence for each proposer whose phase 2 need not intersect phase 1 of the proposer `placed`."""
+    majority = acceptor_count // 2 + 1
+    phase1 = placed.settings.get("phase1") or majority
+    for other in others_of(placed):
+        phase2 = other.settings.get("phase2") or majority
+        if other.kind not in NEVER_LEAD and phase1 + phase2 <= acceptor_count:
+            yield (
+                f"its phase1 of {phase1} and the phase2 of {phase2} of {other.name} need not intersect in "
+                f"{acceptor_count} acceptors, so two values could be chosen: expected the same phase1 and phase2 in "
+                "all roles; a node that has run with others must begin with an empty folder"
+            )
+
+
+def idle_settings_of_role(placed: NodeConfig, *, is_proposer: bool) -> Iterator[str]:
+    """Yield a sentence for each setting or link of a node that cannot be what its operator wants."""
+    yield from idle_settings_of_member(placed)
+    others = others_of(placed)
+    proposers = [other for other in others if other.kind not in NEVER_LEAD]
+    if not is_proposer:
+        if not proposers:
+            yield "none of its peers is a proposer, so nobody leads; link a paxos.proposer"
+        if placed.settings.get("lease", member.ServingMember.lease) != member.ServingMember.lease:
+            yield "its lease has no effect: only a leader ends sessions, and a learner never leads"
+    elif "acceptors" in placed.links:
+        unknown = ", ".join(name for name in placed.instances[1:] if name not in placed.links["peers"])
+        if unknown:
+            yield f"its link peers lacks {unknown}, so its replicas get no heartbeats, and depose each other"
+    for other in proposers:
+        if _phases(other) != _phases(placed) and (is_proposer or any(_phases(placed))):
+            effect = "the quorums depend on who leads" if is_proposer else "they have no effect"
+            yield f"its phase1 and phase2 differ from those of {other.name}, so {effect}; write the same in all roles"
+
+
+def _phases(placed: NodeConfig) -> tuple[int, int]:
+    return placed.settings.get("phase1", 0), placed.settings.get("phase2", 0)
 
 
 Member = PaxosMember  # the former name, which programs may import

@@ -17,8 +17,6 @@ from .messages import Hello
 from .quorums import Quorums
 
 if TYPE_CHECKING:
-    from zactor.replication.member_parts import MemberParts
-
     from .member import PaxosMember
     from .regrouping import PaxosRegrouping
 
@@ -36,7 +34,7 @@ class Reconfiguring:
 
     def __init__(self, actor: PaxosMember) -> None:
         self._actor = actor
-        self._parts: MemberParts = actor._member_parts
+        self._parts = actor._member_parts
 
     async def ask_for(self, nodes: Sequence[str]) -> tuple[str, ...]:
         """Make these nodes the acceptors. Raises `NotLeader`, `Refused`, `Unavailable`."""

@@ -116,7 +116,9 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         before = self._acceptors
         able = set(filter(self._has_caught_up, self.alive()))
         after = {node: name for node, name in before.items() if node not in removing}
-        after |= {node: self._identity(node) for node in sorted(able) if node in after or node in adding}
+        for node in sorted(able):
+            if node in after or node in adding:
+                after[node] = self._identity(node)  # after a lost disk, the new identity replaces the old
         counting = {node for node in self.alive() if after.get(node) == self._identity(node)}
         if after != before and self._is_quorum(set(after), counting):
             actor.core.reconfigure(actor.quorums_of(after.values()))
@@ -136,5 +138,5 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         informed = [node for node, slot in staying.items() if slot >= needed]
         if 2 * len(informed) > len(staying):
             return ""
-        paxos.propose(NO_OP)
+        paxos.propose(NO_OP)  # a replica saves how far it keeps the slots only together with a new value
         return f"the replicas that stay keep slots up to {max(staying.values(), default=0)} of {needed}"

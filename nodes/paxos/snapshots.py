@@ -16,8 +16,6 @@ from .slots import Slots
 from .storage import PaxosHead, PaxosStorage
 
 if TYPE_CHECKING:
-    from zactor.replication.member_parts import MemberParts
-
     from .member import PaxosMember
 
 
@@ -28,7 +26,7 @@ class PaxosSnapshots:
 
     def __init__(self, actor: PaxosMember, storage: PaxosStorage) -> None:
         self._actor = actor
-        self._parts: MemberParts = actor._member_parts
+        self._parts = actor._member_parts
         self._storage = storage
 
     @property

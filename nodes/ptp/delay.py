@@ -138,10 +138,10 @@ class DelayMechanism:
         self._timed_sync = _TimedSync(t1_ns, self._last_sync_came_ns, bound_ns, adjustment_ns)
         return True
 
-    def may_ask(self) -> bool:
-        """Return whether a `DelayReq` may be sent: a `Sync` is complete, and the master's interval allows (7.7.2.4).
+    def begin_burst(self) -> bool:
+        """After a complete `Sync`, discard the exchanges of the last burst.
 
-        The call also discards the exchanges of the last burst.
+        Return whether a `DelayReq` may be sent: there is such a `Sync`, and the master's interval allows it (7.7.2.4).
         """
         if self._timed_sync is None:
             return False

@@ -112,7 +112,7 @@ class OrdinaryClock:
             return [*self._to_all(sync), SetTimer(SYNC, interval_ns(own.sync))]
         if name == DELAY:
             self._is_delay_timer_set = False
-            return self._send_delay_req() if self._delay_mechanism.may_ask() else []
+            return self._send_delay_req() if self._delay_mechanism.begin_burst() else []
         if name == QUALIFICATION:
             return self._on_event("QUALIFICATION_TIMEOUT_EXPIRES", "no better master has come meanwhile", "9.2.6.11")
         return self._on_receipt_timeout(now_ns)

@@ -7,8 +7,6 @@ from zactor.message import Message
 from .messages import (
     Appended,
     AppendEntries,
-    Heartbeat,
-    HeartbeatReply,
     Rejected,
     RequestVote,
     SnapshotTaken,
@@ -40,8 +38,6 @@ def explain(message: Message[None]) -> tuple[str, dict[str, object]] | None:
             return "leadership_handed_over", {"term": message.term, "rule": "Raft thesis 3.10"}
         case SnapshotTaken():
             return "snapshot_is_in_use", {"index": message.last_index, "rule": "Raft 7"}
-        case Heartbeat() | HeartbeatReply():
-            return None
     return None
 
 

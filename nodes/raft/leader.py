@@ -207,7 +207,7 @@ class RaftLeadership:
         """Send a follower one AppendEntries. Return False if there is nothing that can be sent."""
         raft = self._raft
         log = raft.log
-        if self._needs_snapshot(name, progress):
+        if self._order_snapshot(name, progress):
             return False
         if progress.next_index > log.last_index and progress.state is ProgressState.REPLICATE:
             return False
@@ -216,7 +216,7 @@ class RaftLeadership:
         progress.sent(progress.next_index - 1 + len(entries), sum(len(each.body) for each in entries))
         return True
 
-    def _needs_snapshot(self, name: str, progress: Progress) -> bool:
+    def _order_snapshot(self, name: str, progress: Progress) -> bool:
         """Order the snapshot for a follower whose next entry is compacted (paper 7). Return whether that is so."""
         log = self._raft.log
         if log.term(progress.next_index - 1) is not None:
@@ -247,7 +247,7 @@ class RaftLeadership:
         """
         progress.is_waiting = False
         # A full window may have kept the follower so far behind that its next entry is compacted.
-        if progress.state is ProgressState.REPLICATE and progress.inflight and not self._needs_snapshot(name, progress):
+        if progress.state is ProgressState.REPLICATE and progress.inflight and not self._order_snapshot(name, progress):
             self._send_append(name, progress, ())
 
     def _on_appended(self, name: str, progress: Progress, index: int) -> None:

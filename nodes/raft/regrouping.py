@@ -42,9 +42,9 @@ class RaftRegrouping(Regrouping["Member[Raft]"]):
     def _followers(self) -> dict[str, Progress]:
         """The leader's progress with each other node; empty at a follower."""
         leadership = self._actor.core.leadership
-        return (
-            {self._parts.roster.node_of(name): each for name, each in leadership.progress.items()} if leadership else {}
-        )
+        if leadership is None:
+            return {}
+        return {self._parts.roster.node_of(name): each for name, each in leadership.progress.items()}
 
     def _heard(self) -> list[Contact]:
         return [

@@ -18,7 +18,6 @@ from .storage import RaftHead, RaftStorage
 
 if TYPE_CHECKING:
     from zactor.replication.member import Member
-    from zactor.replication.member_parts import MemberParts
 
 
 class RaftSnapshots:
@@ -28,7 +27,7 @@ class RaftSnapshots:
 
     def __init__(self, actor: Member[Raft], storage: RaftStorage) -> None:
         self._actor = actor
-        self._parts: MemberParts = actor._member_parts
+        self._parts = actor._member_parts
         self._storage = storage
 
     @property

@@ -12,11 +12,12 @@ import pytest
 
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from zactor.errors import Corrupt
-from zactor.replication.founders import are_void, co_founders
 from zactor.replication.identity import (
     IDENTITY,
     PeerIdentity,
     PeerMemory,
+    are_void,
+    co_founders,
     finish_setting_aside,
     recall,
     set_aside,

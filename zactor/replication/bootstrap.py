@@ -3,7 +3,7 @@
 A member cannot trust its folder alone. An empty folder may be a first start or a lost disk, and a log may be out of
 date. So every member asks its peers with `Hello`, and goes one of three ways:
 
-- A member without a log `seek`s a group to form or join (`identity.py`, `founders.py`).
+- A member without a log `seek`s a group to form or join (`identity.py`).
 - A member with a log follows a leader at once, but keeps out of elections during `inquire` (`doubts.py`).
 - A member of a replaced group (`lineage.py`) moves the log into the folder `given-up.N`, and seeks as a newcomer.
 
@@ -24,11 +24,12 @@ from zactor.storage.length import EndDoubt
 from zactor.storage.setbacks import clear_setback, read_setback
 
 from .doubts import TORN_PATIENCE_NS, ElectionDoubt, doubt_of, is_related, successor
-from .founders import are_void, co_founders
 from .identity import (
     Heard,
     PeerIdentity,
     PeerMemory,
+    are_void,
+    co_founders,
     draw_token,
     finish_setting_aside,
     has_formed,
@@ -43,7 +44,6 @@ from .origin import origin_of
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 ASK_S = 1.0
@@ -82,7 +82,7 @@ class Founding(Generic[A, R]):
 
     def __init__(self, actor: A) -> None:
         self._actor = actor
-        self._parts: MemberParts = actor._member_parts
+        self._parts = actor._member_parts
         self._known = PeerMemory(0)
         self._found: R | None = None
         self._missing: tuple[str, ...] = ()  # the peers without which no group can be formed
@@ -222,7 +222,9 @@ class Founding(Generic[A, R]):
         try:
             replaced = await self._resolve_doubts()
             if replaced is not None:
-                await self._give_up(*replaced)
+                name, peer = replaced
+                because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
+                await self._set_aside(peer, because)
         finally:
             self._is_inquiring = False
 
@@ -278,16 +280,13 @@ class Founding(Generic[A, R]):
         self._is_inquiring = True
         try:
             heard = await self._ask_all()
-            leaders = [peer for peer in heard.values() if peer and peer.leads and peer.lineage == self._known.lineage]
+            ours = [peer for peer in heard.values() if peer and peer.lineage == self._known.lineage]
+            leaders = [peer for peer in ours if peer.leads]
             if not leaders or self.here.leads:
                 raise Unavailable(f"no other peer leads, so {self._actor.ref.name} keeps its log")
             await self._set_aside(leaders[0], because)
         finally:
             self._is_inquiring = False
-
-    async def _give_up(self, name: str, peer: PeerIdentity) -> None:
-        because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
-        await self._set_aside(peer, because)
 
     async def _set_aside(self, peer: PeerIdentity, because: str) -> None:
         """Set the log aside, and seek as a newcomer in the group of `peer`."""
@@ -393,9 +392,10 @@ class Founding(Generic[A, R]):
         """Drop the answers from earlier lineages, and note the group that this member will be in."""
         answers = [peer for peer in heard.values() if peer is not None]
         lineage = max([self._known.lineage, *[peer.lineage for peer in answers]])
-        kept = {
-            name: None if peer and peer.genesis and peer.lineage < lineage else peer for name, peer in heard.items()
-        }
+        kept = dict(heard)
+        for name, peer in heard.items():
+            if peer is not None and peer.genesis and peer.lineage < lineage:
+                kept[name] = None
         formed = [peer for peer in kept.values() if peer is not None and peer.genesis]
         self._joined = max(formed, key=lambda peer: peer.leads, default=PeerIdentity(0, {}, lineage))
         return kept

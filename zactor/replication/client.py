@@ -155,8 +155,8 @@ class _Session:
         self.unanswered: set[int] = set()
         self.left: deque[_Submit] = deque()  # the submit of each change that was dropped without an await
 
-    def has_capacity(self) -> bool:
-        """Return whether another submit fits into the window. Dropped submits leave the window once answered."""
+    def make_room(self) -> bool:
+        """Take the dropped submits that were answered out of the window. Return whether another submit fits."""
         while self.left and is_there(self.left[0].attempt.answer):
             self.left.popleft().let_go()
         return self.next - self.low < WINDOW
@@ -524,7 +524,7 @@ class _Change:
         if self._marks:
             for mark in self._marks:
                 mark.hold(self)
-        elif client._session is not None and client._session.has_capacity():
+        elif client._session is not None and client._session.make_room():
             self._join(client._session)
 
     def release(self, mark: Mark) -> None:
@@ -533,7 +533,7 @@ class _Change:
             return  # the change was cancelled
         del self._marks[mark]
         session = self._client._session
-        if not self._marks and session is not None and session.has_capacity():
+        if not self._marks and session is not None and session.make_room():
             self._join(session)
 
     def __del__(self) -> None:
@@ -607,7 +607,7 @@ class _Change:
         client = self._client
         window = None
         backoff = client._new_backoff()
-        while not (session := await client._opened()).has_capacity():
+        while not (session := await client._opened()).make_room():
             if (session.number, session.low) != window:
                 window = session.number, session.low
                 backoff.progress()

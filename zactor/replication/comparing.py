@@ -93,15 +93,18 @@ class Comparison:
             if any(_is_only_digest_other(own, each) for each in theirs.values()):
                 self.give_up()
                 return
+            if not theirs:
+                continue
+            # The peers vote by their digests. A side wins with a majority of all peers that have this code.
             against = {node: each.digest for node, each in theirs.items() if each.digest != own.digest}
             own_count = 1 + len(theirs) - len(against)
             rival_count = max(Counter(against.values()).values(), default=0)
             is_decided = 2 * max(own_count, rival_count) > 1 + len(alike) and own_count != rival_count
             if against and not is_decided:
                 self._tied_ns[own.applied] = tied_ns.get(own.applied, now_ns)
-                is_decided = now_ns - self._tied_ns[own.applied] >= TIE_NS
-            if not theirs or (against and not is_decided):
-                continue
+                if now_ns - self._tied_ns[own.applied] < TIE_NS:
+                    continue
+                is_decided = True  # no further report has come, so the votes count as they are
             if own_count > rival_count:
                 self._agree(own, is_majority=is_decided)
             else:

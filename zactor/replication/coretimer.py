@@ -20,7 +20,6 @@ from .reads import NEVER_NS
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
 
 TICK_NS = 1_000_000
 """The shortest time between two ticks."""
@@ -41,7 +40,7 @@ class CoreTimer:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
-        self._parts: MemberParts = member._member_parts
+        self._parts = member._member_parts
         self._timer = 0  # 0 while no timer is set
         self._due_ns = 0
         self._ticked_ns = 0

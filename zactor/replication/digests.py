@@ -27,7 +27,6 @@ from .reads import NEVER_NS
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 PERIOD_NS_MIN = 1 << 30
@@ -58,7 +57,7 @@ class Digests:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
-        self._parts: MemberParts = member._member_parts
+        self._parts = member._member_parts
         self._service = self._parts.log_service
         self._guard = self._service.sessions.guard
         self._clock = ClusterClock(member._cell)
@@ -112,7 +111,8 @@ class Digests:
     def _note_time(self, took_ns: int, *, is_sure: bool = False) -> None:
         timeout_ns = self._member.election_timeout
         is_slow = took_ns > timeout_ns // SLOW_SHARE and not self._is_shipped
-        if is_slow and (self._was_slow or took_ns > (timeout_ns // 2 if is_sure else timeout_ns)):
+        once_ns_max = timeout_ns // 2 if is_sure else timeout_ns  # a single slow digest may be due to a busy computer
+        if is_slow and (self._was_slow or took_ns > once_ns_max):
             took = format_duration(took_ns // 10**6 * 10**6)
             name = type(self._guard.machine).__name__
             self.too_slow = (
@@ -232,4 +232,8 @@ class Digests:
             again = self._guard.byte_sum()
         except MachineBug:
             return False
-        return abs(again[0] - read[0]) <= read[0] // SIZE_SHARE if roughly else again == read
+        if not roughly:
+            return again == read
+        size_again, _ = again
+        size_read, _ = read
+        return abs(size_again - size_read) <= size_read // SIZE_SHARE

@@ -16,7 +16,6 @@ from .saving import FULL_NS, Full
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 
@@ -25,7 +24,7 @@ class DiskSpace:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
-        self._parts: MemberParts = member._member_parts
+        self._parts = member._member_parts
         self._full_until_ns: dict[str, int] = {}  # by node
 
     def on_own_disk_full(self, error: DiskFull) -> None:

@@ -13,7 +13,6 @@ from .protocols import Core
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
 
 
 class CoreDriver:
@@ -21,7 +20,7 @@ class CoreDriver:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
-        self._parts: MemberParts = member._member_parts
+        self._parts = member._member_parts
 
     def carry_out(self, core: Core) -> None:
         """Propose, send, save, apply and answer, until the core has nothing left to do."""

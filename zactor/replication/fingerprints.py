@@ -39,12 +39,11 @@ def fingerprint(machine: object) -> int | None:
 
     Return None if the machine is too large, has no attributes, or has one that Python cannot look into.
     """
-    of_class = {
-        name: value
-        for kind in reversed(type(machine).__mro__)
-        for name, value in vars(kind).items()
-        if isinstance(value, list | dict | set) and not name.startswith("__")
-    }
+    of_class = {}
+    for kind in reversed(type(machine).__mro__):
+        for name, value in vars(kind).items():
+            if isinstance(value, list | dict | set) and not name.startswith("__"):
+                of_class[name] = value
     try:
         attributes = object.__getstate__(machine)
         return _Walk(machine).mark((attributes, of_class)) if attributes or of_class else None
@@ -84,19 +83,19 @@ class _Walk:
 
     def _content(self, value: object) -> object:
         if isinstance(value, dict):
-            if self._is_plain(value.keys()) and self._is_plain(value.values()):
+            if self._walk_if_plain(value.keys()) and self._walk_if_plain(value.values()):
                 return _unordered(value.items())
             return sum(map(self.mark, value.items()))
         if isinstance(value, set | frozenset):
-            return _unordered(value) if self._is_plain(value) else sum(map(self.mark, value))
+            return _unordered(value) if self._walk_if_plain(value) else sum(map(self.mark, value))
         if isinstance(value, list | tuple | deque):
-            return list(value) if self._is_plain(value) else list(map(self.mark, value))
+            return list(value) if self._walk_if_plain(value) else list(map(self.mark, value))
         # Python's protocol for copies takes any other object apart.
         pieces = value.__reduce_ex__(4)
         return [self.mark(list(piece) if isinstance(piece, Iterator) else piece) for piece in pieces]
 
-    def _is_plain(self, values: Collection[object]) -> bool:
-        """Return whether the values are numbers and texts, which need no call each."""
+    def _walk_if_plain(self, values: Collection[object]) -> bool:
+        """Count the values as walked, if all are numbers and texts, which need no call each. Return whether so."""
         self._spend(len(values) * 16)  # a large container ends the walk before anything has read it
         if not _PLAIN.issuperset(map(type, values)):
             return False

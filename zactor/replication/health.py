@@ -12,7 +12,6 @@ from .regrouping import SILENT_TIMEOUTS
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
 
 HEARTBEAT_NS_MIN = 10**6
 
@@ -36,7 +35,7 @@ class GroupHealth:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
-        self._parts: MemberParts = member._member_parts
+        self._parts = member._member_parts
         self._is_leaderless = False
         self.led_ns = 0
 

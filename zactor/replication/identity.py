@@ -4,6 +4,13 @@ To a peer, a lost disk looks like a first start. A peer that took part under the
 and promises. So each empty folder gets a random *token*. A group is formed once: each founder writes its token down,
 collects the other tokens, and writes down the same list, the *genesis*. A peer whose token is not in that list is a
 newcomer, whatever the node is called, and gets the identity `node~token`.
+
+A majority of empty peers must not simply begin a group: they may have lost their disks, and the absent peer may have
+the only log. Only the launcher knows that a group never had a state (`zactor.launchers.state.founders`). The launcher
+then names a majority as founders, and the other peers join later.
+
+A token belongs to one set of founders from the moment at which it is drawn, and a group is formed only from tokens of
+the same set. Any two sets share a peer, so the same folders never form two groups.
 """
 
 from __future__ import annotations
@@ -116,6 +123,23 @@ def genesis(me: str, token: int, heard: Heard) -> dict[str, int] | None:
 def has_formed(heard: Heard) -> bool:
     """Return whether any peer is in a group."""
     return any(peer is not None and bool(peer.genesis) for peer in heard.values())
+
+
+def co_founders(founders: tuple[str, ...], heard: Heard) -> dict[str, PeerIdentity | None]:
+    """Return the answers of the other founders. An answer that names another set of founders counts as missing."""
+    return {
+        name: peer if peer is not None and peer.founders == founders else None
+        for name, peer in heard.items()
+        if name in founders or not founders
+    }
+
+
+def are_void(founders: tuple[str, ...], heard: Heard) -> bool:
+    """Return whether the founders cannot form the group, while all peers together can.
+
+    That is so when all peers answer, and one founder does not know of its role: it was never told, or lost its folder.
+    """
+    return bool(founders) and None not in heard.values() and None in co_founders(founders, heard).values()
 
 
 async def recall(disk: Disk, rng: Random, *, has_log: bool) -> PeerMemory:

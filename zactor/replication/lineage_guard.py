@@ -19,7 +19,6 @@ from .reads import NEVER_NS
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 
@@ -28,7 +27,7 @@ class LineageGuard:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
-        self._parts: MemberParts = member._member_parts
+        self._parts = member._member_parts
         self.current: Lineage | None = None
         """The lineage whose messages reach the core. With None, no message does."""
         self.floor = 0

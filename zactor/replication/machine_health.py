@@ -16,7 +16,6 @@ from .snapshot_transfer import JOURNAL_SIZE_MAX
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 LOG_PAUSE_NS = 10 * 10**9
@@ -31,7 +30,7 @@ class MachineHealth:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
-        self._parts: MemberParts = member._member_parts
+        self._parts = member._member_parts
         self._guard = self._parts.log_service.sessions.guard
         self._guard.on_bug = self._on_bug
         self._logged_ns: dict[str, int] = {}  # by method

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self, TypeVar
 
 from zactor.actor import Actor, Down, NodeConfig, Up, on
 from zactor.context import Later
-from zactor.errors import DiskFull, UserError
+from zactor.errors import DiskFull, Refused, UserError
+from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Envelope, Message, Ref
 from zactor.moved.members import (
     ATTRIBUTES_OF_A_MEMBER,
@@ -30,10 +31,11 @@ from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
 
-from .bootstrap import Founding, Inquire, Seek
+from .bootstrap import LOOK_S, Founding, Inquire, Seek
 from .coretimer import Tick
 from .health import wrong_settings
 from .lineage import Lineage, Superseded
+from .logfiles import LogFiles
 from .machine_guard import async_methods
 from .member_parts import MemberParts
 from .messages import (
@@ -47,12 +49,12 @@ from .messages import (
     RepairPrepared,
     Rewind,
     Submit,
+    Unavailable,
     Watch,
 )
-from .protocols import Core, MemberFiles
+from .protocols import Core
 from .reads import FetchIndex
 from .regrouping import FollowNodes, Regrouping
-from .repair import give_up_state, prepare_repair
 from .replica import Beat
 from .saving import Full, Retry, Saving
 from .service import Service
@@ -108,7 +110,7 @@ class Member(Actor, Generic[C]):
         """Find times and sizes with which no group can work."""
         yield from wrong_settings(lambda name: placed.settings.get(name, 1))
 
-    def set_up(self, others: Iterable[Ref[Any]], service: Service, storage: MemberFiles, cut: Cutting[Any]) -> None:
+    def set_up(self, others: Iterable[Ref[Any]], service: Service, storage: LogFiles[Any], cut: Cutting[Any]) -> None:
         """Create the parts, and watch the peers `others`. Raises `UserError` for a wrong setting."""
         for setting, expected in wrong_settings(lambda name: getattr(self, name, 1)):
             raise UserError(f"{setting}: {expected}")
@@ -415,12 +417,41 @@ class ServingMember(Member[C]):
         """Answer a watch from the state here. Raises refusals of the machine."""
         return self._member_parts.log_service.reads.watch(message)
 
+    # --- the repair of a peer whose state differs; `GroupAdmin.repair` sends both messages
     @on(interleave=True)
     async def _prepare_repair_by_member_parts(self, message: PrepareRepair) -> RepairPrepared:
-        """At the leader: write the snapshot that a repaired peer will get. Raises `NotLeader`, `Refused`."""
-        return await prepare_repair(self, message.node)
+        """At the leader: check that a node can be repaired, and cut the log. Raises `NotLeader`, `Refused`.
+
+        To remove the peer's folder is not enough. The leader keeps old entries for slow peers, so the peer would apply
+        again the command that has made it differ. So the leader writes a snapshot, and drops the entries before it.
+        """
+        node = message.node
+        parts = self._member_parts
+        while parts.snapshotter.is_active:
+            await self.sleep(LOOK_S)
+        self.leading()
+        parts.roster.ref_of(node)  # refuses a node of another group
+        away = {node, *(parts.roster.nodes - self.regrouping.alive(2))}
+        if not self.can_commit_without(away):
+            because = f"without {', '.join(sorted(away))} there is no quorum"
+            raise Refused(f"{node} cannot be repaired now: {because}; start or add peers first")
+        if node == self.own_name:
+            self.let_another_lead()
+            raise Unavailable(f"{node} leads, and no other peer has taken over")
+        difference = parts.digests.comparison.difference
+        if difference is not None and not difference.is_tie:
+            raise Refused(f"the leader {self.own_name} differs from most peers, too; let one of those lead first")
+        prepared = RepairPrepared(self.own_name, self.applied, node in self.regrouping.voters)
+        await parts.snapshotter.take_now(keeps_entries=False)
+        return prepared
 
     @on(interleave=True)
     async def _give_up_state_by_member_parts(self, message: GiveUpState) -> None:  # noqa: ARG002
-        """Set the log aside, and get everything from the leader. Raises `Refused`."""
-        await give_up_state(self)
+        """At the repaired peer: set the log aside, and get the leader's state as a newcomer. Raises `Refused`."""
+        if not self.has_group:  # the request is repeated, since a full or slow disk holds the first one up
+            return
+        if not self._member_parts.machine_health.state:
+            meanwhile = "it has restarted, or was repaired meanwhile"
+            raise Refused(f"{self.own_name} is no longer known to differ: {meanwhile}; look at the status again")
+        finish_anyway(self._cell.kernel)  # a log must not be left half given up
+        await self._member_parts.founding.start_over("an operator repairs its state")

@@ -20,8 +20,9 @@ from .driver import CoreDriver
 from .fingerprints import MachineCode
 from .health import GroupHealth
 from .lineage_guard import LineageGuard
+from .logfiles import LogFiles
 from .machine_health import MachineHealth
-from .protocols import Core, CoreActions, MemberFiles
+from .protocols import Core, CoreActions
 from .roster import Roster
 from .saving import Saving
 from .service import Service
@@ -41,7 +42,7 @@ class MemberParts:
     # These last as long as the member.
     core_driver: CoreDriver  # takes the actions of the core at the end of each turn
     core_timer: CoreTimer  # tells the core the time
-    log_files: MemberFiles  # journals and snapshots
+    log_files: LogFiles[Any]  # journals and snapshots
     disk_space: DiskSpace  # knows whose disks are full
     roster: Roster  # knows the peers of the topology
     founding: Founding[Any, Any]  # finds or forms the group
@@ -60,7 +61,7 @@ class MemberParts:
         self.code_of: Callable[[type], MachineCode] | None = None
         """Marks the code of a machine. A member that sets this before `set_up` takes and compares digests."""
 
-    def set_up(self, others: Iterable[Ref[Any]], service: Service, files: MemberFiles, cutting: Cutting[Any]) -> None:
+    def set_up(self, others: Iterable[Ref[Any]], service: Service, files: LogFiles[Any], cutting: Cutting[Any]) -> None:
         """Create the parts, and watch the peers `others`."""
         member = self._member
         self.log_files = files

@@ -1,13 +1,10 @@
-"""The protocols by which a `Member` knows its algorithm: the pure core, the core's actions, and the files."""
+"""The protocols by which a `Member` knows its algorithm: the pure core, and the core's actions."""
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
-from typing import Any, ClassVar, Protocol
+from typing import Any, Protocol
 
-from zactor.storage.length import EndDoubt
-
-from . import saving, snapshot_transfer
 from .saving import Sent
 
 
@@ -103,23 +100,6 @@ class CoreActions(Protocol):
 
     def can_commit_without(self, nodes: Container[str]) -> bool:
         """Return whether entries can be committed without saves on these nodes."""
-
-
-class MemberFiles(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Protocol):
-    """The files of journals and snapshots. `writer` is "Raft" or "Paxos"."""
-
-    writer: ClassVar[str]
-    has_origin: bool
-
-    @property
-    def doubt(self) -> EndDoubt:
-        """Whether the journal may lack records that were acknowledged."""
-
-    def end_doubt(self) -> None:
-        """Note that all records that may have been lost are durably back in the journal."""
-
-    def forget(self) -> None:
-        """Begin with an empty folder."""
 
 
 class InstalledHead(Protocol):

@@ -33,7 +33,6 @@ from .replica import AnswerReceiver
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 WAITING_MAX = 10_000
@@ -110,7 +109,7 @@ class Reads:
 
     def __init__(self, actor: Member[Core], machine: StateMachine, guard: MachineGuard | None = None) -> None:
         self._actor = actor
-        self._parts: MemberParts = actor._member_parts
+        self._parts = actor._member_parts
         self._machine = machine
         self._guard = guard or MachineGuard(machine)
 
@@ -318,6 +317,7 @@ class Reads:
         elif service.applied >= max(message.at_least, floor):
             self._watch(message, until_ns, later)
         elif message.origin is None and service.origin and service.applied >= floor and self._former_watch:
+            # A client of 0.4.0 is ahead of this member. The leader's index shows whether it has seen another group.
             self._confirm(message, later)
         else:
             self._for_commands.add(max(message.at_least, floor), self._park(until_ns, message, later))

@@ -23,7 +23,6 @@ from .identity import without_number
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 SILENT_TIMEOUTS = 10
@@ -54,7 +53,7 @@ class Regrouping(Generic[A]):
 
     def __init__(self, actor: A) -> None:
         self._actor = actor
-        self._parts: MemberParts = actor._member_parts
+        self._parts = actor._member_parts
         self._down_ns: dict[str, int] = {}
         self._leaving_ns = 0
         self._welcomed: set[str] = set()  # nodes that are to be added, even if `followed` has them
@@ -87,7 +86,8 @@ class Regrouping(Generic[A]):
         self.look()
         if (verdict := self._undecided()) is not None:
             return verdict
-        late = [node for node in coming if self._is_alike(node) and (node not in self.voters or self._lack(node))]
+        alike = filter(self._is_alike, coming)
+        late = [node for node in alike if node not in self.voters or self._lack(node)]
         if late or not self._is_settled:
             return ResizeVerdict("wait", "; ".join(map(self._progress, late)) or "the members are being changed")
         return ResizeVerdict("yes")
@@ -98,11 +98,9 @@ class Regrouping(Generic[A]):
         if not actor.is_proposer:
             # No replica of this node ever leads, so "pass" would never end. The leader's node is asked, too.
             return ResizeVerdict("yes")
-        return (
-            None
-            if actor.is_serving
-            else ResizeVerdict("pass", self._parts.group_health.trouble or str(actor.not_leader()))
-        )
+        if actor.is_serving:
+            return None
+        return ResizeVerdict("pass", self._parts.group_health.trouble or str(actor.not_leader()))
 
     def _is_alike(self, node: str) -> bool:
         """Return whether `node` is another replica of an eligible node. The topology need not link `node` yet."""
@@ -250,5 +248,5 @@ class Regrouping(Generic[A]):
         raise NotImplementedError
 
     def _rest_of_leaving(self, going: set[str]) -> str:
-        """Return what has to happen before these nodes can be stopped; "" if nothing."""
+        """Return what has to happen before these nodes can be stopped, or "". Paxos also proposes what it takes."""
         raise NotImplementedError

@@ -77,12 +77,14 @@ def decide(answers: Mapping[str, ResizeVerdict]) -> ResizeVerdict:
     One `no` refuses. The result is `yes` when each node has a replica that says so, and no replica says `wait`.
     """
     agreed = {name.partition("/")[0] for name, answer in answers.items() if answer.word == "yes"}
+    # A `pass` counts only for a node of which no replica has agreed.
     counted = {
         name: answer
         for name, answer in answers.items()
         if answer.word != "pass" or name.partition("/")[0] not in agreed
     }
     for word in ("no", "wait", "pass", "yes"):
+        # Equal texts are shown once, with the first actor that has given them.
         texts = {answer.text: name for name, answer in reversed(counted.items()) if answer.word == word}
         if texts:
             return ResizeVerdict(word, "; ".join(f"{name}: {text}" for text, name in reversed(texts.items()) if text))

@@ -18,7 +18,6 @@ from .identity import node_of, renamed
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 M = TypeVar("M", bound=Message[Any])
@@ -29,7 +28,7 @@ class Roster:
 
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
-        self._parts: MemberParts = member._member_parts
+        self._parts = member._member_parts
         self.refs: dict[str, Ref[Any]] = {}
 
     @property

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
-from typing import Protocol, TypeAlias
+from typing import Any, TypeAlias
 
 import msgspec
 
@@ -22,6 +22,7 @@ from zactor.message import Message
 from zactor.storage.length import JournalLength
 
 from .diskpace import DiskPace
+from .logfiles import LogFiles
 
 Sent: TypeAlias = tuple[str, Message[None]]
 """A message with its target."""
@@ -39,24 +40,6 @@ class Retry(Message[None]):
 
 class Full(Message[None], repeated=True):
     """Tells the others that a peer's disk is full. The peer repeats the message after each check."""
-
-
-class JournalFiles(Protocol):
-    """The files to which saves are written."""
-
-    @property
-    def size(self) -> int:
-        """Bytes of the present journal."""
-
-    @property
-    def length(self) -> JournalLength:
-        """The length of the present journal, with all saves so far."""
-
-    def on_durable(self, length: JournalLength) -> None:
-        """Note that the saves up to an earlier `length` are durable."""
-
-    def cut(self, size: int) -> None:
-        """Cut the journal back to `size` bytes."""
 
 
 class _Save(msgspec.Struct, frozen=True):
@@ -93,7 +76,7 @@ class Saving:
     def __init__(
         self,
         actor: Actor,
-        storage: JournalFiles,
+        storage: LogFiles[Any],
         send_to: Callable[[str, Message[None]], None],
         go_on: Callable[[], None],
     ) -> None:
@@ -192,6 +175,3 @@ class Saving:
         finally:
             self.is_held = False
             self._go_on()
-
-
-Files = JournalFiles  # the former name, which programs may import

@@ -30,7 +30,6 @@ from .sessions import Sessions, encode_founding, encode_skip
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 OVERLAP = 2
@@ -50,7 +49,7 @@ class Service:
 
     def __init__(self, actor: Member[Core], machine: StateMachine, *, lease_ns: int) -> None:
         self._actor = actor
-        self._parts: MemberParts = actor._member_parts
+        self._parts = actor._member_parts
         self.machine = machine
         self.sessions = Sessions(machine)
         self._guard = self.sessions.guard

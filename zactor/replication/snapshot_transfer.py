@@ -23,11 +23,11 @@ from zactor.errors import DiskFull, Failure, Refused
 from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Message, Ref
 
+from .logfiles import LogFiles, SnapshotHead
 from .machine_guard import MachineBug
 
 if TYPE_CHECKING:
     from .member import Member
-    from .member_parts import MemberParts
     from .protocols import Core
 
 CHUNK_SIZE = 1 << 20
@@ -52,6 +52,8 @@ SLICE_PARTS_MAX = 1_024
 SLICE_PAUSE_S = 0.001
 """The pause between two slices, in which the process reads its sockets."""
 
+H = TypeVar("H", bound=SnapshotHead)
+
 
 class TakeSnapshot(Message[None]):
     """A timer message: the journal is long."""
@@ -61,51 +63,6 @@ class SendSnapshot(Message[None]):
     """A message to oneself: a peer needs the snapshot."""
 
     peer: str
-
-
-class SentHead(Protocol):
-    """The head of a snapshot."""
-
-    @property
-    def index(self) -> int:
-        """The index of the last entry that the snapshot replaces."""
-
-
-H = TypeVar("H", bound=SentHead)
-
-
-H_contra = TypeVar("H_contra", bound=SentHead, contravariant=True)
-
-
-class SnapshotFiles(Protocol[H_contra]):
-    """The files of journals and snapshots."""
-
-    @property
-    def grown(self) -> int:
-        """Bytes in the journals since the last snapshot was begun."""
-
-    @property
-    def snapshot_number(self) -> int:
-        """The number of the newest complete snapshot."""
-
-    @property
-    def snapshot_size(self) -> int:
-        """The bytes of the newest complete snapshot."""
-
-    async def prepare(self) -> None:
-        """Create the next journal. Raises `DiskFull`."""
-
-    async def write_snapshot(self, head: H_contra, parts: Iterator[bytes]) -> None:
-        """Write the snapshot, and remove the files that it replaces. Raises `DiskFull`."""
-
-    async def give_up_snapshot(self) -> None:
-        """Remove a snapshot that could not be written or received."""
-
-    async def read_chunk(self, number: int, offset: int, size: int) -> bytes:
-        """Return bytes of a complete snapshot."""
-
-    async def take_chunk(self, source: object, offset: int, chunk: bytes) -> int:
-        """Store a chunk of the leader's snapshot, and return the offset that is wanted next."""
 
 
 class SnapshotPart(Protocol):
@@ -162,9 +119,9 @@ class Snapshots(Generic[H]):
     `is_reading`: the machine's parts are being read into memory. `is_installing`: the state is being replaced.
     """
 
-    def __init__(self, actor: Member[Core], storage: SnapshotFiles[H], log: Cutting[H]) -> None:
+    def __init__(self, actor: Member[Core], storage: LogFiles[H], log: Cutting[H]) -> None:
         self._actor = actor
-        self._parts: MemberParts = actor._member_parts
+        self._parts = actor._member_parts
         self._storage = storage
         self._log = log
         self._is_taking = False
@@ -348,7 +305,3 @@ class Snapshots(Generic[H]):
             finally:
                 self.is_installing = False
         return wanted
-
-
-Files = SnapshotFiles  # the former name, which programs may import
-Headed = SentHead  # the former name, which programs may import

@@ -142,7 +142,8 @@ class LessonProposer(Actor):
             yield f"its patience is too short for the pace: no ballot ends in less than {format_duration(least_ns)}"
         learners = [learner for acceptor in acceptors for learner in acceptor.linked.get("learners", ())]
         told = {name for learner in learners for name in learner.links.get("proposers", placed.instances)}
-        if untold := [name for name in placed.instances if name not in told]:
+        untold = [name for name in placed.instances if name not in told]
+        if untold:
             yield f"no learner links to {', '.join(untold)}, so it is never told what is chosen, and answers nobody"
 
     async def on_start(self) -> None:

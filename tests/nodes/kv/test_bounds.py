@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from nodes.kv import backlog, leases, snapshots, watches
 from nodes.kv import operations as op
-from nodes.kv.limits import NUMBER_MAX, check_encoded, check_limits
+from nodes.kv.client import NUMBER_MAX, check_encoded, check_limits
 from nodes.kv.store import Store
 from tests.nodes.kv.machine import Machine, S, denied, restored
 from zactor.errors import Corrupt

@@ -1,7 +1,7 @@
 """Lets a group of Raft or Paxos begin while some of its hosts are away, if no peer has ever had state. Pure.
 
 Peers cannot know that their group is new, since an empty folder looks the same after a loss. So peers wait for all
-other peers, unless the launcher names the *founders*: the peers that it can reach (`zactor.replication.founders`).
+other peers, unless the launcher names the *founders*: the peers that it can reach (`zactor.replication.identity`).
 
 Invariant: the memory has a record of each founder before any founder starts, and a group with a record gets no
 founders. So the launcher vouches for a group at most once.
