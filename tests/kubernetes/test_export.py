@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import copy
+import io
 import json
 import os
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -225,6 +227,18 @@ def test_objects_that_an_export_no_longer_has_are_named(project: Project, flags:
         "delete statefulset,service,pdb -l app.kubernetes.io/instance=t,app.kubernetes.io/component=old",
         "delete poddisruptionbudget/t-near",
     ]
+
+
+def test_printed_manifests_have_the_code_in_utf_8_whatever_the_locale(project: Project) -> None:
+    project.put("bot.py", "from zactor import Actor\nclass Bot(Actor):\n    sign: str = 'né ☂'\n")
+    project.put("t.yaml", "name: t\nnodes: {bot: {kind: ./bot.py:Bot}}")
+    printed = io.BytesIO()
+    stream = io.TextIOWrapper(printed, encoding="latin-1", errors="replace", write_through=True)
+
+    with redirect_stdout(stream):
+        assert run(["export", "kubernetes", "t.yaml", "--offline"]) == 0
+
+    assert "'né ☂'".encode() in printed.getvalue()
 
 
 def pod(name: str, *, is_ready: bool = True, revision: str = "old") -> dict[str, Any]:

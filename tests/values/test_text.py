@@ -95,8 +95,8 @@ def test_a_value_with_nothing_in_it_keeps_the_name_of_its_type() -> None:
     assert encode(Told(delay_s=math.nan)) == b'{"type":"told","only":null,"delay_s":"NaN"}'
 
 
-@pytest.mark.parametrize(("encoding", "shown"), [("latin-1", b"n\xe9 ?"), ("utf-8", "né ☂".encode())])
-def test_a_terminal_that_lacks_a_letter_shows_a_replacement(encoding: str, shown: bytes) -> None:
+@pytest.mark.parametrize(("encoding", "shown"), [("latin-1", b"n\xe9 \\u2602"), ("utf-8", "né ☂".encode())])
+def test_a_terminal_that_lacks_a_letter_shows_an_escape(encoding: str, shown: bytes) -> None:
     terminal = io.BytesIO()
     stream = io.TextIOWrapper(terminal, encoding=encoding)
     show_all(stream)
@@ -104,6 +104,18 @@ def test_a_terminal_that_lacks_a_letter_shows_a_replacement(encoding: str, shown
     stream.flush()
 
     assert terminal.getvalue() == shown
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "latin-1", "cp1252"])
+def test_json_keeps_its_values_on_a_stream_that_lacks_their_letters(encoding: str) -> None:
+    value = {"né": "\\☂ \U0001f600"}
+    pipe = io.BytesIO()
+    stream = io.TextIOWrapper(pipe, encoding=encoding)
+    show_all(stream)
+    stream.write(msgspec.json.encode(value).decode())
+    stream.flush()
+
+    assert msgspec.json.decode(pipe.getvalue().decode(encoding)) == value
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import sys
 from collections.abc import Collection, Iterable, Mapping
@@ -78,6 +79,8 @@ class ManifestFiles:
             write_all(
                 self._kept.parent, {self._kept.name: texts[SECRET_FILE], self._listed.name: names}, [self._kept.name]
             )
+            if isinstance(sys.stdout, io.TextIOWrapper):
+                sys.stdout.reconfigure(encoding="utf-8")  # the manifests hold code, and kubectl reads no locale
             sys.stdout.writelines(texts.values())
             return
         write_all(self._output, {name: self._head + text for name, text in texts.items()}, SECRET_FILES)

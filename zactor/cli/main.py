@@ -186,9 +186,19 @@ def command() -> NoReturn:
 
 
 def show_all(stream: object) -> None:
-    """Make a stream that is not UTF-8 print a replacement for each character that it cannot encode."""
+    """Make a stream that is not UTF-8 print an escape for each character that it cannot encode."""
     if isinstance(stream, io.TextIOWrapper) and codecs.lookup(stream.encoding).name != "utf-8":
-        stream.reconfigure(errors="replace")
+        codecs.register_error("zactor.escape", _escaped)
+        stream.reconfigure(errors="zactor.escape")
+
+
+def _escaped(error: UnicodeError) -> tuple[str, int]:
+    """Write characters as JSON does, so that the output of `--json` keeps its values."""
+    import json
+
+    assert isinstance(error, UnicodeEncodeError), "the stream is only written"
+    quoted = json.dumps(error.object[error.start : error.end])
+    return quoted[1:-1], error.end
 
 
 def main() -> None:
