@@ -329,7 +329,7 @@ def down(
     away = _away(home, lock)
     patience_s = _patience_s(home.topology_of(lock))
     if not _stopped(home, lock, patience_s):
-        say(f"{home.name} (pid {lock.pid}) is still running after {patience_s:g} s")
+        say(f"{home.name} (pid {lock.pid}) is still running after {patience_s:g} s; to stop it, call: kill {lock.pid}")
         raise typer.Exit(FAILED)
     typer.echo(f"{home.name}: stopped")
     were_killed = _say_cut_short(home, lock)
