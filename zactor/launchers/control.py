@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import select
 import signal
 import socket
 import time
@@ -34,6 +33,7 @@ from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.process import encode_line
 from zactor.storage.statefolder import STATE_FORMAT
+from zactor.system.polling import becomes_readable
 from zactor.system.processes import Pidfd, ProcessById, is_stopped, open_process
 from zactor.system.sockets import end_output, peer_pid, reachable
 from zactor.topology.model import Process, Topology, keeps_code, with_code
@@ -451,7 +451,7 @@ def _with_image(home: Home, request: TakeImage, work: Callable[[int, IsThere], N
 
         def on_taken(reply: SnapshotNumber) -> None:
             left_out.update(reply.left_out)
-            work(reply.number, lambda wait_s: not select.select([connection], [], [], wait_s)[0])
+            work(reply.number, lambda wait_s: not becomes_readable(connection.fileno(), wait_s))
             end_output(connection)
 
         outcome = _answer(connection, home, encode_line(request), on_taken)

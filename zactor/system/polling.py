@@ -28,6 +28,13 @@ def _original(name: str) -> Any:
     return getattr(select, name) if monkey is None else monkey.get_original("select", name)
 
 
+def becomes_readable(descriptor: int, wait_s: float | None = None) -> bool:
+    """Wait until a descriptor has bytes or has ended, and return whether it has. select(2) ends at descriptor 1023."""
+    waiting = select.poll()
+    waiting.register(descriptor, IN)
+    return bool(waiting.poll(None if wait_s is None else max(0.0, wait_s) * 1000))
+
+
 def _direct_selector() -> DirectSelector | None:
     """Return the selector of the running loop, if that is the loop of a process with nodes."""
     return getattr(asyncio.get_running_loop(), "direct_selector", None)

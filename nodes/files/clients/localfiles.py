@@ -10,7 +10,6 @@ import asyncio
 import errno
 import os
 import secrets
-import select
 import signal
 import stat
 import sys
@@ -23,6 +22,7 @@ from pathlib import Path
 from typing import IO, Any, Generic, TypeVar, cast
 
 from zactor.storage.atomic import is_no_file
+from zactor.system.polling import becomes_readable
 from zactor.units import format_size
 from zactor.values.text import harmless, readable
 
@@ -151,7 +151,7 @@ def _read_all(file: Readable, queue: ThreadQueue[bytes]) -> None:
         try:
             while (piece := file.read(PIECE_SIZE)) != b"":
                 if piece is None:  # a non-blocking pipe has no bytes yet, which is not its end
-                    select.select([cast("Any", file)], [], [])
+                    becomes_readable(cast("Any", file).fileno())
                 else:
                     queue.send(piece)
         except (OSError, ValueError) as error:  # ValueError: the consumer has closed the file
