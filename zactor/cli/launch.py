@@ -14,7 +14,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -33,6 +33,7 @@ from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import StartFailed
 from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.remote.engine import ALONE_S
+from zactor.launchers.run import Run
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
 from zactor.live import stdout
@@ -145,7 +146,7 @@ def run_up(
     `left` is a run to take over from a lost launcher. With `yes`, that run is then changed to `topology`.
     """
     hide_overrides()
-    wanted = topology if yes else None
+    wanted = topology if yes else None  # with `--take --yes`
     if left is not None:
         topology = left.topology
     with occupied(home, topology, run="" if left is None else left.run) as run:
@@ -166,14 +167,11 @@ def run_up(
             return runner.run(while_serving(topology.metrics, home, work))
 
 
-def _banner(
-    topology: Topology,
-    pids: dict[str, int | None],
-    degraded: dict[str, str],
-    started_s: float,
-    held: Collection[str] = (),
-) -> None:
+async def _announce_ready(topology: Topology, run: Run, started_s: float) -> None:
     """Print each node with its pid, the time of the start, and the commands under the topology's `try`."""
+    pids = run.pids()
+    degraded = await run.degraded()
+    held = run.held_nodes()
     rows = [(each.name, each.kind, process.name) for process in topology.processes for each in process.instances]
     name_width = max(len(name) for name, _, _ in rows)
     kind_width = max(len(kind) for _, kind, _ in rows)
@@ -197,6 +195,8 @@ def _banner(
         for command in topology.try_:
             program, blank, arguments = command.partition(" ")
             announce(f"  {command_name() if program == 'zactor' else program}{blank}{arguments}")
+    if run.is_on_hold:
+        announce(f"{topology.name} is held; see what its release would do: {command_name()} hold list")
 
 
 def _signals(asked: asyncio.Event, kill: Callable[[], None]) -> list[int]:
@@ -253,19 +253,11 @@ async def _serve(
 
     asked = asyncio.Event()
     alone_s = ALONE_S if apart is None else None
+    take = left is not None or wanted is not None
     launcher = Launcher(
-        topology,
-        home,
-        run,
-        tell,
-        asked,
-        prepared,
-        alone_s=alone_s,
-        take=left is not None or wanted is not None,
-        consent=consent,
-        release=release,
+        topology, home, run, tell, asked, prepared, alone_s=alone_s, take=take, consent=consent, release=release
     )
-    if is_inline(topology):
+    if is_inline(topology):  # this process is also that of the nodes, and is tuned as theirs would be
         calm_allocator()
         gc.collect()
         gc.freeze()
@@ -276,9 +268,7 @@ async def _serve(
     overdue = None
     try:
         if await launcher.start(startup_s):
-            _banner(topology, launcher.run.pids(), await launcher.run.degraded(), started_s, launcher.run.held_nodes())
-            if launcher.run.is_on_hold:
-                announce(f"{topology.name} is held; see what its release would do: {command_name()} hold list")
+            await _announce_ready(topology, launcher.run, started_s)
             applied = OK
             if left is not None and left.changes:
                 applied = await _apply(launcher, left.changes, wanted, startup_s, consent)

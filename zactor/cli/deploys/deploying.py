@@ -9,6 +9,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
@@ -37,23 +38,17 @@ from zactor.values.text import harmless
 _WORDS = {"+": "started", "-": "stopped", "~": "restarted"}
 
 
+@dataclass
 class Deploy:
     """Changes a running topology to a release. `dropped` are the fields of `--drop-field`."""
 
-    def __init__(
-        self,
-        command: ReleaseCommand,
-        wanted: WantedRelease,
-        consent: Consent = NO_CONSENT,
-        dropped: Collection[str] = (),
-        *,
-        may_erase: bool = False,
-    ) -> None:
-        self._command = command
-        self._wanted = wanted
-        self._consent = consent
-        self._dropped = dropped
-        self._may_erase = may_erase
+    command: ReleaseCommand
+    wanted: WantedRelease
+    consent: Consent = NO_CONSENT
+    dropped: Collection[str] = ()
+    may_erase: bool = False
+
+    def __post_init__(self) -> None:
         self._shown: set[str] = set()
 
     def run(self, *, is_dry: bool = False, is_quiet: bool = False) -> int:
@@ -63,12 +58,12 @@ class Deploy:
         """
         hide_overrides()
         began_s = time.monotonic()
-        command = self._command
-        wanted = self._wanted
+        command = self.command
+        wanted = self.wanted
         with command.alone(is_dry=is_dry):
             running = self._running()
             warn_after_return(command.store, wanted)
-            check_leftovers(command.home, wanted, self._consent)
+            check_leftovers(command.home, wanted, self.consent)
             wanted.take_over_from(command.home, running, is_running=True)
             survey = survey_code(command.home, PATIENCE_S if wanted.present is None else command.timeout_s)
             try:
@@ -76,7 +71,7 @@ class Deploy:
                 wanted.end_consents()
             except UserError as problem:
                 raise Refused(f"nothing was changed: {problem}") from None
-            preview = apply.preview(wanted.topology, command.home, command.lock, command.timeout_s, self._consent)
+            preview = apply.preview(wanted.topology, command.home, command.lock, command.timeout_s, self.consent)
             self._show(preview)
             changes = (*preview.changes, *preview.following)
             loading = {each.node for each in changes if each.sign in "+~"}
@@ -88,9 +83,9 @@ class Deploy:
                 survey,
                 changes,
                 loading,
-                self._consent,
-                self._dropped,
-                self._may_erase,
+                self.consent,
+                self.dropped,
+                self.may_erase,
             )
             plan.check()
             if is_dry:
@@ -107,16 +102,16 @@ class Deploy:
 
     def _running(self) -> Topology:
         """Return the running topology. Raises `UserError` if it cannot get releases."""
-        command = self._command
+        command = self.command
         running = command.running()
         name = command.home.name
         if running is not None and running.has_pods:
             raise UserError(f"pods get new code with their manifests: {command_name()} export kubernetes")
         if running is None or not command.has_releases:
             if command.lock.is_hand or (running is not None and is_inline(running)):  # this request says why not
-                apply.preview(self._wanted.topology, command.home, command.lock, command.timeout_s, self._consent)
+                apply.preview(self.wanted.topology, command.home, command.lock, command.timeout_s, self.consent)
             raise apply.too_old(command.home, "releases")
-        restores = self._wanted.restores
+        restores = self.wanted.restores
         if restores is not None and release_before(command.store.releases()) != restores.number:
             raise Refused(f"nothing was changed: another command has changed {name} meanwhile")
         return running
@@ -124,7 +119,7 @@ class Deploy:
     # --- the plan
     def _mark_restarts(self, running: Topology, survey: CodeSurvey) -> None:
         """Put an order to restart into each wanted process that has imported a file which the release changes."""
-        wanted = self._wanted
+        wanted = self.wanted
         wanted.topology = staying(wanted.topology, running)
         age = "new" if wanted.restores is None else "earlier"
         before = running.processes_by_name()
@@ -145,13 +140,13 @@ class Deploy:
                 else:
                     marked[process.name] = replace(process, reload=Reload(token, because)) if because else process
         topology = wanted.topology.with_processes(marked[each.name] for each in wanted.topology.processes)
-        if self._dropped:
-            topology = _dropping(topology, running, self._dropped, token)
+        if self.dropped:
+            topology = _dropping(topology, running, self.dropped, token)
         wanted.topology = topology
 
     def _check_answers(self, process: Process, state: str | None) -> None:
         """Refuse to deploy over a process that hangs, whose state cannot be checked. A return may have to end that."""
-        if state in SILENT and self._wanted.present is not None:
+        if state in SILENT and self.wanted.present is not None:
             hint = f"try again, or first: {command_name()} kill {process.instances[0].name}"
             raise UserError(f"{process.name} does not answer, so its code is unknown; {hint}")
 
@@ -165,20 +160,20 @@ class Deploy:
     # --- the steps
     def _take(self, step: DeployStep) -> RequestOutcome:
         """Have the launcher apply the topology of a step."""
-        command = self._command
+        command = self.command
         words: dict[str, str] = {}
 
         def on_plan(plan: ChangePlan) -> None:
             words.update({each.node: _WORDS[each.sign] for each in plan.changes})
             self._show(ChangePlan((), notes=plan.notes))
 
-        request = apply.request_for(step.topology, False, command.timeout_s, self._consent)
+        request = apply.request_for(step.topology, False, command.timeout_s, self.consent)
         return apply.ask_launcher_of(command.home, command.lock, request, on_plan, after=step.later).with_words(words)
 
     def _summarize(self, changes: Sequence[NodeChange], took_s: float) -> None:
-        release = self._command.release
+        release = self.command.release
         if release is None and not changes:
-            apply.print_line(f"nothing to change: {self._command.home.name} runs this code and this topology")
+            apply.print_line(f"nothing to change: {self.command.home.name} runs this code and this topology")
             return
         what = apply.counted(changes, apply.DONE_WORDS) or "no node had to restart"
         name = "changed" if release is None else f"release {release.number}"

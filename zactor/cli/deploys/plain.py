@@ -5,7 +5,6 @@ Only the nodes that start, and the workflows, get the user's present code.
 
 from __future__ import annotations
 
-import contextlib
 import time
 from typing import NamedTuple
 
@@ -63,7 +62,6 @@ def change_running(
     started_s = time.monotonic()
     command = ReleaseCommand(home, lock, "up", timeout_s)
     planned: list[NodeChange] = []
-    outcome = RequestOutcome()
     with command.alone(), kept_code.viewing(wanted.present and wanted.present.code):
         up = _plan_up(command, wanted, consent)
         _check_up(command, wanted, up, consent, may_erase=may_erase)
@@ -72,12 +70,15 @@ def change_running(
         homes = [each.name for each in up.topology.processes_with(reloaded)]
         after = replace(wanted, topology=up.topology if code is None else with_code(up.topology, code, homes))
         names = [each.node for each in (*up.changes, *up.plan.following)]
-        with command.recorded(after, names, is_whole=False) if names else contextlib.nullcontext(outcome) as recorded:
+        if names:
+            with command.recorded(after, names, is_whole=False) as recorded:
+                outcome = _carry_out(command, up, consent, code, planned)
+                recorded.failed = outcome.failed
+                recorded.cut_short = outcome.cut_short
+        else:  # no node changes, so there is no new release
             outcome = _carry_out(command, up, consent, code, planned)
-            recorded.failed = outcome.failed
-            recorded.cut_short = outcome.cut_short
-        if code is not None and not names:
-            command.store.note_file(wanted.file_checksum)
+            if code is not None:
+                command.store.note_file(wanted.file_checksum)
     for node, because in (outcome.failed | outcome.unfinished()).items():
         say(f"{node}: {because}")
     if planned or outcome.failed:
