@@ -156,7 +156,7 @@ class _Reading:
             self._give_up(actor)
         for mail in offered:
             if hop := self.followed.get((actor, mail.id)):
-                hop.handled_ns = self._turn_ns.get(actor)
+                hop.handled_ns = self._turn_ns.get(actor, hop.handled_ns)
                 self._in_doubt.append((actor, mail.id))
                 if hop.handled_ns is None:  # an earlier entry has begun this turn, and has its time
                     self.began_too_late = True
