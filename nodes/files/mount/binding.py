@@ -29,7 +29,6 @@ from .filesystem import MountedFiles
 from .locking import MountLocks
 from .names import MountedNames, Shown
 from .nodes import Node
-from .open_file import OpenFile
 from .protocol import Feature, KernelChannel, KernelRequest, Opcode
 from .remote import refusal
 
@@ -184,17 +183,21 @@ class FuseCalls:
         """Make the kernel read a node again, whose content has changed without its knowledge."""
         if not node.descriptors:
             return
-        longest = max(node.descriptors, key=lambda each: each.file.size)
+        longest = node.longest
         size = longest.file.size
         last_byte = await longest.file.last_byte(longest) if size else b""
         node.size = size
         await asyncio.to_thread(self._channel.refresh, node.number, size, last_byte)
 
-    async def _refresh_others(self, node: Node, file: OpenFile | None) -> None:
-        """Refresh the other nodes of a file that was changed through `node`. A lock or a rename has made those."""
-        if file is not None:
-            for other in {each.node: None for each in file.descriptors if each.node is not node and each.may_read}:
-                await self._refresh(other)
+    async def _refresh_readers(self, handle: int) -> None:
+        """Refresh the nodes that the kernel gets wrong after a descriptor has changed its file."""
+        writer = self._files.descriptors[handle]
+        nodes = {each.node: None for each in writer.file.descriptors if each.may_read}  # after a lock or a rename
+        nodes.pop(writer.node, None)
+        if writer.node.is_split:
+            nodes[writer.node] = None
+        for node in nodes:
+            await self._refresh(node)
 
     async def _init(self, call: _Call) -> bytes:
         _, _, ahead_size, offered = protocol.INIT_IN.unpack_from(call.request.body)
@@ -255,7 +258,7 @@ class FuseCalls:
         flags, handle = protocol.GETATTR_IN.unpack_from(call.request.body)
         descriptor = self._files.descriptors[handle] if flags & protocol.GETATTR_FH else None
         shown = await self._names.status(call.node, descriptor, call.request.thread, is_in_walk=call.is_in_walk)
-        if call.node.is_split and shown.stat.size < call.node.longest_size:
+        if call.node.is_split and shown.stat.size < call.node.longest.file.size:
             if descriptor is not None:  # lseek(2), which uses the size that the kernel believes
                 raise self._files.refuse_split(call.node, "a seek from the end")
             self._channel.outdate_attributes(call.node.number)
@@ -361,7 +364,7 @@ class FuseCalls:
         time_ns = None
         if given & protocol.FATTR_SIZE and given & protocol.FATTR_FH:
             await self._files.truncate(handle, size)
-            await self._refresh_others(node, self._files.descriptors[handle].file)
+            await self._refresh_readers(handle)
         elif given & protocol.FATTR_SIZE:
             await self._names.truncate(node, size, call.request.thread)
         elif given & protocol.FATTR_MTIME_NOW:
@@ -376,7 +379,7 @@ class FuseCalls:
         else:
             shown = await self._names.status(node, is_in_walk=call.is_in_walk)
         if node.is_split:  # only the kernel sees this answer
-            shown = shown._replace(stat=replace(shown.stat, size=node.longest_size))
+            shown = shown._replace(stat=replace(shown.stat, size=node.longest.file.size))
         return self._attr_out(shown)
 
     # --- open files
@@ -412,7 +415,7 @@ class FuseCalls:
         start = None if flags & os.O_APPEND else offset
         goes_on = size > IO_SIZE - os.sysconf("SC_PAGE_SIZE")
         written = await self._files.write(handle, content, start, call.request.thread, goes_on=goes_on)
-        await self._refresh_others(call.node, self._files.descriptors[handle].file)
+        await self._refresh_readers(handle)
         if flags & os.O_DSYNC:  # `O_SYNC` has this bit, too
             await self._files.sync(handle)
         return protocol.WRITE_OUT.pack(written)

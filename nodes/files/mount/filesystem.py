@@ -472,7 +472,7 @@ class MountedFiles:
     async def read_for_cache(self, handle: int, offset: int, size: int) -> bytes:
         """Read for the kernel's cache of a node, which `mmap` and `sendfile` use. Only one version may fill it."""
         descriptor = self.descriptors[handle]
-        if descriptor.node.is_split:
+        if descriptor.node.has_mixed_readers:
             raise self.refuse_split(descriptor.node, "mmap, sendfile or copy_file_range")
         return await self._read(descriptor, offset, size)
 
@@ -547,7 +547,7 @@ class MountedFiles:
                     file.discard()
                 raise
             descriptor.has_changes = True
-            descriptor.node.size = descriptor.node.longest_size
+            descriptor.node.size = descriptor.node.longest.file.size
 
     async def _before_rewrite(self, file: OpenFile) -> None:
         """Take in the appends of others, which would make the store fail."""

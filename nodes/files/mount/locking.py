@@ -215,7 +215,7 @@ class MountLocks:
                 await file.store()
         movers = [each for each in movers if each.file.change is None]  # a rewrite stays, and its store will fail
         if not movers:
-            return [descriptor.node] if descriptor.node.size != descriptor.node.longest_size else []
+            return [descriptor.node] if descriptor.node.size != descriptor.node.longest.file.size else []
         try:
             newest, _ = await files.newest(descriptor.node, needs_content=True)
         except FileNotFoundError:

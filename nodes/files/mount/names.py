@@ -120,7 +120,7 @@ class MountedNames:
 
     def _show(self, node: Node, stat: Stat, file: OpenFile | None, valid_s: float = 0.0) -> Shown:
         node.stat = stat
-        node.size = node.longest_size if node.is_split else stat.size
+        node.size = node.longest.file.size if node.is_split else stat.size
         if node.parent is not None and node.parent.has_locks:  # a lock must show the journal beside a database, too
             valid_s = 0.0
         if file is None:

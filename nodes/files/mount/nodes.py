@@ -4,9 +4,9 @@ The kernel keeps one size and one cache of pages for each node, and `sendfile`, 
 So a node whose descriptors read one version must never show another. A file that is replaced while it is open gets a
 second node for the new version. Both show the file's id as `st_ino`.
 
-Only a lock can *split* a node: it moves some descriptors to a later version, and leaves the others. Then no page is
-right for all, so the kernel gets none, and those three calls fail. They would end without an error at the kernel's
-size, so that stays the size of the longest version.
+Only a lock can *split* a node: it moves some descriptors to a later version, and leaves the others. If both may read,
+no page is right for all, so the kernel gets none, and those three calls fail. They would end without an error at the
+kernel's size, so that stays the size of the longest version that is read.
 
 The kernel takes two names of one node for hard links, and a rename of one onto the other for done. So a file that
 another client has renamed gets a second node, too.
@@ -58,9 +58,14 @@ class Node:
         return any(each.file is not self.file for each in self.descriptors)
 
     @property
-    def longest_size(self) -> int:
-        """The size of the longest version that a descriptor has."""
-        return max([each.file.size for each in self.descriptors], default=0)
+    def has_mixed_readers(self) -> bool:
+        """Whether the node is split among descriptors that may read."""
+        return len({each.file for each in self.descriptors if each.may_read}) > 1
+
+    @property
+    def longest(self) -> Descriptor:
+        """The descriptor of an open node whose size the kernel must believe: the reader with the longest version."""
+        return max(self.descriptors, key=lambda each: (each.may_read, each.file.size))
 
     def may_show(self, place: Place, file: OpenFile | None) -> bool:
         """Return whether a lookup that finds this file under a name may get this node. `file` is its open version."""

@@ -239,6 +239,17 @@ for old_size, new_size in [*itertools.permutations((0, 3, 9000), 2), (3, 3)]:
     os.close(locker)
     os.close(later)
 
+# A descriptor that only writes is no obstacle, and its writes into the old version stay its own.
+Path("a/split").write_bytes(b"old")
+locker, left = os.open("b/split", os.O_RDONLY), os.open("b/split", os.O_WRONLY)
+Path("a/split").write_bytes(b"newer")
+fcntl.flock(locker, fcntl.LOCK_SH)
+for offset in (9, 5000):
+    assert (sent(locker), end_of(locker)) == (b"newer", 5)
+    os.pwrite(left, b"x", offset)
+os.ftruncate(left, 1)
+assert sent(locker) == b"newer"
+
 # A write reaches the pages of a descriptor that has found the file under another name.
 Path("a/first").write_bytes(b"old")
 reader = os.open("b/first", os.O_RDONLY)
