@@ -18,7 +18,6 @@ import msgspec
 from msgspec.structs import replace
 
 from nodes.raft.actions import RaftActions, become_only_voter, best_voter
-from nodes.raft.bulk import from_bulk, to_bulk_if_large
 from nodes.raft.core import Raft, RaftReady
 from nodes.raft.messages import (
     AppendEntries,
@@ -31,6 +30,8 @@ from nodes.raft.messages import (
     Status,
     TakeSnapshotNow,
     TimeoutNow,
+    from_bulk,
+    to_bulk_if_large,
 )
 from nodes.raft.regrouping import RaftRegrouping
 from nodes.raft.status import status_line, status_of, with_lost_entries

@@ -65,6 +65,13 @@ Limit = Annotated[int, msgspec.Meta(ge=0, le=PAGE_KEYS_MAX)]
 Ttl = Annotated[int, msgspec.Meta(ge=TTL_NS_MIN, le=TTL_NS_MAX)]
 
 
+def is_in(key: bytes, first: bytes, end: bytes | None) -> bool:
+    """Return whether a key is in the range from `first` to `end`."""
+    if end is None:
+        return key == first
+    return first <= key and (not end or key < end)
+
+
 def prefix_end(prefix: bytes) -> bytes:
     """Return the `end` for which the range from `prefix` has exactly the keys with this prefix."""
     kept = prefix.rstrip(b"\xff")

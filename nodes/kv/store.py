@@ -9,14 +9,18 @@ All replicas must reach the same state, so the store changes only by the entries
   lease at another revision on each replica.
 
 The state has four parts: the keys (`items.py`), the leases (`leases.py`), the last changes (`backlog.py`), and the
-clients that wait for changes (`watches.py`). This file makes all changes. `queries.py` and `transactions.py` only read.
+clients that wait for changes (`watches.py`). The methods of `Store` make all changes. The functions below only read.
 Begin with `Store._put`.
 """
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable, Generator, Iterable, Sequence
+from itertools import islice
 from typing import Any
+
+import msgspec
 
 from zactor.errors import Refused
 from zactor.message import UNDECODABLE, encode
@@ -26,9 +30,8 @@ from . import operations as op
 from .backlog import Backlog
 from .items import Items, weight
 from .leases import LeaseTable
-from .queries import ANSWERS
+from .operations import is_in
 from .snapshots import freeze, restore
-from .transactions import plan, plan_delete
 from .watches import Watches
 
 
@@ -249,3 +252,209 @@ class Store:
         keys = self.leases.end(revoke.lease)
         self._remove(keys)
         return op.Deleted(self.revision, len(keys))
+
+
+# --- the answers to queries; these functions only read the store
+def _get(store: Store, query: op.Get) -> op.Found:
+    return op.Found(store.revision, store.items.by_key.get(query.key))
+
+
+def _get_lease(store: Store, query: op.GetLease) -> op.Lease:
+    lease = store.leases.find(query.lease)
+    left_ns = max(0, lease.expires_ns - store.shown_time_ns())
+    return op.Lease(store.revision, query.lease, lease.ttl_ns, left_ns, tuple(store.leases.keys(query.lease)))
+
+
+def _get_leases(store: Store, query: op.GetLeases) -> op.Leases:
+    later = [lease for lease in store.leases.by_id if lease > query.after]
+    return op.Leases(store.revision, tuple(later[: query.limit]), len(later) > query.limit)
+
+
+def _get_status(store: Store, _query: op.GetStatus) -> op.Status:
+    return op.Status(
+        revision=store.revision,
+        compacted=store.backlog.compacted,
+        time_ns=store.shown_time_ns(),
+        keys=len(store.items.by_key),
+        size=store.items.size,
+        leases=len(store.leases.by_id),
+        changes=len(store.backlog.changes),
+        digest=store.digest(),
+    )
+
+
+ANSWERS: dict[type, Callable[[Store, Any], Any]] = {
+    op.Get: _get,
+    op.Range: lambda store, query: page(store.items, query, store.revision),
+    op.Oldest: lambda store, query: op.Found(store.revision, oldest(store.items, query)),
+    op.Newest: lambda store, query: op.Found(store.revision, newest(store.items, query)),
+    op.Count: lambda store, query: op.Counted(store.revision, store.items.count(query.key, query.end)),
+    op.GetLease: _get_lease,
+    op.GetLeases: _get_leases,
+    op.GetStatus: _get_status,
+}
+
+
+def size_of(items: Iterable[op.Item | None]) -> int:
+    """Return the total bytes of the items' keys and values. None counts as 0."""
+    return sum([len(item.key) + len(item.value) for item in items if item is not None])
+
+
+def page(items: Items, question: op.Range, revision: int) -> op.Page:
+    """Return the first items of a range, up to the query's limit and up to `PAGE_SIZE` bytes."""
+    taken: list[op.Item] = []
+    size = 0
+    limit = question.limit or op.PAGE_KEYS_MAX
+    for key in items.keys(question.key, question.end):
+        if len(taken) >= limit or size >= op.PAGE_SIZE:
+            return op.Page(revision, tuple(taken), more=True)
+        item = items.by_key[key]
+        if question.keys_only:
+            item = op.Item(key, b"", item.created, item.modified, item.version, item.lease)
+        taken.append(item)
+        size += len(key) + len(item.value)
+    return op.Page(revision, tuple(taken))
+
+
+def oldest(items: Items, question: op.Oldest) -> op.Item | None:
+    """Return the item of a range with the lowest create revision, or None. The holder of a lock has this item."""
+    return min(_scan(items, question.key, question.end), key=_created, default=None)
+
+
+def newest(items: Items, question: op.Newest) -> op.Item | None:
+    """Return the item of a range with the highest create revision below `created_below`, or None."""
+    found = _scan(items, question.key, question.end)
+    return max((item for item in found if item.created < question.created_below), key=_created, default=None)
+
+
+def _scan(items: Items, key: bytes, end: bytes | None) -> list[op.Item]:
+    """Return all items of a range. Raises `TooMuch` beyond `SCAN_KEYS_MAX` keys."""
+    found = [items.by_key[key] for key in islice(items.keys(key, end), op.SCAN_KEYS_MAX + 1)]
+    if len(found) > op.SCAN_KEYS_MAX:
+        raise op.TooMuch(f"the range has more than {op.SCAN_KEYS_MAX} keys; ask for a smaller one")
+    return found
+
+
+def _created(item: op.Item) -> int:
+    # The items of a transaction have the same create revision. Of these, `min` and `max` take the lowest key.
+    return item.created
+
+
+# --- transactions, as etcd's `Txn`; these functions only read the store, too
+# A transaction is applied whole or not at all, and the store has no undo log. A step that was refused halfway would
+# leave the earlier steps done. So `plan` first finds each refusal and each answer, from the state before the
+# transaction. `Store` then applies the plan, which cannot fail. Unlike in etcd, a step does not see the changes of
+# earlier steps.
+_RELATIONS: dict[str, Callable[[Any, Any], bool]] = {
+    "=": operator.eq,
+    "!=": operator.ne,
+    "<": operator.lt,
+    ">": operator.gt,
+}
+
+
+class TransactionPlan(msgspec.Struct):
+    """The changes that a transaction will make, and its answer. No key is both deleted and put."""
+
+    deleted_keys: list[bytes]
+    puts: list[op.Put]
+    answer: op.Done
+
+
+def plan(store: Store, transaction: op.Transaction) -> TransactionPlan:
+    """Evaluate a transaction's conditions, and return the keys to delete, the puts and the answer. Changes nothing.
+
+    Raises the refusal of any step.
+    """
+    check(transaction)
+    by_key = store.items.by_key
+    succeeded = all(holds(condition, by_key.get(condition.key)) for condition in transaction.conditions)
+    steps = transaction.success if succeeded else transaction.failure
+    # The order of these checks decides which refusal a client gets, so all replicas and versions must agree on it.
+    deleted_keys = []
+    for step in steps:
+        if isinstance(step, op.Delete):
+            keys, _ = keys_to_delete(store, step)
+            deleted_keys += keys
+    puts = [step for step in steps if isinstance(step, op.Put)]
+    if puts:
+        _check_puts(store, puts)
+    return TransactionPlan(deleted_keys, puts, op.Done(store.revision, succeeded, _answers(store, steps)))
+
+
+def check(transaction: op.Transaction) -> None:
+    """Raise `Refused` for a condition of the wrong type, and `Conflicting` if an outcome changes a key twice."""
+    for condition in transaction.conditions:
+        if isinstance(condition.expected, bytes) is not (condition.target == "value"):
+            raise Refused(f"a condition compares a {condition.target} with a {type(condition.expected).__name__}")
+    for steps in (transaction.success, transaction.failure):
+        puts: dict[bytes, None] = {}
+        for step in steps:
+            if isinstance(step, op.Put):
+                if step.key in puts:
+                    raise op.Conflicting(f"the transaction puts {step.key!r} twice")
+                puts[step.key] = None
+        for step in steps:
+            if isinstance(step, op.Delete):
+                key = next((key for key in puts if is_in(key, step.key, step.end)), None)
+                if key is not None:
+                    raise op.Conflicting(f"the transaction puts and deletes {key!r}")
+
+
+def holds(condition: op.Condition, item: op.Item | None) -> bool:
+    """Return whether a condition holds for an item. `item` is None if the key does not exist."""
+    if condition.target == "value" and item is None:
+        return condition.relation == "!="
+    found = getattr(item, condition.target) if item is not None else 0
+    return _RELATIONS[condition.relation](found, condition.expected)
+
+
+def _check_puts(store: Store, puts: list[op.Put]) -> None:
+    """Refuse puts that together exceed the size of the store, or the keys of a lease. Each put counts as a new key."""
+    size = sum([len(put.key) + len(put.value) for put in puts])
+    if store.items.size + size > op.STORE_SIZE_MAX:
+        raise op.store_full(store.items.size)
+    leases = [put.lease for put in puts if put.lease]
+    for lease in dict.fromkeys(leases):
+        store.leases.check_room(lease, leases.count(lease))
+
+
+def _answers(store: Store, steps: tuple[op.Step, ...]) -> tuple[Any, ...]:
+    """Return the answer to each step. Raises `TooMuch` if the answers together are too large."""
+    answers = []
+    size = 0
+    for step in steps:
+        answer: Any
+        if isinstance(step, op.Put):
+            answer = op.Written(store.revision, store.items.by_key.get(step.key) if step.previous else None)
+            size += size_of((answer.previous,))
+        elif isinstance(step, op.Delete):
+            _, answer = plan_delete(store, step)
+            size += size_of(answer.previous)
+        else:
+            answer = ANSWERS[step.__class__](store, step)
+            size += size_of(answer.items if isinstance(answer, op.Page) else (answer.item,))
+        if size > op.ANSWER_SIZE_MAX:
+            raise op.TooMuch(f"the answers have more than {op.ANSWER_SIZE_MAX} bytes; ask for less at once")
+        answers.append(answer)
+    return tuple(answers)
+
+
+# --- deletions, also outside of transactions
+def plan_delete(store: Store, delete: op.Delete) -> tuple[list[bytes], op.Deleted]:
+    """Return the keys that a `Delete` will remove, and its answer. Raises `TooMuch`."""
+    keys, more = keys_to_delete(store, delete)
+    previous = tuple([store.items.by_key[key] for key in keys]) if delete.previous else ()
+    if size_of(previous) > op.ANSWER_SIZE_MAX:
+        raise op.TooMuch(f"previous values have more than {op.ANSWER_SIZE_MAX} bytes; delete them with a limit")
+    return keys, op.Deleted(store.revision, len(keys), more, previous)
+
+
+def keys_to_delete(store: Store, delete: op.Delete) -> tuple[list[bytes], bool]:
+    """Return the keys of a `Delete`, and whether its limit leaves further keys in the range. Raises `TooMuch`."""
+    limit = delete.limit or op.DELETE_KEYS_MAX
+    keys = list(islice(store.items.keys(delete.key, delete.end), limit + 1))
+    more = len(keys) > limit
+    if more and not delete.limit:
+        raise op.TooMuch(f"the range has more than {limit} keys; delete them with a limit, until there are no more")
+    return keys[:limit], more

@@ -24,8 +24,7 @@ from zactor.replication.sessions import SKIPPED
 from zactor.replication.statemachine import WatchAnswer
 
 from .backlog import CHANGES_MAX, Backlog
-from .operations import Changes, Compacted, Item, RevisionPart, TooMuch, WatchFrom
-from .queries import is_in
+from .operations import Changes, Compacted, Item, RevisionPart, TooMuch, WatchFrom, is_in
 
 WATCHES_MAX = 100_000
 """The most watches that may wait at a replica."""

@@ -6,28 +6,36 @@ actions, and `actions.py` carries them out. `actor.py` has the kinds that a topo
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import ClassVar, TypeAlias
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
-from zactor.errors import UserError
+from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.plugins.machines import code_of, machine_in, wrong_machine
-from zactor.replication import member, peering
+from zactor.replication import bootstrap, member, peering
 from zactor.replication.batches import BULK_SIZE
-from zactor.replication.identity import PeerIdentity, finish_setting_aside
+from zactor.replication.identity import (
+    Heard,
+    PeerIdentity,
+    PeerMemory,
+    finish_setting_aside,
+    genesis,
+    has_formed,
+    new_identity,
+)
 from zactor.replication.idle_settings import idle_settings_of_member, others_of
 from zactor.replication.lineage import Superseded
 from zactor.replication.log_pages import LogPage, ReadLog, with_machine
 from zactor.replication.saving import Full
 from zactor.replication.service import Service
+from zactor.replication.statemachine import Entry
 
 from .actions import PaxosActions, acceptors_without
+from .ballots import ZERO
 from .configs import Config, Configs
 from .core import MultiPaxos, PaxosSettings, shown
-from .emptymachine import EmptyMachine
-from .founding import PaxosFounding
 from .listing import paxos_page
 from .messages import (
     AcceptSlots,
@@ -49,8 +57,7 @@ from .messages import (
     TakeSnapshotNow,
 )
 from .quorums import Quorums, flexible
-from .reconfiguring import Reconfiguring
-from .regrouping import PaxosRegrouping
+from .regrouping import PaxosRegrouping, Reconfiguring
 from .slots import Slots
 from .snapshots import PaxosSnapshots
 from .storage import PaxosDiskState, PaxosStorage
@@ -350,6 +357,79 @@ class PaxosMember(member.Member[MultiPaxos]):
     async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002
         """Write a snapshot, and delete the slots before it. Raises `Refused`, `DiskFull`."""
         return await self._member_parts.snapshotter.take_now()
+
+
+class PaxosFounding(bootstrap.Founding[PaxosMember, PaxosDiskState]):
+    """Forms the group of one member, or joins the group that exists ("Paxos Made Live", 5.1).
+
+    A member with an empty folder may be an acceptor that has lost its disk. If the member took part as before, two
+    quorums could share only that acceptor, which remembers nothing, and two values could be chosen. So the member takes
+    a new identity, which no quorum names. The member only learns, until `regrouping.py` makes the new identity an
+    acceptor.
+    """
+
+    hello = Hello()
+
+    def __init__(self, actor: PaxosMember, storage: PaxosStorage) -> None:
+        super().__init__(actor)
+        self._storage = storage
+
+    async def meet(self, heard: Heard) -> None:
+        """Form the group together with the peers that were `heard`, or join their group."""
+        actor = self._actor
+        first = genesis(actor.ref.name, self._known.token, heard)
+        if first is not None and not has_formed(heard):
+            # Later versions of the topology do not change which acceptors were the first.
+            first = {name: token for name, token in first.items() if actor.may_accept(name)}
+        if first is not None:
+            await self.begin(self.identity, first, self._write)
+        elif has_formed(heard):
+            first = next(peer.genesis for peer in heard.values() if peer and peer.genesis)
+            await self.begin(self.identity, first, self._write)
+            if actor.is_acceptor:
+                because = "it is new, or has forgotten what it promised"
+                rule = "Paxos Made Live 5.1"
+                actor.log.warning("learns_only", because=because, rule=rule)
+
+    async def _write(self) -> PaxosDiskState:
+        """Begin the journal."""
+        await self._storage.begin()
+        return PaxosDiskState(self._storage.head(), ZERO, 0, (), 0)
+
+    def take_part(self, found: PaxosDiskState, known: PeerMemory) -> None:
+        """Start the core of the actor with the state from the disk."""
+        first = [new_identity(name, token) for name, token in known.genesis.items()]
+        self._actor.begin(found, known.identity, first)
+
+
+class EmptyMachine:
+    """The state machine of a node that is only an acceptor. It ignores all chosen values."""
+
+    def apply(self, entries: Sequence[Entry]) -> list[bytes]:
+        """Ignore the entries. Return an empty answer to each."""
+        return [b""] * len(entries)
+
+    def end_session(self, session: int) -> None:
+        """Do nothing: this machine has no sessions."""
+
+    def query(self, body: bytes) -> bytes:  # noqa: ARG002
+        """Refuse the query: raises `Refused`."""
+        raise Refused("an acceptor has no state; ask a replica")
+
+    def events(self) -> list[object]:
+        """Return no events."""
+        return []
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Yield no parts."""
+        yield from ()
+
+    def restore(self, parts: Iterable[bytes]) -> None:
+        """Do nothing: there is no state to load."""
+
+    def digest(self) -> int:
+        """Return the same digest always."""
+        return 0
 
 
 def _described(paxos: MultiPaxos) -> str:

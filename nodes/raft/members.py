@@ -11,9 +11,12 @@ A *learner* gets all entries and has no vote. A new peer catches up as a learner
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeAlias
 
 import msgspec
+
+from zactor.replication.identity import node_of
 
 NOT_NOW = "the members cannot be changed now"
 """The beginning of each refusal after which the operator's command tries again."""
@@ -76,3 +79,37 @@ def _no_majority(voters: tuple[str, ...], has_not: Callable[[str], bool]) -> boo
 def _reached(voters: tuple[str, ...], value: Callable[[str], int]) -> int:
     """Return the lower median: a majority of the voters has this value or a higher one."""
     return sorted(map(value, voters))[(len(voters) - 1) // 2] if voters else 0
+
+
+# --- the configurations for a new group, and for a node that comes or goes
+NodeOf: TypeAlias = Callable[[str], str]
+"""A function that returns the node of an identity."""
+
+
+def first_members(tokens: Mapping[str, int]) -> Members:
+    """Return the configuration of a new group, in which every founder votes."""
+    return Members(tuple(sorted(tokens)))
+
+
+def identity_of(members: Members, node: str, node_of: NodeOf = node_of) -> str:
+    """Return the identity under which a node is a member; for any other node, the node's name."""
+    return next((name for name in members.all if node_of(name) == node), node)
+
+
+def with_newcomer(
+    members: Members, identity: str, node_of: NodeOf = node_of
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the voters and the learners after `identity` has replaced its node's former identity, as a learner.
+
+    A peer that has lost its disk has forgotten its votes. The peer must not vote under the old identity, and so joins
+    under a new identity, which replaces the old (thesis 3.8; `zactor.replication.identity`).
+    """
+    voters, learners = without_node(members, node_of(identity), node_of)
+    return voters, (*learners, identity)
+
+
+def without_node(members: Members, node: str, node_of: NodeOf = node_of) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return voters and learners after a node was removed."""
+    voters = tuple([name for name in members.voters if node_of(name) != node])
+    learners = tuple([name for name in members.learners if node_of(name) != node])
+    return voters, learners

@@ -20,8 +20,7 @@ from zactor.replication.identity import Heard, PeerMemory, genesis, has_formed
 from zactor.replication.messages import NotLeader
 
 from .core import HardState, Raft
-from .forming import first_members, with_newcomer, without_node
-from .members import NOT_NOW, Members
+from .members import NOT_NOW, Members, first_members, with_newcomer, without_node
 from .messages import Hello, Join, Joined, NotInvited
 from .progress import ProgressState
 from .storage import RaftDiskState, RaftStorage

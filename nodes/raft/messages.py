@@ -15,7 +15,8 @@ from typing import Annotated, ClassVar, TypeAlias
 import msgspec
 
 from zactor.errors import Refused
-from zactor.message import Bulk, Message
+from zactor.message import Bulk, Message, decoder, encode
+from zactor.replication.batches import BULK_SIZE
 from zactor.replication.comparing import DigestReport
 from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Lineage
@@ -286,3 +287,35 @@ class StandAlone(Message[Survived]):
 
 class TakeSnapshotNow(Message[int]):
     """Makes a peer write a snapshot and compact its log. The answer is the snapshot's last index."""
+
+
+# --- large `AppendEntries` travel as `BulkEntries` by the bulk lane, so that heartbeats do not queue behind them
+_decode_entries = decoder(tuple[LogEntry, ...])
+
+
+def to_bulk_if_large(message: AppendEntries) -> AppendEntries | BulkEntries:
+    """Return the message in the form in which it is sent."""
+    size = 0
+    for entry in message.entries:
+        size += len(entry.body)
+    if size < BULK_SIZE:
+        return message
+    return BulkEntries(
+        term=message.term,
+        previous_index=message.previous_index,
+        previous_term=message.previous_term,
+        commit_index=message.commit_index,
+        entries=encode(message.entries),
+    )
+
+
+def from_bulk(message: BulkEntries) -> AppendEntries:
+    """Return the message in the form that the core knows."""
+    return AppendEntries(
+        term=message.term,
+        previous_index=message.previous_index,
+        previous_term=message.previous_term,
+        commit_index=message.commit_index,
+        entries=_decode_entries(message.entries),
+        lineage=message.lineage,
+    )

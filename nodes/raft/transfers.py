@@ -14,7 +14,7 @@ from zactor.replication.messages import NotLeader
 from zactor.units import format_duration
 
 from .core import Raft
-from .forming import identity_of
+from .members import identity_of
 
 if TYPE_CHECKING:
     from .actor import RaftPeer

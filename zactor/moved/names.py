@@ -53,7 +53,6 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "nodes.files.s3.deletes": "delete_object delete_objects",
     },
     "nodes.kv.connection": {"nodes.kv.retired": "KvDoor"},
-    "nodes.kv.queries": {"nodes.kv.transactions": "check holds"},
     "nodes.ntp.client": {
         "nodes.ntp.leaps": "DAY_NS LEAPS_NS LEAP_S",
         "nodes.ntp.skew": "MEASURE_COUNT MEASURE_S",
@@ -323,6 +322,7 @@ RENAMED: dict[str, dict[str, str]] = {
     "nodes.paxos.core": {"Ready": "PaxosReady", "Save": "PaxosSave", "Settings": "PaxosSettings"},
     "nodes.paxos.invariants": {"IsSafe": "PaxosIsSafe"},
     "nodes.paxos.leader": {"Leadership": "PaxosLeadership", "Progress": "AcceptorProgress"},
+    "nodes.paxos.member": {"Founding": "PaxosFounding", "Nothing": "EmptyMachine"},
     "nodes.paxos.messages": {"PeerStatus": "PaxosStatus"},
     "nodes.paxos.quorums": {"majority": "flexible"},
     "nodes.paxos.snapshots": {"Cut": "PaxosSnapshots"},

@@ -107,7 +107,7 @@ _PATH_METHODS = frozenset({"open", "read_text", "read_bytes", "write_text", "wri
 
 def escapes_of(topology: Topology) -> list[Diagnostic]:
     """Return the forbidden calls in the kinds of a topology and its workload, by file and line, each place once."""
-    names = {(instance.kind, instance.folder) for process in topology.processes for instance in process.instances}
+    names = {(instance.kind, instance.folder) for instance in topology.instances}
     if topology.sim is not None:
         names.add((topology.sim.workload, topology.folder))
     found: dict[tuple[str, int, int], Diagnostic] = {}

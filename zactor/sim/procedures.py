@@ -21,7 +21,7 @@ from zactor.sim.heap import SECOND_NS, WALL_NS
 from zactor.sim.operator import OPERATOR, SLIPS, SimOperator, Steps
 from zactor.sim.timelines import LostSpan
 from zactor.storage.setbacks import Setback, marking
-from zactor.topology.model import NodeSpec, Topology
+from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.placement import with_replicas
 from zactor.topology.trials import Fault
 
@@ -69,7 +69,7 @@ class Procedures:
 
         Once the nemesis has damaged any data, only the procedures in `SLIPS` are done.
         """
-        names = [name for name in self._instances() if {"*", name, _node_of(name)} & {*fault.nodes}]
+        names = [name for name in self._instances() if {"*", name, node_name(name)} & {*fault.nodes}]
         if not names or (self._nemesis.damaged and fault.do not in SLIPS):
             return False
         for name in self._instances():
@@ -85,14 +85,14 @@ class Procedures:
         return self._launcher.topology
 
     def _instances(self) -> list[str]:
-        return [each.name for process in self._topology.processes for each in process.instances]
+        return [each.name for each in self._topology.instances]
 
     def _replicas_of(self, name: str) -> list[str]:
-        return self._topology.nodes[_node_of(name)].instances()
+        return self._topology.nodes[node_name(name)].instances()
 
     def _asked_about(self, name: str) -> list[str]:
         """Return the actors that `up` asks when the replicas of a node change."""
-        node = _node_of(name)
+        node = node_name(name)
         is_sharded = bool(self._topology.nodes[node].sharding)
         asked = []
         for each in self._topology.nodes.values():
@@ -113,7 +113,7 @@ class Procedures:
             self._machine(name).do(operation)
 
     def _can_repair(self, name: str) -> bool:
-        node = self._topology.nodes[_node_of(name)]
+        node = self._topology.nodes[node_name(name)]
         return node.repairs and (node.sharding.copies if node.sharding else len(node.instances())) >= LEAST
 
     # --- folders
@@ -166,7 +166,7 @@ class Procedures:
         """Flip a bit in each copy of each shard, and wait until all those files are written again."""
         if not self._can_repair(name):
             return False
-        if not self._topology.nodes[_node_of(name)].sharding:
+        if not self._topology.nodes[node_name(name)].sharding:
             return (yield from self._flip_members(name))
         self._nemesis.calm()
         yield from self._operator.until_healthy()
@@ -217,7 +217,7 @@ class Procedures:
         operator = self._operator
         machine = self._machine(name)
         names = [each for each in self._instances() if self._machine(each) is machine]
-        nodes = set(map(_node_of, names))
+        nodes = set(map(node_name, names))
         if len(nodes) < len(names) or not all(map(self._can_repair, names)):
             return False
         gone_ms = self._rng.between(0, HOST_GONE_MS)
@@ -289,7 +289,7 @@ class Procedures:
     def _replicas(self, name: str, fault: Fault) -> Steps[bool]:
         """Change the number of replicas as `up` does. Removed replicas keep their folders."""
         operator = self._operator
-        node = _node_of(name)
+        node = node_name(name)
         before = self._replicas_of(name)
         assert self._topology.sim is not None
         least, most = self._topology.sim.replicas.get(node, (LEAST, LEAST))
@@ -432,13 +432,9 @@ class Procedures:
         return True
 
 
-def _node_of(instance: str) -> str:
-    return instance.partition("/")[0]
-
-
 def _targets(node: NodeSpec) -> set[str]:
     """Return the nodes to which the links of a node lead."""
-    return {_node_of(target) for targets in node.links.values() for target in targets}
+    return {node_name(target) for targets in node.links.values() for target in targets}
 
 
 def _leads(cell: Cell | None) -> bool:

@@ -104,7 +104,7 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
     for name, choices in trial.sharding.items():
         sharding[name] = {key: rng.pick(each) for key, each in choices.items()}
     topology = as_drawn(topology, replicas, sharding)
-    nodes = [instance.name for instance in _instances(topology)]
+    nodes = [instance.name for instance in topology.instances]
     steady = {_computer(process) for process in topology.processes if _has_any(process, trial.steady)}
     unsteady = [
         instance.name
@@ -168,10 +168,6 @@ def places(topology: Topology) -> list[str]:
     return [*(f"host:{name}" for name in hosts), *(f"zone:{name}" for name, count in zones.items() if count > 1)]
 
 
-def _instances(topology: Topology) -> list[Instance]:
-    return [instance for process in topology.processes for instance in process.instances]
-
-
 def _computer(process: Process) -> str:
     return process.host or process.name
 
@@ -189,7 +185,7 @@ def _away(topology: Topology, names: Collection[str]) -> list[str]:
     needed = {name for name, node in topology.nodes.items() if node.sharding and node.sharding.copies < LEAST}
     names = [name for name in names if name.partition("/")[0] not in needed]
     if not topology.hosts:
-        return [each.name for each in _instances(topology) if each.name in names or each.node in names]
+        return [each.name for each in topology.instances if each.name in names or each.node in names]
     hosts = dict.fromkeys(process.host for process in topology.processes)
     for process in topology.processes:
         if not _has_any(process, names) or _has_any(process, needed):
@@ -648,14 +644,13 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
     Raises `UserError` if a required link has no target.
     """
     given = trial_of(topology).links
-    instances = _instances(topology)
     found: dict[str, tuple[str, ...]] = {}
     for role, link in describe(kind).links.items():
         targets = given.get(role)
         if targets is None:
-            fitting = [each for each in instances if set(link.messages) <= _handled_by(each)]
+            fitting = [each for each in topology.instances if set(link.messages) <= _handled_by(each)]
         else:
-            fitting = [each for each in instances if not {"*", each.node, each.name}.isdisjoint(targets)]
+            fitting = [each for each in topology.instances if not {"*", each.node, each.name}.isdisjoint(targets)]
         names = [each.node if each.sharding else each.name for each in fitting]
         if not names and not link.optional:
             sent = ", ".join(message.__name__ for message in link.messages)
@@ -668,7 +663,7 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
 def bypass_warnings(topology: Topology) -> Iterator[str]:
     """Yield a warning for each link of the workload that `sim.links` leaves out, and that bypasses a balancer."""
     given = trial_of(topology).links
-    forwarders = [each for each in _instances(topology) if Opaque in _handled_by(each)]
+    forwarders = [each for each in topology.instances if Opaque in _handled_by(each)]
     for role, targets in links_of(workload_kind(topology), topology).items():
         fronts = [each for each in forwarders if targets[0] in chain(*each.links.values())]
         if fronts and role not in given:

@@ -101,7 +101,7 @@ def schedule_of(topology: Topology) -> tuple[Fault, ...]:
     All nodes run on this computer, so a fault of a host hits the nodes that would be on that host. The condition
     `writing` is dropped, since a trial cannot see the writes of other processes.
     """
-    nodes = [instance.name for process in topology.processes for instance in process.instances]
+    nodes = [instance.name for instance in topology.instances]
     span_ns = runner.trial_of(topology).for_ns
     faults = topology.nemesis or swarm.draw_faults(Heap(SEED).stream("faults"), nodes, [], span_ns, [*PLAYABLE])
     schedule = []

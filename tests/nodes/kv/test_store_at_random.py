@@ -8,7 +8,7 @@ from hypothesis import strategies as some
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from nodes.kv import operations as op
-from nodes.kv.queries import is_in
+from nodes.kv.operations import is_in
 from nodes.kv.store import Store
 from tests.nodes.kv.machine import Machine, S, restored
 from zactor.message import encode

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from nodes.paxos.actions import PaxosActions
-from nodes.paxos.reconfiguring import BEHIND_MAX, Reconfiguring
+from nodes.paxos.regrouping import BEHIND_MAX, Reconfiguring
 from tests.nodes.paxos.test_leader import accepts, elected, replies
 from tests.nodes.paxos.test_regrouping import Leader
 from tests.nodes.raft.disks import run

@@ -10,8 +10,7 @@ import pytest
 from nodes.paxos.configs import ALPHA, decode_quorums
 from nodes.paxos.messages import PrepareSlots
 from nodes.paxos.quorums import Quorums, flexible
-from nodes.paxos.reconfiguring import BEHIND_MAX
-from nodes.paxos.regrouping import PaxosRegrouping
+from nodes.paxos.regrouping import BEHIND_MAX, PaxosRegrouping
 from tests.nodes.paxos.test_acceptor import TIMEOUT_NS
 from tests.nodes.paxos.test_counting import NAMES, hear, peer, promise_of, sync
 from tests.nodes.paxos.test_leader import accepts, elected, replies

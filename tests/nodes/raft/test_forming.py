@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from nodes.raft.forming import (
+from nodes.raft.members import (
+    Members,
     first_members,
     identity_of,
     with_newcomer,
     without_node,
 )
-from nodes.raft.members import Members
 from zactor.replication.identity import PeerIdentity, genesis, has_formed, new_identity, node_of
 
 TOKENS = {"kv/0": 10, "kv/1": 11, "kv/2": 12}
