@@ -27,6 +27,7 @@ from zactor.storage.atomic import write_output
 from zactor.topology.model import RECORDS, Topology, file_and_class
 from zactor.units import parse_duration
 from zactor.units import with_units as with_units
+from zactor.values.phrases import plural
 from zactor.values.text import harmless, one_line
 from zactor.values.words import to_json as to_json
 
@@ -311,7 +312,7 @@ def lost_line(process: str, count: int) -> str:
 
 def messages_were(count: int) -> str:
     """Return "1 message was", or the plural with the count."""
-    return "1 message was" if count == 1 else f"{count} messages were"
+    return f"{count} {plural(count, 'message was', 'messages were')}"
 
 
 def shown(path: Path) -> str:

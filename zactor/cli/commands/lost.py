@@ -51,6 +51,7 @@ from zactor.kernel.delivery.peers import PROGRAM
 from zactor.message import parse_id
 from zactor.units import format_duration
 from zactor.values.event_names import own_name
+from zactor.values.phrases import cut_after, plural
 from zactor.values.text import one_line
 
 app = Commands()
@@ -176,7 +177,7 @@ def _uncounted(losses: Losses, where: Path) -> Iterator[str]:
         if count := by_node.total():
             nodes = [node for node, _ in by_node.most_common()]
             names = ", ".join(map(one_line, nodes[:NODES_MAX])) + (", ..." if nodes[NODES_MAX:] else "")
-            handlers = "1 handler has" if count == 1 else f"{count} handlers have"
+            handlers = f"{count} {plural(count, 'handler has', 'handlers have')}"
             yield f"besides, {handlers} {ending} ({names}); see: {command_name()} logs --event {event}\n"
     if processes := losses.dead_senders():
         yield f"not counted: messages that had not left a process when it died ({', '.join(processes)})\n"
@@ -292,8 +293,8 @@ def _with_commands(losses: list[DeadLetter], where: Path) -> list[DeadLetter]:
     if not ids or not recordings:
         return losses
     traces = Traces(recordings)
-    texts = {each: text for each in ids if (text := traces.text_of(parse_id(each))) is not None}
-    shown = {each: text if len(text) <= LENGTH_MAX else f"{text[:LENGTH_MAX]}..." for each, text in texts.items()}
+    texts = {each: traces.text_of(parse_id(each)) for each in ids}
+    shown = {each: cut_after(text, LENGTH_MAX) for each, text in texts.items() if text is not None}
     return [msgspec.structs.replace(each, message=shown.get(each.id, each.message)) for each in losses]
 
 
