@@ -35,7 +35,7 @@ MUTANTS = (
     Mutant(
         "a stop waits only for the newest step",
         STEP_RUNNER,
-        "_has_ended(job) for job in self._running)",
-        "_has_ended(job) for job in list(self._running)[-1:])",
+        "_has_returned(job) for job in self._running)",
+        "_has_returned(job) for job in list(self._running)[-1:])",
     ),
 )
