@@ -41,7 +41,7 @@ STORED_NAMES = {
     ),
     **_rows("zactor.durability", "zactor.stateful.introspection", "step_functions"),
     **_rows("zactor.durability.scans", "zactor.stateful.introspection", "outlines"),
-    **_rows("zactor.workflows", "zactor.stateful.introspection", "constants holders signals user_code"),
+    **_rows("zactor.workflows", "zactor.stateful.introspection", "signals user_code"),
     **_rows("zactor.workflows.loop", "zactor.stateful.introspection", "frames"),
     **_rows("zactor.durability.scans", "zactor.stateful.sql.scans", "messages pages"),
     **_rows(
@@ -66,7 +66,7 @@ STORED_NAMES = {
         "arguments arrivals awaiting backlog callers calls checking debugging driver effects ending"
         " execution handlers history limits=capacity messages outputs plain_agents queries recorded_state"
         " result_types retrying rewriting run_events run_loop run_state run_values run_view stored_runs"
-        " surroundings turns useless_locks waiting_answers workflow",
+        " surroundings turns waiting_answers workflow",
     ),
     **_rows(
         "zactor.workflows.agents",
@@ -401,9 +401,12 @@ MOVED = {
     **_rows(
         "zactor.upgrades",
         "zactor.stateful.checks",
-        "entity_folders entity_shapes kept_messages orphaned_entities renamed_attributes rewriting run_files"
-        " run_folders runs_verdict stored_entities stored_state trial unfinished_steps waiting_runs",
+        "entity_folders entity_shapes kept_messages run_files run_folders runs_verdict stored_entities stored_state"
+        " trial waiting_runs orphaned_entities=unread_values renamed_attributes=unread_values rewriting=cli"
+        " unfinished_steps=entity_folders",
     ),
+    **_rows("zactor.workflows", "zactor.stateful.introspection", "constants=query_copies holders=query_copies"),
+    "zactor.workflows.useless_locks": "zactor.stateful.workflows.run_loop",
     **_rows("zactor.view", "zactor.stateful.workflows.viewer", "run_details run_list run_reader"),
 }
 """The old name of each module, and its name today."""

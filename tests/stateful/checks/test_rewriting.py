@@ -12,7 +12,7 @@ import pytest
 from tests.stateful.entities.test_shards import world  # noqa: F401 - a fixture
 from zactor import Actor, Message, Table, Workflow, field, on
 from zactor.message import encode
-from zactor.stateful.checks import rewriting
+from zactor.stateful.checks import cli
 from zactor.stateful.checks.entity_shapes import is_in_doubt
 from zactor.stateful.durable.entries import CLASS, SHAPES
 from zactor.stateful.entities import rows
@@ -83,7 +83,7 @@ def upgraded(virtual, between_pages=lambda progress: None):
         return virtual.ask(address, message)
 
     async def work():
-        async for progress in rewriting.upgrade_node(ask, "carts"):
+        async for progress in cli.upgrade_node(ask, "carts"):
             between_pages(progress)
         return progress
 
@@ -133,12 +133,12 @@ def test_an_upgrade_that_was_cut_by_a_crash_does_the_rest(virtual, deploy):
 
 @pytest.mark.costly
 def test_entities_that_cannot_be_opened_are_named_and_stay_as_they_are(virtual, deploy, monkeypatch):
-    monkeypatch.setattr(rewriting, "FAILURES_MAX", 20)
+    monkeypatch.setattr(cli, "FAILURES_MAX", 20)
     deploy(WITHOUT_OLD_NAME)
 
     progress = upgraded(virtual)
 
-    assert (progress.rewritten, progress.is_done, len(progress.examples)) == (0, False, rewriting.FAILURES_SHOWN)
+    assert (progress.rewritten, progress.is_done, len(progress.examples)) == (0, False, cli.FAILURES_SHOWN)
     assert all("Line.qty is stored" in because for because in progress.examples.values())
     deploy(RENAMED)
     assert_all_are_whole(virtual)

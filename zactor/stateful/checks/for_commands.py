@@ -13,10 +13,9 @@ from typing import TYPE_CHECKING
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.launchers.state.memory import Consent
-from zactor.stateful.checks.entity_folders import check_stored_state
+from zactor.stateful.checks.entity_folders import check_stored_state, copies_with_steps
 from zactor.stateful.checks.run_folders import check_stored_runs
 from zactor.stateful.checks.runs_verdict import RunsVerdict
-from zactor.stateful.checks.unfinished_steps import copies_with_steps
 from zactor.topology.model import Topology
 from zactor.upgrades.state_checks import STATE_CHECKS, ReturnVerdict, SaveVerdict
 

@@ -19,8 +19,7 @@ from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import Cell
 from zactor.plugins import registry
 from zactor.sim.virtual import Virtual
-from zactor.stateful.checks.orphaned_entities import warning_of_orphan
-from zactor.stateful.checks.renamed_attributes import warning_of_rename
+from zactor.stateful.checks.unread_values import warning_of_orphan, warning_of_rename
 from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.entries import Entries, name_of
 from zactor.stateful.durable.export import read_copy

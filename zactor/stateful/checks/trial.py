@@ -15,10 +15,9 @@ from zactor.home.folders import Home, command_name
 from zactor.kernel.addresses import Sharding
 from zactor.plugins.apart import apart, within
 from zactor.stateful.checks import kept_messages, stored_entities, stored_state, waiting_runs
-from zactor.stateful.checks.entity_folders import folders_of, objection_in_folders, objection_to_copy
+from zactor.stateful.checks.entity_folders import copies_with_steps, folders_of, objection_in_folders, objection_to_copy
 from zactor.stateful.checks.run_folders import environment_of, verdict_of_folders
 from zactor.stateful.checks.runs_verdict import RunsVerdict, refusal_of_losses
-from zactor.stateful.checks.unfinished_steps import copies_with_steps
 from zactor.stateful.durable.client import copy_of
 from zactor.topology.instances import kinds_in, workflows_in
 from zactor.topology.model import Instance, Topology

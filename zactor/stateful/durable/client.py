@@ -36,7 +36,8 @@ def check_durable(client: TopologyClient, node: str) -> None:
             raise UserError(f"{whole} is stopped; start it first: zactor start {whole}")
         return
     if (whole := node_of(node).partition("/")[0]) in book.sharded:
-        raise UserError(f"{one_line(node)} is only a part of {whole}: write {whole}{':KEY' * book.sharded[whole]}")
+        address = f"{whole}:KEY" if book.sharded[whole] else whole
+        raise UserError(f"{one_line(node)} is only a part of {whole}: write {address}")
     if node not in book.durable:
         others = ", ".join([*book.sharded, *book.durable][:10]) or "none"
         raise UserError(f"{node} is not durable, see `zactor help durable`; the durable nodes are: {others}")

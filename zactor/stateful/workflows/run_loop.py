@@ -23,14 +23,13 @@ from zactor.stateful.introspection.frames import PRIMITIVE_MODULES, asyncio_func
 from zactor.stateful.introspection.user_code import first_place, global_name_of, place_of, place_of_caller
 from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.ending import ContinueAsNew
-from zactor.stateful.workflows.history import SLEEP, TIMEOUT, RunCommand
+from zactor.stateful.workflows.history import ASK, SLEEP, STEP, TIMEOUT, RunCommand
 from zactor.stateful.workflows.loop.backports import install_backports
 from zactor.stateful.workflows.loop.driven import CALLBACKS_MAX, DrivenLoop
 from zactor.stateful.workflows.loop.inline import InlineExecutor
 from zactor.stateful.workflows.loop.set_order import has_fixed_order
 from zactor.stateful.workflows.loop.tasks import LoopCallback, LoopTask, LoopTimer, TaskCancelled
 from zactor.stateful.workflows.plain_agents import plain_agent_hint
-from zactor.stateful.workflows.useless_locks import begun_argument
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.execution import Execution
@@ -230,7 +229,7 @@ class RunLoop(DrivenLoop):
 
     def _warn_of_begun_step(self, lock: object) -> None:
         """Warn if a task waits for a lock with a step that has begun: a step does not wait for its await."""
-        begun = None if self.task is None else begun_argument(self.task)
+        begun = None if self.task is None else _begun_argument(self.task)
         if begun is None or self._has_warned_of_lock:
             return
         self._has_warned_of_lock = self.execution.is_live
@@ -301,3 +300,15 @@ class RunLoop(DrivenLoop):
         """Warn if a second cancellation has cut the block that handles the first one."""
         if isinstance(thrown.__context__, CancelledError) and (place := place_of(thrown, self.module)):
             self.warn("cleanup_cancelled", place=place, fix="await it through asyncio.shield(...)")
+
+
+def _begun_argument(task: LoopTask) -> CommandPromise | None:
+    """Return a step or an ask that the coroutine of a task has got as an argument, and that nobody has awaited."""
+    frame = getattr(task.get_coro(), "cr_frame", None)
+    if frame is None:
+        return None
+    code = frame.f_code
+    for value in map(frame.f_locals.get, code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]):
+        if isinstance(value, CommandPromise) and value.command.sort in (STEP, ASK) and not value.was_awaited:
+            return value
+    return None

@@ -20,9 +20,8 @@ from typing import Any, NoReturn
 import msgspec
 
 from zactor.actor import describe
-from zactor.stateful.introspection.constants import constants_of
 from zactor.stateful.introspection.frames import PRIMITIVE_MODULES
-from zactor.stateful.introspection.holders import copy_function, copy_holder
+from zactor.stateful.introspection.query_copies import constants_of, copy_function, copy_holder
 from zactor.stateful.introspection.user_code import is_of_user
 from zactor.stateful.workflows.arguments import holds_values, is_plain_class
 from zactor.stateful.workflows.execution import Execution
