@@ -379,7 +379,8 @@ def _file_of(node: str) -> Path:
     """Return the default file for a state. Different keys get different names, and no key can name another folder."""
     node, colon, key = node.partition(":")
     escaped = "".join(each if each.isalnum() else quote(each, safe="", errors="surrogateescape") for each in key)
-    name = f"{node.replace('/', '.')}{'.' * len(colon)}{escaped}.state"
+    stem = node.replace("/", ".")
+    name = f"{stem}.{escaped}.state" if colon else f"{stem}.state"
     if len(name.encode()) > FILE_NAME_SIZE_MAX:
         raise UserError("this key is too long for the name of a file; give a FILE")
     return Path(name)
