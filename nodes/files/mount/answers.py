@@ -101,6 +101,7 @@ class Answers:
                 raise
             except FileGone:
                 if self.cache_s:  # after ESTALE the kernel walks the path again, past its cache
+                    self._drop_all()
                     raise OSError(errno.ESTALE, "the folder was removed", str(node)) from None
                 raise
         seen = Seen(way.steps[0], changes)

@@ -385,9 +385,7 @@ class FuseCalls:
     # --- open files
     async def _open(self, call: _Call) -> bytes:
         (flags,) = protocol.WORD_IN.unpack_from(call.request.body)
-        return protocol.OPEN_OUT.pack(
-            await self._files.open(call.node, flags, call.request.thread), protocol.FOPEN_DIRECT_IO
-        )
+        return self._open_out(await self._files.open(call.node, flags, call.request.thread))
 
     async def _create(self, call: _Call) -> bytes:
         flags, mode = protocol.CREATE_IN.unpack_from(call.request.body)
@@ -396,7 +394,12 @@ class FuseCalls:
             call.node, name, flags, self._settings_of_new(call, mode), call.request.thread
         )
         shown = self._names.show(self._files.descriptors[handle].node)
-        return self._entry_out(shown) + protocol.OPEN_OUT.pack(handle, protocol.FOPEN_DIRECT_IO)
+        return self._entry_out(shown) + self._open_out(handle)
+
+    def _open_out(self, handle: int) -> bytes:
+        descriptor = self._files.descriptors[handle]
+        descriptor.opener = process_of(descriptor.opener) or descriptor.opener  # the thread may end before the `close`
+        return protocol.OPEN_OUT.pack(handle, protocol.FOPEN_DIRECT_IO)
 
     async def _read(self, call: _Call) -> bytes:
         """Serve read(2), or fill the kernel's cache: then the request has no owner."""

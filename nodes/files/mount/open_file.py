@@ -39,7 +39,7 @@ NO_SETTINGS = Settings()
 
 
 class Descriptor:
-    """One `open` of a file, with all its duplicates. `opener` is the id of the thread that has opened the file."""
+    """One `open` of a file, with all its duplicates. `opener` is a thread of the process that has opened it."""
 
     def __init__(self, node: Node, file: OpenFile, opener: int, flags: int) -> None:
         self.node = node

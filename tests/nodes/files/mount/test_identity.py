@@ -318,3 +318,15 @@ async def test_with_a_cache_attributes_are_old_for_so_long_but_an_open_sees_the_
     await m.files.put(b"", "/new")
     assert (await read(mount, "/f"), await read(mount, "/new")) == (b"newest", b"")
     await mount.close()
+
+
+@with_mounts
+async def test_with_a_cache_a_walk_through_a_replaced_folder_succeeds_the_second_time(m):
+    mount = m.mount(cache_s=3_600.0)
+    await m.files.put(b"new", "/d/f", parents=True)
+    await m.files.mkdir("/e")
+    await mount.status("/e")
+    await m.files.rename("/d", "/e")
+
+    assert await read(mount, "/e/f") == b"new"
+    await mount.close()

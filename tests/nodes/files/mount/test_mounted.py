@@ -118,6 +118,7 @@ print(max(leaders, key=lambda row: row["term"])["node"] if leaders else "")
 
 SYSTEM_CALLS = """
 import errno, fcntl, mmap, os, shutil, subprocess, tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 def errno_of(call, *arguments):
@@ -143,6 +144,13 @@ with open("a/f", "w") as file:
     file.flush()
     subprocess.run(["true"], check=True)  # the child closes its duplicate
     assert Path("b/f").read_text() == "old"
+with ThreadPoolExecutor() as pool:
+    opening = pool.submit(open, "a/part", "w")
+with opening.result() as file:  # its thread has ended
+    print("part", file=file, flush=True)
+    subprocess.run(["true"], check=True)
+    assert not os.path.exists("b/part")
+os.remove("a/part")
 assert (Path("b/f").read_text(), os.read(reader, 99)) == ("newer", b"old")
 newer = os.open("b/f", os.O_RDONLY)
 assert (os.fstat(reader).st_size, os.fstat(newer).st_size) == (3, 5)
