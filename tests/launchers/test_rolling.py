@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.launchers.story import life
 from tests.launchers.virtual_runs import EVENTS, HOSTS, SCRIPT, VirtualRun, built, node, now_s, virtual
 from zactor.errors import Refused, Unhandled, UserError
 from zactor.launchers.resizer import STOPPED, Resizer
@@ -66,6 +67,22 @@ async def test_a_turn_that_fails_leaves_the_later_processes_running(tmp_path: Pa
         assert (set(outcome.failed), outcome.late) == ({"s/1", "s/2"}, answer is WAIT)
         assert (story["s/1"].stopped, story["s/2"].stopped) == (False, False)
         assert [story[name].assignment.incarnation for name in SHARDS] == [2, 1 if answer else 2, 1]
+
+
+@pytest.mark.parametrize("how", ["restart", "up"])
+@pytest.mark.parametrize("failing", [set(), {"s/2"}], ids=["all come back", "a later turn fails"])
+@virtual
+async def test_work_that_a_turn_left_undone_is_in_the_outcome(tmp_path: Path, how: str, failing: set[str]) -> None:
+    left = "unfinished: 4 messages were left"
+    async with VirtualRun(tmp_path, shards()) as story:
+        story.engine.failing = failing
+        tired = story["s/1"]
+        stop = tired.stop
+        tired.stop = lambda because: (tired.on_report(life("s/1", "stopped", left)), stop(because))
+
+        outcome = await renewed(story, how)
+
+        assert (outcome.unfinished(), set(outcome.failed)) == ({"s/1": left}, failing)
 
 
 @virtual

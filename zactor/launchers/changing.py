@@ -142,6 +142,7 @@ class Changing:
                 taken = await self._take_turn(names, between, own)
             if taken.failed:
                 return outcome.and_then(not_restarted(turns, taken))
+            outcome = outcome.and_then(taken)
             del turns[process]
         return outcome
 

@@ -50,8 +50,9 @@ class RequestOutcome(msgspec.Struct):
         return {name: text for name, text in self.cut_short.items() if text.startswith(UNFINISHED)}
 
     def and_then(self, other: RequestOutcome) -> RequestOutcome:
-        """Return the failures of this outcome and of the later `other` together. Killed nodes count as failed."""
-        return RequestOutcome({}, self.killed() | self.failed | other.failed, self.late or other.late, self.cut_short)
+        """Return the failures and cut stops of this outcome and of the later `other`. Killed nodes count as failed."""
+        failed = self.killed() | self.failed | other.failed
+        return RequestOutcome({}, failed, self.late or other.late, self.cut_short | other.cut_short)
 
     def with_words(self, words: Mapping[str, str]) -> RequestOutcome:
         """Fill `done` with the `words` of nodes that have not failed, add killed nodes to `failed`, and return self.

@@ -170,6 +170,7 @@ class Run(Processes):
         return stopped.and_then(await self._start(coming, deadline_s, code))
 
     async def _take_turns(self, turns: Turns, because: str, timeout_s: float, code: str | None) -> RequestOutcome:
+        taken = RequestOutcome()
         async with Resizer(lambda: self.book, note=self.note, patience_s=timeout_s) as resizer:
             for process in list(turns):
                 outcome = await resizer.step_aside(sharded(turns[process], self._topology))
@@ -178,8 +179,9 @@ class Run(Processes):
                     async with resizer.drained(balancers, drain_s(process, self._topology)):
                         outcome = await self._restart(turns.pop(process), because, _deadline_s(timeout_s), code)
                 if outcome.failed:
-                    return not_restarted(turns, outcome)
-        return RequestOutcome()
+                    return taken.and_then(not_restarted(turns, outcome))
+                taken = taken.and_then(outcome)
+        return taken
 
     async def use_code(self, codes: Mapping[str, str], timeout_s: float) -> RequestOutcome:
         """Give processes other kept code without a restart, when all earlier operations have ended."""
