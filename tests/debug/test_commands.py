@@ -24,11 +24,10 @@ from nodes.raft.members import Members
 from nodes.raft.messages import EntryType
 from zactor import Actor, Entry, Message, Refused, Replicated, Secret, SessionClient, on
 from zactor.cli.commands import lost, trace
-from zactor.debug.attempts import join_attempts
 from zactor.debug.commands import NO_MACHINE, batch_commands, opened, paxos_commands, raft_commands
 from zactor.debug.dead_letters import DeadLetter
 from zactor.debug.formatting import text_of_value
-from zactor.debug.hops import Hop
+from zactor.debug.hops import Hop, join_attempts
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
 from zactor.errors import AskTimeout

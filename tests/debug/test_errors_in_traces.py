@@ -8,9 +8,8 @@ from pathlib import Path
 import pytest
 
 from zactor import Actor, Refused, method
-from zactor.debug.attempts import join_attempts
 from zactor.debug.formatting import decoded, error_in
-from zactor.debug.hops import Hop
+from zactor.debug.hops import Hop, join_attempts
 from zactor.debug.trace import Traces
 from zactor.errors import ActorFailed, AskTimeout
 from zactor.kernel.addresses import NotServed, NotYet

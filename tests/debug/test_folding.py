@@ -9,8 +9,7 @@ import pytest
 from zactor import Actor, Message, on
 from zactor.cli.commands.trace import _line_to
 from zactor.debug import trace
-from zactor.debug.folding import CAUSES_SHOWN, rows_of
-from zactor.debug.trace import Hop, Traces
+from zactor.debug.trace import CAUSES_SHOWN, Hop, Traces, rows_of
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

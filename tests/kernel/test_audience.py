@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
-from zactor.kernel.topics.audience import Audience
+from zactor.kernel.topics.publishing import Audience
 from zactor.message import Message
 from zactor.topics import Interest, wants
 

@@ -11,7 +11,7 @@ from tests.kernel.fake_network import Cables
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskTimeout, ConnectionLost
-from zactor.kernel.delivery.heartbeats import BEATS
+from zactor.kernel.delivery.peers import BEATS
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual

@@ -11,7 +11,7 @@ from tests.kernel.test_sessions import Hold, Item, Load, peer, received, two
 from tests.kernel.test_stopping import Closing, Worker, World
 from zactor.errors import NotBegun
 from zactor.kernel.actors.stopping import KILLED, UNFINISHED
-from zactor.kernel.asking.mailboxes import SEARCH_MAX
+from zactor.kernel.asking.cancelling import SEARCH_MAX
 from zactor.kernel.delivery.ledger import OTHERS, SUMS_MAX
 from zactor.kernel.formats.wire import BULK
 from zactor.sim.virtual import Virtual

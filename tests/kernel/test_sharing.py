@@ -45,7 +45,7 @@ from zactor.kernel.formats.wire import BULK
 from zactor.kernel.scheduler import Kernel
 from zactor.live import block_pool
 from zactor.live.block_pool import BlockPool
-from zactor.live.borrowed_blocks import BorrowedBlocks
+from zactor.live.shared_memory import BorrowedBlocks
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

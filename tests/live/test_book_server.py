@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from zactor.kernel.connections.rights import Rights
-from zactor.live.book_server import BookServer, excerpt
+from zactor.live.book import BookServer, excerpt
 from zactor.live.world import Book, BookEntry
 
 BOOK = Book(

@@ -13,7 +13,7 @@ import pytest
 from tests.live.running import PATIENCE_S
 from zactor.context import Datagram, datagrams
 from zactor.live.datagrams import LiveUdpPort
-from zactor.live.rawclock import clocks, raw_ns
+from zactor.system.machine import clocks, raw_ns
 
 pytestmark = pytest.mark.live
 

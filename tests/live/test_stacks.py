@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 
-from zactor.live import stacks
+from zactor.live import watchdog
 
 READER = """
 import gc, runpy, sys, threading, time
@@ -32,7 +32,9 @@ assert "descend" in seen
 
 
 def test_a_collection_while_a_stack_is_read_does_not_crash_the_process():
-    done = subprocess.run([sys.executable, "-c", READER, stacks.__file__], capture_output=True, timeout=60, check=False)
+    done = subprocess.run(
+        [sys.executable, "-c", READER, watchdog.__file__], capture_output=True, timeout=60, check=False
+    )
 
     assert (done.returncode, done.stderr) == (0, b"")
 
@@ -40,7 +42,7 @@ def test_a_collection_while_a_stack_is_read_does_not_crash_the_process():
 def test_a_collector_that_the_user_has_paused_stays_paused():
     gc.disable()
     try:
-        _, own = stacks.stack_of(threading.get_ident(), 2)
+        _, own = watchdog.stack_of(threading.get_ident(), 2)
         assert not gc.isenabled()
     finally:
         gc.enable()

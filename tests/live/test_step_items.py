@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from zactor.live.step_items import PAUSE_S, ROUND_DELIVERIES, ROUND_S_MAX, ItemBatches
+from zactor.live.calls import PAUSE_S, ROUND_DELIVERIES, ROUND_S_MAX, ItemBatches
 
 
 class Steps:

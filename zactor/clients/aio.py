@@ -17,13 +17,12 @@ import weakref
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, Self, TypeVar, overload
 
 from zactor.clients.addresses import check_keyed, is_routed, node_of, without_key
 from zactor.clients.awaitables import marked_async
 from zactor.clients.connection import AskFuture, RetriedAskTask, RunConnection, SharedAskFuture
 from zactor.clients.mapping import ClientTransport
-from zactor.clients.misnamed import MissingTell
 from zactor.clients.platform_calls import CLIENT_CALLS, PlatformCalls, QueryParameters
 from zactor.clients.run_calls import AsyncRunCalls
 from zactor.clients.streams import AsyncStream
@@ -80,6 +79,13 @@ os.register_at_fork(after_in_child=_count_fork)
 
 class ClientClosed(RuntimeError):
     """A call was made on a client that is closed."""
+
+
+class MissingTell:
+    """Stands for `tell` in a client's class. The attribute stays missing, but its error names `send`."""
+
+    def __get__(self, _client: object, kind: type) -> NoReturn:
+        raise AttributeError(f"{kind.__name__} has no `tell`, which is for actors; use client.send(node, message)")
 
 
 class AsyncClient(AsyncRunCalls):

@@ -22,7 +22,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, Self, TypeVar, overload
 
 from zactor.actor import Down, Up
-from zactor.clients.aio import DELIVER_S, check_usable, noted_on
+from zactor.clients.aio import DELIVER_S, MissingTell, check_usable, noted_on
 from zactor.clients.aio import NOTICES_MAX as NOTICES_MAX
 from zactor.clients.aio import AsyncClient as AsyncClient
 from zactor.clients.aio import AsyncWatch as AsyncWatch
@@ -31,7 +31,6 @@ from zactor.clients.awaitables import RunInLoop
 from zactor.clients.blocking_map import blocking_map
 from zactor.clients.client_thread import ClientThread, check_may_wait, is_under_gevent
 from zactor.clients.mapping import ClientTransport
-from zactor.clients.misnamed import MissingTell
 from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
 from zactor.clients.streams import AsyncStream, BlockingStream

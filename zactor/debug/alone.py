@@ -119,10 +119,10 @@ def place_below(cell: Cell, nodes: list[str]) -> None:
             cell.__class__ = type("Child", (Cell,), {"__slots__": (), "folder": folder})
 
 
-def break_at(debugger: pdb.Pdb, function: Any, after: int = 0) -> None:
-    """Set a one-time breakpoint at a handler's first line, or its first line below line `after`, and start tracing."""
+def break_at(debugger: pdb.Pdb, function: Any) -> None:
+    """Set a one-time breakpoint at a handler's first line, and start tracing."""
     code = code_of(function)
-    lines = sorted({line for _, _, line in code.co_lines() if line and line > max(after, code.co_firstlineno)})
+    lines = sorted({line for _, _, line in code.co_lines() if line and line > code.co_firstlineno})
     debugger.reset()
     # The bottom frame must outlive this call. Otherwise pdb shows an exception in its innermost frame, where `n`
     # never stops.

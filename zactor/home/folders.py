@@ -32,12 +32,12 @@ import msgspec
 from zactor.errors import UserError, ZactorError
 from zactor.home.locks import FileLock, content_if_held
 from zactor.home.scratch import remove_abandoned
-from zactor.live.net.unixpath import trouble_with_sockets
 from zactor.live.statenote import cluster_of, prepare_folder, read_note
 from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.statefolder import REHEARSAL, STATE_FORMAT
 from zactor.system.files import allocate
+from zactor.system.sockets import trouble_with_sockets
 from zactor.topology.model import Instance, Topology
 
 if TYPE_CHECKING:

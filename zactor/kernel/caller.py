@@ -12,11 +12,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from zactor.actor import Down
-from zactor.errors import ActorStopped
+from zactor.errors import ActorStopped, Failure
 from zactor.kernel.cell import Cell, Mail, Wait
 from zactor.message import Message, Ref, Stream
 
 if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
     from zactor.kernel.streaming.stream_reader import StreamInflow
 
 Result = TypeVar("Result")
@@ -88,3 +89,20 @@ class Caller:
     def unwatch(self, name: str) -> None:
         """End a watch."""
         self._kernel.life.unwatch(self._cell, Ref(name))
+
+
+# --- the failures of actors, for a test
+# A stage does not make its kernels, and a workflow's run is no part of one. So neither has the kernel's hooks itself.
+def report_unasked_failure(cell: Cell, actor: str, kind: type[BaseException], text: str, trace: str) -> None:
+    """Report that the code of an actor or a run has failed, and that no asker gets this failure."""
+    cell.kernel.hooks.on_unasked_failure(actor, kind, text, trace)
+
+
+def watch_unasked_failures(kernel: Kernel, watcher: Callable[[str, type[BaseException], str, str], None]) -> None:
+    """Have `watcher` called with each such failure in a kernel."""
+    kernel.hooks.on_unasked_failure = watcher
+
+
+def watch_received_failures(cell: Cell, watcher: Callable[[Failure], None]) -> None:
+    """Have `watcher` called with each failure that another process sends to an asker in the process of `cell`."""
+    cell.kernel.hooks.on_failure_received = watcher

@@ -34,13 +34,12 @@ from zactor.clocks import hlc
 from zactor.clocks.clock import Clock
 from zactor.errors import ActorStopped, Overloaded
 from zactor.kernel import events
-from zactor.kernel.actors.dispatcher import Dispatcher
+from zactor.kernel.actors.dispatcher import Dispatcher, expired, handler_raised
 from zactor.kernel.actors.following import Following
 from zactor.kernel.actors.left_threads import LeftThreads
 from zactor.kernel.actors.life import Lifecycle
 from zactor.kernel.actors.stopping import Stopping
 from zactor.kernel.actors.tasks import NO_ANSWERS, ask_now, call, go_on, no_answer, resume, synced
-from zactor.kernel.actors.unhandled import expired, handler_raised
 from zactor.kernel.actors.waits import ALARM_STALE, Waits
 from zactor.kernel.actors.watching import Watching
 from zactor.kernel.asking import asks, cancelling, forwarding, mapping, retries

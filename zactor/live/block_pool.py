@@ -7,7 +7,7 @@ likes, and a descriptor cannot be taken back. Hence two rules:
   it, and the system frees it when its last reader does.
 - A block has the same readers for all its life, so nobody sees bytes that were meant for another process.
 
-Nobody waits for a block: without one, a message travels by the socket. `borrowed_blocks.py` is the readers' side.
+Nobody waits for a block: without one, a message travels by the socket. `shared_memory.py` has the readers' side.
 """
 
 from __future__ import annotations

@@ -13,15 +13,16 @@ import os
 import sys
 import threading
 from collections.abc import Callable
+from types import FrameType
 from typing import TYPE_CHECKING, NamedTuple
 
 from zactor.errors import is_own_module
 from zactor.kernel.cell import Cell
 from zactor.kernel.delivery.busy import SIGN_EVERY_NS
 from zactor.kernel.formats.wire import CONTROL
+from zactor.live.collector import uncollected
 from zactor.live.net.sockets import Sockets
 from zactor.live.speakers import Speaker
-from zactor.live.stacks import StackEntry, stack_of
 from zactor.system.direct_selector import DirectSelector
 
 if TYPE_CHECKING:
@@ -52,6 +53,32 @@ DISK_MODULES = (
 """The modules whose system calls wait for the disk."""
 
 DISK = "its disk has stalled"
+
+
+class StackEntry(NamedTuple):
+    """One call on the stack of a thread. Do not follow `frame.f_back`: that makes a frame object, too."""
+
+    module: str
+    frame: FrameType
+    line: int
+    instruction: int
+
+
+def stack_of(thread_id: int, depth: int) -> list[StackEntry]:
+    """Return the innermost `depth` calls of a thread, the innermost first; none if the thread has ended.
+
+    Python makes the object of a frame only on request. In Python 3.11 this allocation can start the garbage collector,
+    whose finalizers let other threads run. The frame may then return before its object is finished, and the process
+    crashes or hangs (CPython's issue 106883). So the collector pauses while frames are read.
+    """
+    entries: list[StackEntry] = []
+    with uncollected():
+        frame = sys._current_frames().get(thread_id)
+        while frame is not None and len(entries) < depth:
+            module = frame.f_globals.get("__name__", "")
+            entries.append(StackEntry(module, frame, frame.f_lineno, frame.f_lasti))
+            frame = frame.f_back
+    return entries
 
 
 class _QueuedActor(NamedTuple):

@@ -28,14 +28,13 @@ from zactor.live import stdout
 from zactor.live.book import PEER_TIMEOUT_NS as PEER_TIMEOUT_NS
 from zactor.live.book import Book as Book
 from zactor.live.book import BookEntry as BookEntry
-from zactor.live.book_server import BookServer
+from zactor.live.book import BookServer
 from zactor.live.calls import SHARED_THREADS, LibraryCalls
 from zactor.live.logs import USER_MARK, Lines
 from zactor.live.net.sockets import Sockets
-from zactor.live.rawclock import clocks, raw_ns
 from zactor.live.shared_memory import SWITCH, LiveSharedMemory
 from zactor.plugins import shipped
-from zactor.system.machine import steady_clock_id
+from zactor.system.machine import clocks, raw_ns, steady_clock_id
 from zactor.system.support import IS_LINUX
 from zactor.values.event_names import BY_USER
 from zactor.world import Call, InThread, Operation, PortOperation, Read, Recordings, Write

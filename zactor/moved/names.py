@@ -150,7 +150,6 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.kernel.delivery.mailroom": {"zactor.kernel.delivery.incoming": "LEFT_NS_MAX"},
     "zactor.kernel.delivery.peers": {
         "zactor.kernel.delivery.greetings": "CLIENTS_MAX EARLY_MAX GREETING_SIZE_MAX",
-        "zactor.kernel.delivery.heartbeats": "BEATS",
     },
     "zactor.kernel.scheduler": {"zactor.kernel.delivery.ledger": "LOUD_DEAD_LETTERS"},
     "zactor.launchers.folders": {
@@ -163,7 +162,6 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     },
     "zactor.live.doorkeeper": {"zactor.live.net.transport": "INTRODUCED_S STRANGERS_MAX"},
     "zactor.live.host": {"zactor.storage.statefolder": "STATE_FORMAT STATE_NOTE StateNote"},
-    "zactor.live.net.unixpath": {"zactor.system.sockets": "SOCKET_PATH_MAX"},
     "zactor.live.orphans": {"zactor.system.processes": "Pidfd is_marked"},
     "zactor.live.process": {
         "zactor.system.own_process": "die_with_parent",
@@ -371,7 +369,7 @@ RENAMED: dict[str, dict[str, str]] = {
     "zactor.context": {"Port": "ZeroMQPort", "Time": "ClusterClock"},
     "zactor.debug.clocks": {"Clock": "RecordedClock"},
     "zactor.debug.dead_letters": {"Loss": "DeadLetter"},
-    "zactor.debug.folding": {"Row": "FoldedRow"},
+    "zactor.debug.trace": {"Row": "FoldedRow"},
     "zactor.debug.run": {"Node": "RunNode", "Run": "RunFolder"},
     "zactor.debug.runlog": {"Log": "RunLog"},
     "zactor.debug.sim_info": {"Placed": "SimProcessInfo"},
@@ -447,7 +445,7 @@ RENAMED: dict[str, dict[str, str]] = {
         "Desk": "AgentState",
     },
     "zactor.launchers.remote.stream": {"Session": "ReliableStream"},
-    "zactor.live.book_server": {"Reception": "BookServer"},
+    "zactor.live.book": {"Reception": "BookServer"},
     "zactor.live.cow_snapshot": {"Keeper": "FolderSnapshot"},
     "zactor.live.datagrams": {"UdpPort": "LiveUdpPort"},
     "zactor.live.disk": {"Disk": "LiveDisk", "Folder": "LiveFolder"},

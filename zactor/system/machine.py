@@ -20,6 +20,25 @@ boot_ns = partial(time.clock_gettime_ns, getattr(time, "CLOCK_BOOTTIME", time.CL
 """Read a clock in nanoseconds that goes on during a suspend."""
 
 
+TRIES = 3
+"""The readings of `clocks`, whose results can be compared only if they are of nearly the same moment."""
+
+
+def clocks() -> tuple[int, int, int]:
+    """Return the raw clock, the wall clock and `boot_ns`, from the quickest of `TRIES` joint readings."""
+    held_ns = 1 << 62
+    found = (0, 0, 0)
+    for _ in range(TRIES):
+        before_ns = raw_ns()
+        wall_ns = time.time_ns()
+        after_ns = raw_ns()
+        awake_ns = boot_ns()
+        if after_ns - before_ns < held_ns:
+            held_ns = after_ns - before_ns
+            found = (before_ns + after_ns) // 2, wall_ns, awake_ns
+    return found
+
+
 def boot_id() -> bytes:
     """Return the unique id of this computer's present boot, which is the same for all processes. Raises OSError."""
     if IS_LINUX:

@@ -237,3 +237,15 @@ def leave_the_network() -> None:
             Path(f"/proc/self/{name}").write_text(text)
     with socket.socket() as device:
         fcntl.ioctl(device, set_flags, struct.pack("16sH22x", b"lo", is_up))
+
+
+def trouble_with_sockets(folder: Path) -> str:
+    """Try to bind a Unix socket in a folder. Return the system's error text, or "" if that works."""
+    path = folder / f"try.{os.getpid()}"
+    try:
+        with socket.socket(socket.AF_UNIX) as tried:
+            tried.bind(reachable(path))
+        path.unlink()
+    except OSError as problem:
+        return problem.strerror or str(problem)
+    return ""

@@ -17,8 +17,7 @@ from zactor.sim.escapes import guarded
 from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import Knobs, Simulation
-from zactor.testing.argument_names import also_named
-from zactor.testing.probe import name_of
+from zactor.testing.probe import also_named, name_of
 from zactor.testing.stage import OUTSIDE, Stage
 from zactor.testing.stateful_nodes import RUN_CRASHES
 from zactor.testing.worlds import SimulatedBackend

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar
 
 import msgspec
 
@@ -18,7 +19,6 @@ from zactor.kernel.formats.wire import split
 from zactor.kernel.streaming.stream_reader import StreamInflow, StreamItems
 from zactor.message import BUILT_IN, Envelope, Message, Opaque, Stream, name_of_ref, no_message
 from zactor.seams.seam import Seam
-from zactor.testing.argument_names import also_named
 from zactor.testing.story import shown, unpacked
 from zactor.units import TimeSpan, to_ns
 from zactor.values.codec import encoded
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from zactor.testing.stage import Stage
 
 A = TypeVar("A")
+P = ParamSpec("P")
 M = TypeVar("M", bound=Message[Any])
 
 WITHIN_S = 3.0
@@ -35,6 +36,27 @@ WITHIN_S = 3.0
 
 QUIET_S = 1.0
 """Seconds that `expect_nothing` waits."""
+
+
+def also_named(**names: str) -> Callable[[Callable[P, A]], Callable[P, A]]:
+    """Let a method take arguments under further names: with `target="node"`, `target=` means `node=`.
+
+    So the methods of a stage also take the keywords of the clients' methods.
+    """
+
+    def decorate(method: Callable[P, A]) -> Callable[P, A]:
+        @functools.wraps(method)
+        def call(*values: P.args, **named: P.kwargs) -> A:
+            __tracebackhide__ = True
+            for other, name in names.items():
+                if other in named and name not in named:
+                    named[name] = named.pop(other)
+            return method(*values, **named)
+
+        call.__dict__["other_names"] = names
+        return call
+
+    return decorate
 
 
 class ProbeAsks(Protocol):

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 import typer
@@ -30,8 +30,6 @@ from zactor.cli.common import FAILED, DirOption, JsonOption, print_json, print_t
 from zactor.errors import UserError
 from zactor.home.folders import SOCKETS, Home, command_name, runtime_folder
 from zactor.live.net.openfiles import CROWDED, PER_CLIENT, PLENTY
-from zactor.live.net.unixpath import trouble_with_sockets
-from zactor.live.net.zmq_info import library
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
 from zactor.plugins.libraries import (
@@ -47,6 +45,7 @@ from zactor.recording.tape import not_compiled
 from zactor.system.files import OPEN_FILES_MAX, file_system_name
 from zactor.system.machine import clock_sources
 from zactor.system.processes import own_processes
+from zactor.system.sockets import trouble_with_sockets
 from zactor.system.support import IS_LINUX, SYSTEM_NAME, require_linux_or_macos
 from zactor.units import format_size
 from zactor.version import VERSION
@@ -143,6 +142,22 @@ def _python(_folder: Path) -> Iterator[Finding]:
 
 def _dotted(version: tuple[int, ...]) -> str:
     return ".".join(map(str, version))
+
+
+class Library(NamedTuple):
+    """The versions of pyzmq and libzmq, and which of the features `ipc` and `curve` libzmq lacks."""
+
+    pyzmq: tuple[int, ...]
+    libzmq: tuple[int, ...]
+    missing: tuple[str, ...]
+
+
+def library() -> Library:
+    """Return the installed ZeroMQ library. Raises ImportError when it cannot be loaded."""
+    import zmq
+
+    without = tuple(each for each in ("ipc", "curve") if not zmq.has(each))
+    return Library(tuple(map(int, zmq.pyzmq_version_info()[:3])), zmq.zmq_version_info(), without)
 
 
 def _zeromq(_folder: Path) -> Iterator[Finding]:

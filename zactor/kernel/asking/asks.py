@@ -21,7 +21,7 @@ an answer settles the ask at once:
 An ask that is still in the mailbox outlives a restart of the receiver: the new object handles the ask. A plain ask is
 never sent twice, since the handler may have run. `retries.py` and `numbered.py` repeat asks where that is safe.
 
-`_expire` is not the only source of `AskTimeout`: see also `expired` in `actors/unhandled.py`, `Router.expire` for
+`_expire` is not the only source of `AskTimeout`: see also `expired` in `actors/dispatcher.py`, `Router.expire` for
 entities, and `streaming/stream_reader.py`. Nor do all results pass `settle`, since `answer` has a copy of that code.
 The asker takes each queued result in `Kernel._take_inputs`.
 """

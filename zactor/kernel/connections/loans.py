@@ -56,7 +56,7 @@ class Lender(Protocol):
 
 
 class Borrower(Protocol):
-    """The blocks of other processes: `zactor/live/borrowed_blocks.py`."""
+    """The blocks of other processes: `zactor/live/shared_memory.py`."""
 
     def read(self, block_id: bytes, on_gone: Callable[[bool], None]) -> memoryview | None: ...
 

@@ -1,6 +1,6 @@
 """The book client fetches the address book of a running topology, for a client with a key file.
 
-Any process answers (`book_server.py`). So several processes are asked at a time, and a lost process is replaced by
+Any process answers (`BookServer`). So several processes are asked at a time, and a lost process is replaced by
 another. There is no thread: `look` reads the answers, sends the queries that are due, and never blocks. `wait` sleeps
 until `look` has something to do.
 """

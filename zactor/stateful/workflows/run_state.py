@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import Actor, describe
 from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel import events
-from zactor.kernel.actors.failure_watching import report_unasked_failure
+from zactor.kernel.caller import report_unasked_failure
 from zactor.stateful.durable.context import NoRoom
 from zactor.stateful.durable.entries import FEED, RUN_TRACE
 from zactor.stateful.durable.stored_errors import CUT, TEXT_LENGTH_MAX, error_text
