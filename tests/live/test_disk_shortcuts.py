@@ -13,8 +13,16 @@ from tests.live.running import eventually_in_loop
 from tests.live.test_disk import Rig, run
 from zactor.errors import DiskFailed, DiskFull
 from zactor.live.cow_snapshot import IMAGES, FolderSnapshot, Image, forget_images
-from zactor.live.disk import INLINE_BYTES, OPEN_FILES, LiveFolder
-from zactor.live.diskwarnings import REMEMBERED_S, SLOW_COUNT, SLOW_S, STALLED_S, DiskWarnings
+from zactor.live.disk import (
+    INLINE_BYTES,
+    OPEN_FILES,
+    REMEMBERED_S,
+    SLOW_COUNT,
+    SLOW_S,
+    STALLED_S,
+    DiskWarnings,
+    LiveFolder,
+)
 from zactor.world import Append, Peek, Read, Rename, Sync, Write
 
 LARGE = bytes(INLINE_BYTES + 1)

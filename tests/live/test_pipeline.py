@@ -131,7 +131,7 @@ def test_a_program_retries_and_the_first_failure_is_kept_until_it_was_replayed(
 
 
 def test_a_ring_does_not_overwrite_the_first_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.live.recordings.RING_BYTES", 1)  # two segments
+    monkeypatch.setattr("zactor.live.process.RING_BYTES", 1)  # two segments
     with zactor.launch(FILE, folder=tmp_path, inline=True) as client:
         folder = tmp_path / "pipeline" / "runs" / client.book.run
         for poison in ("poison-1", "poison-2"):

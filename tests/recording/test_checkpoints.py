@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from zactor import Actor, Later, on
-from zactor.live.recordings import LiveRecordings
+from zactor.live.process import LiveRecordings
 from zactor.message import Message, encode
 from zactor.recording.file import ACTOR, CHECKPOINT, KIND, Mapped, read
 from zactor.recording.recorder import Recorder

@@ -20,8 +20,7 @@ from tests.cli.transcript import Place
 from tests.nodes.paxos.test_counting import HIGH, LOW, NOW_NS, peer
 from tests.nodes.raft.alone import Alone
 from zactor import Actor, Message, Replicated, Secret, on
-from zactor.cli.log_listing import LogAlgorithm, LogQuery, show_logs
-from zactor.cli.log_sources import PeerLog, group_of, log_in_folder
+from zactor.cli.log_listing import LogAlgorithm, LogQuery, PeerLog, group_of, log_in_folder, show_logs
 from zactor.debug.commands import NO_MACHINE, paxos_commands, raft_commands
 from zactor.errors import UserError
 from zactor.message import encode

@@ -22,8 +22,7 @@ from nodes.raft.messages import TakeSnapshotNow
 from tests.nodes.raft.group import entry
 from tests.replication.test_log_listing import ALGORITHMS, PEERS, Write, begin, both, folder_of, shown
 from zactor import Refused
-from zactor.cli.log_listing import LogQuery, list_log
-from zactor.cli.log_sources import PeerLog, log_in_folder
+from zactor.cli.log_listing import LogQuery, PeerLog, list_log, log_in_folder
 from zactor.debug.commands import NO_MACHINE
 from zactor.errors import UserError
 from zactor.home.folders import home_of

@@ -28,7 +28,7 @@ from zactor.moved.main_names import MAIN
 from zactor.plugins import kept_code, kept_imports, main_file, registry
 from zactor.plugins.apart import import_as_launched, quietly
 from zactor.plugins.kept_code import KeptCode
-from zactor.recording.file import Recording
+from zactor.recording.file import HEAD_ABOUT, HEAD_PROCESS, Recording
 from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Topology, file_and_class
 from zactor.values import dropped_fields
@@ -36,7 +36,7 @@ from zactor.values import dropped_fields
 
 def instances_of(recording: Recording) -> list[Instance]:
     """Return the instances, such as `store/0`, that the head of a recording lists."""
-    return msgspec.convert(recording.head[4]["instances"], list[Instance])
+    return msgspec.convert(recording.head[HEAD_ABOUT]["instances"], list[Instance])
 
 
 def _script_with(name: str, folders: list[Path]) -> Path:
@@ -88,7 +88,7 @@ class Project:
         """
         for instance in instances_of(recording):
             if node == instance.name or node.startswith(instance.name + "/"):
-                self._be_like(recording.head[2], instance)
+                self._be_like(recording.head[HEAD_PROCESS], instance)
                 dropped_fields.accepted.update(instance.dropped_fields or ())
                 self._choose_code(recording, instance)
                 with quietly():
@@ -112,7 +112,7 @@ class Project:
 
     def _choose_code(self, recording: Recording, instance: Instance) -> None:
         """Import from the code of a recording from now on, if that is wanted. Raises `UserError` if it is not kept."""
-        name = recording.head[4].get("kept_code", "")
+        name = recording.head[HEAD_ABOUT].get("kept_code", "")
         before = Path(instance.folder)
         folder = (*self._folders, before)[0]
         self._recorded = (name, folder) if name else None

@@ -12,23 +12,18 @@ from typing import Any, Protocol
 import msgspec
 
 from zactor.cli.commands.runs import recordings_of
-from zactor.cli.common import (
-    DIFFERS,
-    FAILED,
-    OK,
-    print_json,
-    say,
-)
+from zactor.cli.common import DIFFERS, FAILED, OK, print_json, say
 from zactor.cli.gaps import moment
 from zactor.cli.message_args import with_fields
 from zactor.cli.replaycode import Project, instances_of
+from zactor.debug.alone import OnLog
 from zactor.debug.coverage import first_turn_ns
 from zactor.debug.log_fields import FieldReport, LogFieldComparison
-from zactor.debug.replay import OnLog, ReplayOutcome
+from zactor.debug.outcome import ReplayOutcome
 from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError
 from zactor.message import format_id
-from zactor.recording.file import HEAD_INCARNATION, HEAD_VERSION, NothingRecorded, Recording, read
+from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, Recording, read, version_of
 from zactor.seams.seam import Seam
 from zactor.values.text import did_you_mean, harmless, one_line
 from zactor.version import VERSION
@@ -69,17 +64,12 @@ ENTITY_REPLAYS: Seam[Callable[[ReplayRequest], int]] = Seam("entity_replays")
 class ChangedReplay(Protocol):
     """A replay with other values in one message, after it has run. See `WhatIf`."""
 
-    @property
-    def number(self) -> int:
-        """The id of the message that was to be changed."""
-
-    @property
-    def changed(self) -> str:
-        """The message as the actor got it; empty if the replay did not reach the message."""
-
-    @property
-    def ended(self) -> str:
-        """The reason why the rest of the recording does not fit the actor after the changed message, or ""."""
+    number: int
+    """The id of the message that was to be changed."""
+    changed: str
+    """The message as the actor got it; empty if the replay did not reach the message."""
+    ended: str
+    """The reason why the rest of the recording does not fit the actor after the changed message, or ""."""
 
 
 def comparing(show: OnLog, fields: LogFieldComparison) -> OnLog:
@@ -245,8 +235,7 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
 
 def _release_note(recording: Recording) -> str:
     """Return the note on a replay that differs, if another release has made its recording; else ""."""
-    head = recording.head
-    version = head[HEAD_VERSION] if len(head) > HEAD_VERSION else ""
+    version = version_of(recording.head)
     if version == VERSION:
         return ""
     maker = f"zactor {version or '0.1.0 or earlier'}"

@@ -23,9 +23,9 @@ from zactor.clients.tracebacks import attach_traceback
 from zactor.errors import AskTimeout, Forbidden, OutcomeUnknown
 from zactor.kernel.addresses import instances_of
 from zactor.kernel.caller import Caller
-from zactor.kernel.cell import GATEWAY, Cell, Wait
+from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.connections.rights import Right
-from zactor.kernel.formats.wire import SHIELDED
+from zactor.kernel.formats.wire import GATEWAY, SHIELDED
 from zactor.live import tells
 from zactor.live.world import Book, LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Ref

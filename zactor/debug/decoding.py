@@ -21,10 +21,7 @@ from zactor.kernel.formats.layouts import MARK, Layout, layout_of
 from zactor.kernel.formats.wire import opaque_parts
 from zactor.kernel.versions import read_answer, read_for
 from zactor.message import Load, Opaque, format_id
-from zactor.recording.extract import (
-    ActorExtract,
-    RecordedInput,
-)
+from zactor.recording.extract import ActorExtract, RecordedInput
 from zactor.recording.pieces import FULL_KEPT_BYTES, with_zeros
 from zactor.recording.values import ElidedBytes, LostValue, NotRecordable, thaw
 from zactor.values.codec import encoded, exactly

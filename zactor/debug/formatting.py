@@ -17,9 +17,7 @@ import msgspec
 
 from zactor.debug.commands import COMMAND_FORMS, NO_MACHINE, opened_answer
 from zactor.debug.envelopes import EnclosedMessage, NamedValue, ShownField, form_of
-from zactor.debug.plain import arms_of, item_layout
-from zactor.debug.plain import decoded as decoded
-from zactor.debug.plain import decoded_layout as decoded_layout
+from zactor.debug.plain import arms_of, decoded, decoded_layout, item_layout
 from zactor.debug.plain import stored_for_people as stored_for_people
 from zactor.kernel.formats.layouts import MARK
 from zactor.message import BUILT_IN, Opaque

@@ -18,7 +18,8 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.clocks import Column, RecordedClock
 from zactor.debug.envelopes import form_of
-from zactor.debug.formatting import Contents, Fields, call_of, decoded, error_in, short_name, unwrap, wire_of
+from zactor.debug.formatting import Contents, Fields, call_of, error_in, short_name, unwrap, wire_of
+from zactor.debug.plain import decoded
 from zactor.errors import UserError
 from zactor.message import SEQUENCE_BITS, encode
 from zactor.recording.entities import HANDLED, OPENED

@@ -29,16 +29,12 @@ import msgspec
 
 from zactor.actor import Actor, Handler
 from zactor.clocks.clock import Interval
-from zactor.debug.alone import OnLog as OnLog
-from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, check_given, place_below
+from zactor.debug.alone import OnLog, RecordedInputs, ReplayWorld, break_at, check_given, place_below
 from zactor.debug.comparison import OutputComparison
 from zactor.debug.decoding import InputDecoder
-from zactor.debug.outcome import Difference as Difference
+from zactor.debug.outcome import Difference, Failures, ReplayOutcome
 from zactor.debug.outcome import Differs as Differs
-from zactor.debug.outcome import Failures
-from zactor.debug.outcome import ReplayOutcome as ReplayOutcome
-from zactor.debug.shown import code_of, output_after, own_message, place_of
-from zactor.debug.shown import text_of as text_of
+from zactor.debug.shown import code_of, output_after, own_message, place_of, text_of
 from zactor.errors import UserError
 from zactor.kernel import events
 from zactor.kernel.cell import NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
@@ -57,8 +53,8 @@ from zactor.recording.extract import (
     body_of,
 )
 from zactor.recording.file import HEAD_ABOUT, NothingRecorded, Recording, version_of
-from zactor.recording.objects import Needed
-from zactor.recording.values import LostValue, NotRecordable, find_class, thaw
+from zactor.recording.objects import Needed, find_class
+from zactor.recording.values import LostValue, NotRecordable, thaw
 from zactor.recording.variables import set_variables
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly

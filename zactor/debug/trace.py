@@ -29,8 +29,8 @@ import msgspec
 from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.coverage import RecordedTimes
 from zactor.debug.formatting import Contents, error_in, short_name
-from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import (
+    Hop,
     effects_by_cause,
     gather,
     hop_of,
@@ -45,8 +45,7 @@ from zactor.debug.hops import (
 )
 from zactor.debug.mailboxes import AHEAD_MAX as AHEAD_MAX
 from zactor.debug.mailboxes import follow
-from zactor.debug.runlog import events_with as events_with
-from zactor.debug.runlog import own_events, time_ns
+from zactor.debug.runlog import events_with, own_events, time_ns
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id

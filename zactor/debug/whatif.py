@@ -13,8 +13,9 @@ from typing import Any
 import msgspec
 
 from zactor.debug.comparison import OutputComparison, output_text
-from zactor.debug.replay import Differs, Replay, ReplayOutcome, Stopped, text_of
-from zactor.debug.shown import own_message
+from zactor.debug.outcome import ReplayOutcome
+from zactor.debug.replay import Differs, Replay, Stopped
+from zactor.debug.shown import own_message, text_of
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.formats.wire import IsDurable

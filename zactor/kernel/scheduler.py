@@ -46,18 +46,7 @@ from zactor.kernel.asking import asks, cancelling, forwarding, mapping, retries
 from zactor.kernel.asking.cycles import Cycles
 from zactor.kernel.asking.jobs import JobCounts, accept, unheard
 from zactor.kernel.asking.routing import Routing
-from zactor.kernel.cell import (
-    FAILURES,
-    NOTHING,
-    ON_STOP,
-    Cell,
-    Command,
-    Effect,
-    Mail,
-    Task,
-    Wait,
-    without_ask,
-)
+from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Command, Effect, Mail, Task, Wait, without_ask
 from zactor.kernel.connections.link import LocalIdentity
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery.arrivals import LargeArrivals

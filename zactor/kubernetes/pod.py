@@ -21,6 +21,7 @@ from pathlib import Path
 
 import msgspec
 
+from zactor.debug.runlog import OLDER
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome
 from zactor.kubernetes.draining import drain
@@ -34,7 +35,6 @@ from zactor.launchers.remote.protocol import FILES, STATE_MODE, AgentMemory, Pro
 from zactor.live import http as status
 from zactor.live.exit import end_after
 from zactor.live.health import LOOK_S
-from zactor.live.logs import OLDER
 from zactor.live.net import addresses
 from zactor.live.net.tunnel import TunnelCaller
 from zactor.live.process import Assignment

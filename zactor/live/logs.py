@@ -16,8 +16,7 @@ from typing import Any
 import msgspec
 
 from zactor.clocks import hlc
-from zactor.debug.runlog import OLDER as OLDER
-from zactor.debug.runlog import ROTATED
+from zactor.debug.runlog import OLDER, ROTATED
 from zactor.live.masking import masked_line, masked_text
 from zactor.values.event_names import PRINTED as PRINTED
 from zactor.values.text import readable

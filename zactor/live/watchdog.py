@@ -12,7 +12,7 @@ import contextlib
 import os
 import sys
 import threading
-from collections.abc import Callable
+from operator import call
 from types import FrameType
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -170,7 +170,7 @@ class LoopWatchdog:
         """Tell the other copies at each check that the loop is busy. Return when it was free for `CONNECTED_NS`."""
         world = self._world
         kernel = self._kernel
-        sockets = Sockets(kernel.process, kernel.incarnation, _takes, _ignore, _ignore, _ignore, _call, 0, self._curve)
+        sockets = Sockets(kernel.process, kernel.incarnation, _takes, _ignore, _ignore, _ignore, call, 0, self._curve)
         is_busy = True
         sent_ns = world.now_ns()
         try:
@@ -209,7 +209,3 @@ def _takes(*_frame: object) -> bool:
 
 def _ignore(*_event: object) -> None:
     """Do nothing: these connections only send."""
-
-
-def _call(deed: Callable[..., None], *values: object) -> None:
-    deed(*values)

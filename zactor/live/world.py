@@ -25,10 +25,9 @@ from zactor.kernel.formats.wire import CONTROL
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
 from zactor.live import stdout
-from zactor.live.book import PEER_TIMEOUT_NS as PEER_TIMEOUT_NS
+from zactor.live.book import PEER_TIMEOUT_NS, BookServer
 from zactor.live.book import Book as Book
 from zactor.live.book import BookEntry as BookEntry
-from zactor.live.book import BookServer
 from zactor.live.calls import SHARED_THREADS, LibraryCalls
 from zactor.live.logs import USER_MARK, Lines
 from zactor.live.net.sockets import Sockets

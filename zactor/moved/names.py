@@ -370,6 +370,7 @@ RENAMED: dict[str, dict[str, str]] = {
     "zactor.debug.clocks": {"Clock": "RecordedClock"},
     "zactor.debug.dead_letters": {"Loss": "DeadLetter"},
     "zactor.debug.trace": {"Row": "FoldedRow"},
+    "zactor.testing.story": {"Story": "StageStory"},
     "zactor.debug.run": {"Node": "RunNode", "Run": "RunFolder"},
     "zactor.debug.runlog": {"Log": "RunLog"},
     "zactor.debug.sim_info": {"Placed": "SimProcessInfo"},

@@ -22,17 +22,7 @@ from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import decode_frame
 from zactor.message import encode
 from zactor.recording.extract import body_of, letters_with_pieces
-from zactor.recording.file import (
-    ACTOR,
-    FRAME,
-    FRAME_PIECES,
-    HEAD_ABOUT,
-    INPUT,
-    KIND,
-    RECEIVED,
-    Recording,
-    version_of,
-)
+from zactor.recording.file import ACTOR, FRAME, FRAME_PIECES, HEAD_ABOUT, INPUT, KIND, RECEIVED, Recording, version_of
 from zactor.recording.values import LostValue
 from zactor.version import VERSION
 

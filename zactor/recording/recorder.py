@@ -51,9 +51,16 @@ from zactor.recording.file import (
 from zactor.recording.handlers import Code, handlers_of, without_secrets
 from zactor.recording.machines import shapes_of
 from zactor.recording.pieces import gaps, keep_pieces
-from zactor.recording.rows import RUN_MIN as RUN_MIN
-from zactor.recording.rows import bounded_mail_row, bounded_result_row, mail_row, result_row, run_rows, timer_row
-from zactor.recording.rows import rng_state as rng_state
+from zactor.recording.rows import (
+    RUN_MIN,
+    bounded_mail_row,
+    bounded_result_row,
+    mail_row,
+    result_row,
+    rng_state,
+    run_rows,
+    timer_row,
+)
 from zactor.recording.values import FUNCTIONS, NotRecordable, freeze, operation_digest, recent, unkept
 from zactor.recording.variables import frozen_variables
 from zactor.values.bulk import packed_alone

@@ -22,8 +22,7 @@ from zactor.errors import Failure
 from zactor.kernel.tap import digest_of
 from zactor.message import MESSAGE_SIZE_MAX, Keyed, Message, Ref, encode
 from zactor.recording.objects import NotRecordable as NotRecordable
-from zactor.recording.objects import Placeholder, attributes_of, error_of, with_attributes
-from zactor.recording.objects import find_class as find_class
+from zactor.recording.objects import Placeholder, attributes_of, error_of, find_class, with_attributes
 from zactor.seams.seam import Seam
 from zactor.system.checksum import crc32c
 from zactor.values import classes, codec, models, stored

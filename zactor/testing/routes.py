@@ -14,8 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 import httpx
 
-from zactor.kernel.cell import GATEWAY
-from zactor.kernel.formats.wire import SHIELDED
+from zactor.kernel.formats.wire import GATEWAY, SHIELDED
 from zactor.servers import sidecar
 from zactor.testing.loop import END_S
 

@@ -14,8 +14,7 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Down, LinkChanged, Up
-from zactor.debug.shown import kind_of, own_message, text_of
-from zactor.debug.shown import unpacked as unpacked
+from zactor.debug.shown import kind_of, own_message, text_of, unpacked
 from zactor.kernel.addresses import WhoLeads, place_in
 from zactor.kernel.cell import Cell, Mail, chain_of, sender_name
 from zactor.kernel.envelopes import shown_name
@@ -193,7 +192,7 @@ def _lighten(event: _Event) -> None:
 
 def _line(what: str, mail: Mail | None) -> str:
     if mail is None:
-        return _cut(what)
+        return shortened(what, LINE_LENGTH_MAX)
     if what == "timer":
         return f"{'is told' if isinstance(mail.message, Down | Up | LinkChanged) else 'timer'} {shown(mail.message)}"
     return f"<- {shown(mail.message)} from {sender_name(mail) or 'nobody'}"
@@ -209,11 +208,4 @@ def shown(message: Any) -> str:
             message = unpacked(message, kind)
         except (msgspec.MsgspecError, ValueError):
             return f"{message.name}(which does not fit {kind.__module__}.{kind.__qualname__})"
-    return _cut(text_of(message))
-
-
-def _cut(text: str) -> str:
-    return shortened(text, LINE_LENGTH_MAX)
-
-
-Story = StageStory  # the former name, which programs may import
+    return shortened(text_of(message), LINE_LENGTH_MAX)

@@ -32,7 +32,7 @@ def test_kills_under_load_lose_nothing_and_repeat_nothing(tmp_path: Path) -> Non
 def test_an_ask_goes_on_in_the_next_run_whose_actor_replays_from_a_checkpoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zactor.live.recordings.RING_BYTES", 1)  # two segments
+    monkeypatch.setattr("zactor.live.process.RING_BYTES", 1)  # two segments
     monkeypatch.setenv("ZACTOR_DIR", str(tmp_path))
     file, line = tmp_path / "one.yaml", pipeline.Parse(line="1 a 1" + " " * 10**6)
     file.write_text(f"name: one\nnodes:\n  parser: {{kind: '{CONFIGS}/pipeline.py:Parser'}}\n")

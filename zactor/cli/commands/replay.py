@@ -12,15 +12,7 @@ import msgspec
 import typer
 
 from zactor.cli.commands.runs import recordings_of, run_folder
-from zactor.cli.common import (
-    FAILED,
-    OK,
-    DirOption,
-    JsonOption,
-    RunOption,
-    TopologyOption,
-    say,
-)
+from zactor.cli.common import FAILED, OK, DirOption, JsonOption, RunOption, TopologyOption, say
 from zactor.cli.loglines import show_event
 from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.replaying import (
@@ -36,8 +28,10 @@ from zactor.cli.replaying import (
     show_outcome,
     show_what_if,
 )
+from zactor.debug.alone import OnLog
 from zactor.debug.log_fields import LogFieldComparison
-from zactor.debug.replay import OnLog, Replay, ReplayOutcome
+from zactor.debug.outcome import ReplayOutcome
+from zactor.debug.replay import Replay
 from zactor.debug.runlog import RunLog
 from zactor.debug.whatif import WhatIf
 from zactor.errors import UserError

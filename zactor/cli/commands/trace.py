@@ -28,7 +28,8 @@ from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.coverage import log_starts
 from zactor.debug.envelopes import form_of
 from zactor.debug.formatting import Contents, short_name
-from zactor.debug.trace import MESSAGES_MAX, Hop, Traces, rows_of
+from zactor.debug.hops import Hop
+from zactor.debug.trace import MESSAGES_MAX, Traces, rows_of
 from zactor.debug.where import WhereCondition
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id

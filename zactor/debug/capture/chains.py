@@ -162,7 +162,8 @@ def _end(
         return rendered
     if echoes and not _structlog.is_configured():
         fields.pop("timestamp", None)
-    event = event_of(number_of(method), {"logger": getattr(logger, "name", None) or _callers_module()} | fields, name)
+    logger_name = getattr(logger, "name", None) or str(_caller().f_globals.get("__name__", ""))
+    event = event_of(number_of(method), {"logger": logger_name} | fields, name)
     if is_console and echoes and isinstance(rendered, str | bytes):
         with listeners.echoing():
             write(*event)
@@ -198,10 +199,6 @@ def _caller() -> FrameType:
     while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(passed):
         frame = frame.f_back
     return frame
-
-
-def _callers_module() -> str:
-    return str(_caller().f_globals.get("__name__", ""))
 
 
 def before_rendering(text: Any) -> Fields | None:

@@ -24,6 +24,7 @@ import msgspec
 from zactor.errors import TooLarge
 from zactor.kernel.connections.lane import (
     EMPTY,
+    ENVELOPE_BYTES,
     LETTERS_FIRST,
     OWED_FRAME,
     OWED_MAX,
@@ -34,7 +35,6 @@ from zactor.kernel.connections.lane import (
     greeting,
     with_arrays_inlined,
 )
-from zactor.kernel.connections.lane import ENVELOPE_BYTES as ENVELOPE_BYTES
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.connections.window import WINDOW_BYTES_MAX
 from zactor.kernel.formats.layouts import LAYOUT_BYTES_MAX, MARK, Layout, signed_and_packer

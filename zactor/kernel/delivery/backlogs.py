@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zactor.kernel.cell import GATEWAY, Cell
+from zactor.kernel.cell import Cell
 from zactor.kernel.connections.lane import OUTBOX_BYTES
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.progress import ReaderProgress
 from zactor.kernel.delivery.deferring import EVERYBODY, DeferredWork
-from zactor.kernel.formats.wire import BULK, CONTROL, FRAME_BYTES
+from zactor.kernel.formats.wire import BULK, CONTROL, FRAME_BYTES, GATEWAY
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -18,12 +18,7 @@ from zactor.kernel.asking.numbered import unless_durable
 from zactor.kernel.cell import RemoteAsk
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.loans import RELEASE
-from zactor.kernel.formats.wire import (
-    CHAIN_LENGTH_MAX,
-    CREDIT,
-    Chain,
-    Letter,
-)
+from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, CREDIT, Chain, Letter
 from zactor.kernel.queries import capacity, describing
 from zactor.kernel.topics.missed import DROPPED, PUBLISHED
 from zactor.kernel.versions import layouts_of

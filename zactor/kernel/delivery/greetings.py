@@ -13,20 +13,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zactor.kernel.connections.lane import greeting
-from zactor.kernel.connections.link import (
-    PeerLink,
-)
+from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery.busy import BUSY, BusySign
-from zactor.kernel.formats.wire import (
-    BOOK,
-    CONTROL,
-    ConnectionRoute,
-    Frame,
-    Hello,
-    Letter,
-    Welcome,
-)
+from zactor.kernel.formats.wire import BOOK, CONTROL, ConnectionRoute, Frame, Hello, Letter, Welcome
 from zactor.message import UNDECODABLE, decoder
 
 if TYPE_CHECKING:

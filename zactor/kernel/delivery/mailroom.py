@@ -20,15 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from zactor.errors import (
-    ActorFailed,
-    ActorStopped,
-    AskCycle,
-    ConnectionLost,
-    Failure,
-    Overloaded,
-    TooLarge,
-)
+from zactor.errors import ActorFailed, ActorStopped, AskCycle, ConnectionLost, Failure, Overloaded, TooLarge
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.asking.cancelling import TAKEN_BACK as TAKEN_BACK
 from zactor.kernel.asking.cancelling import post_cancel, take_out
@@ -50,12 +42,7 @@ from zactor.kernel.formats.wire import (
     unwrap,
 )
 from zactor.kernel.queries import capacity
-from zactor.message import (
-    NAME_LENGTH_MAX,
-    Opaque,
-    Ref,
-    detached,
-)
+from zactor.message import NAME_LENGTH_MAX, Opaque, Ref, detached
 from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import SCALARS
 from zactor.values.text import readable

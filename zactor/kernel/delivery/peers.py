@@ -24,7 +24,7 @@ from zactor.clocks.hlc import merge
 from zactor.errors import ActorStopped, ConnectionLost, TooLarge
 from zactor.kernel.actors.left_threads import name_of
 from zactor.kernel.asking.cancelling import process_gone
-from zactor.kernel.cell import GATEWAY, LARGE_ASK, Mail, Wait, WaitingSender, lane_of_ask
+from zactor.kernel.cell import LARGE_ASK, Mail, Wait, WaitingSender, lane_of_ask
 from zactor.kernel.connections.fragments import TRANSFER_KINDS, TransferBlobs, frame_of
 from zactor.kernel.connections.lane import Lane, greeting
 from zactor.kernel.connections.link import (
@@ -48,6 +48,7 @@ from zactor.kernel.formats.wire import (
     BULK,
     CONTROL,
     FRAME_SIZE_MAX,
+    GATEWAY,
     LANES,
     MAIL,
     STREAMS_PROTOCOL,

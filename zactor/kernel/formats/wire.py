@@ -18,16 +18,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zactor.message import (
-    MESSAGE_SIZE_MAX,
-    NAME_LENGTH_MAX,
-    UNDECODABLE,
-    Load,
-    Message,
-    Opaque,
-    bulk_fields,
-    decoder,
-)
+from zactor.message import MESSAGE_SIZE_MAX, NAME_LENGTH_MAX, UNDECODABLE, Load, Message, Opaque, bulk_fields, decoder
 from zactor.tracing.w3c import STATE_AT, TRACE_SIZE_MAX
 from zactor.values.array_pieces import as_bytes
 from zactor.values.bulk import LETTER_BYTES as LETTER_BYTES

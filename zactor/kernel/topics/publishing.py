@@ -20,11 +20,11 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import TooLarge
-from zactor.kernel.cell import GATEWAY, Cell, Mail, Published
-from zactor.kernel.connections.lane import OUTBOX_BYTES, OUTBOX_MESSAGES, Lane
-from zactor.kernel.connections.link import ENVELOPE_BYTES, PeerLink, objection_to_large
+from zactor.kernel.cell import Cell, Mail, Published
+from zactor.kernel.connections.lane import ENVELOPE_BYTES, OUTBOX_BYTES, OUTBOX_MESSAGES, Lane
+from zactor.kernel.connections.link import PeerLink, objection_to_large
 from zactor.kernel.formats.layouts import layout_of, signed
-from zactor.kernel.formats.wire import AND, BULK, FRAME_BYTES, Letter, audiences, is_large, lane_of, targets_of
+from zactor.kernel.formats.wire import AND, BULK, FRAME_BYTES, GATEWAY, Letter, audiences, is_large, lane_of, targets_of
 from zactor.kernel.topics.missed import (
     DROPPED,
     KEYS_MAX,

@@ -7,7 +7,8 @@ from typing import Any
 import msgspec
 
 from zactor.debug.envelopes import ENVELOPE_FORMS, EnclosedMessage, EnvelopeForm, ShownField
-from zactor.debug.formatting import decoded, decoded_layout, short_name, stored_for_people
+from zactor.debug.formatting import short_name, stored_for_people
+from zactor.debug.plain import decoded, decoded_layout
 from zactor.kernel.envelopes import ENVELOPES
 from zactor.recording.values import LostValue, unkept
 from zactor.stateful.durable.durable_asks import AskAnswered
