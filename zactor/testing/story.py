@@ -15,6 +15,7 @@ import msgspec
 
 from zactor.actor import Down, LinkChanged, Up
 from zactor.debug.shown import kind_of, own_message, text_of, unpacked
+from zactor.kernel.actors.timing import keeps_shards
 from zactor.kernel.addresses import WhoLeads, place_in
 from zactor.kernel.cell import Cell, Mail, chain_of, sender_name
 from zactor.kernel.envelopes import shown_name
@@ -92,7 +93,7 @@ class StageStory:
     def mail(self, cell: Cell, count: int) -> None:
         """Add the messages that an actor is offered, before the handlers run, so that their effects come later."""
         now_ns = cell.kernel.world.now_ns()
-        offered = [] if _keeps_shards(cell) else islice(cell.mailbox, count)
+        offered = [] if keeps_shards(cell) else islice(cell.mailbox, count)  # its heartbeats would fill every story
         routine: tuple[type, ...] = (WhoLeads,) if cell.sharding is None else (WhoLeads, *staged_entities().routine)
         self._offered = [
             None if isinstance(mail.message, routine) else self.add(now_ns, _receiver(cell, mail), "message", mail)
@@ -120,7 +121,7 @@ class StageStory:
     def input(self, cell: Cell, kind: str, *values: Any) -> None:
         """Add the start of an actor, its end, or a timer."""
         now_ns = cell.kernel.world.now_ns()
-        if _keeps_shards(cell):
+        if keeps_shards(cell):
             self._quiet.add(cell.name)
             return
         match kind, values:
@@ -157,14 +158,6 @@ class StageStory:
         if forgotten:
             lines.insert(len(marked), f"... {forgotten} earlier events")
         return "\n".join(lines)
-
-
-def _keeps_shards(cell: Cell) -> bool:
-    """Return whether an actor is a child of a sharded node's instance. Its heartbeats would fill every story."""
-    root = cell
-    while root.parent is not None:
-        root = root.parent
-    return root is not cell and root.sharding is not None
 
 
 def _receiver(cell: Cell, mail: Mail) -> str:

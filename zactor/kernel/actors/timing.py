@@ -31,7 +31,7 @@ def time_handlers(kernel: Kernel) -> None:
 
 def time_handlers_of(cell: Cell) -> None:
     """Measure the handlers of one actor, and let its counts of failures begin at 0."""
-    if cell.name.startswith("@") or _keeps_shards(cell):
+    if cell.name.startswith("@") or keeps_shards(cell):
         return
     cell.is_timed = True
     for kind in cell.kind._handlers:
@@ -47,10 +47,10 @@ def time_handlers_of(cell: Cell) -> None:
     }
 
 
-def _keeps_shards(cell: Cell) -> bool:
+def keeps_shards(cell: Cell) -> bool:
     """Return whether an actor is an inner child of a node with keys or copies. Its messages are not the user's."""
     parent = cell.parent
-    return parent is not None and (parent.sharding is not None or _keeps_shards(parent))
+    return parent is not None and (parent.sharding is not None or keeps_shards(parent))
 
 
 def label_of(message: object) -> str:

@@ -20,8 +20,6 @@ from zactor.kernel.formats.layouts import MARK
 from zactor.message import Message, Opaque, Ref
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from zactor.kernel.connections.link import PeerLink
     from zactor.kernel.formats.wire import Letter
     from zactor.kernel.scheduler import Kernel
