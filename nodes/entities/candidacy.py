@@ -209,4 +209,4 @@ class Candidacy:
         if election is None or election.is_pre or self._order()[:1] != [self._census.me]:
             return False
         live = [name for name in raft.members.voters if number_of(name) not in self._census.down]
-        return all(map(election.has_counted, live)) and not replays_rules_of_0_3(self._copy.disk)
+        return all(map(election.has_counted, live)) and not replays_rules_of_0_3(self._copy._cell)

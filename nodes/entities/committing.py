@@ -14,15 +14,19 @@ from functools import partial
 from nodes.raft.core import RaftReady
 from zactor.stateful.entities.store import RowChanges, wake
 
-from .interfaces import CopyHost, TermStore
-from .pacing import rest
+from .interfaces import CopyHost
+from .replica import LeaderStore, ShardReplica
+
+REST_NS_MAX = 20_000_000
+"""The longest rest of a shard. A commit that takes longer has waited for a distant copy, or for a stalled disk."""
 
 
 class RecordCommitter:
     """Commits the records of one copy's shard, and confirms the shard's reads."""
 
-    def __init__(self, copy: CopyHost) -> None:
+    def __init__(self, copy: CopyHost, replica: ShardReplica) -> None:
         self._copy = copy
+        self._replica = replica
         self._kernel = copy._cell.kernel
         self._is_woken = False
 
@@ -32,12 +36,18 @@ class RecordCommitter:
             self._commit()
 
     def commit_after_rest(self, began_ns: int) -> None:
-        """Commit the records that came during the last commit, which lasted from `began_ns` until now."""
-        store = self._copy.replica.store
-        assert store is not None, "records are discarded with their store"
-        rest(self._kernel, began_ns, partial(self._commit_soon, store))
+        """Commit the records that came during the last commit, which lasted from `began_ns` until now.
 
-    def _commit_soon(self, store: TermStore) -> None:
+        A shard that gets records during a commit rests for as long as that commit took. Else its callers would form two
+        groups that take turns for ever, and each commit would have half of them. A single caller never meets a rest.
+        """
+        store = self._replica.store
+        assert store is not None, "records are discarded with their store"
+        now_ns = self._kernel.now_ns
+        rest_ns = min(now_ns - began_ns, REST_NS_MAX)
+        self._kernel.waits.at(now_ns + 1 + rest_ns, partial(self._commit_soon, store))
+
+    def _commit_soon(self, store: LeaderStore) -> None:
         if store.is_open:
             wake(self._copy, lambda: self._commit() if store.is_open else None)
 

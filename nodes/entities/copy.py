@@ -59,13 +59,12 @@ from .committing import RecordCommitter
 from .condition import CopyCondition
 from .copyfolder import CopyFolder, CopyMemory, InvitedJoining
 from .delays import LeaderDelays
-from .fetching import BlockFetcher, FetchBlocks
 from .interfaces import CopyHost, PlacementHost
 from .merging import ShardCutting, ShardSnapshots
 from .pilot import GroupPilot
 from .records import RecordService
 from .repair import BlockDamage, BlockRepair, FetchRows, RepairBlocks, RowSlice
-from .replica import ShardReplica
+from .replica import FetchBlocks, ShardReplica
 from .reports import identity_of, number_of, token_of
 from .scrubbing import Scrub, Scrubber
 from .sleeping import GroupSleep
@@ -345,9 +344,8 @@ class ShardCopy(CopyHost):
         self.log = RoutineLog(self._cell)
         self.snapshot_bytes = self.runtime.snapshot_bytes
         self.keep_bytes = min(self.keep_bytes, self.snapshot_bytes // 4)
-        self.machine = machine_name(self.shard, sharding.shards, is_keyed=_is_below_keyed_actor(self))
-        self.committer: RecordCommitter = RecordCommitter(self)
-        self.fetcher: BlockFetcher = BlockFetcher(self)
+        self.machine = machine_name(self.shard, sharding.shards, is_keyed=self.runtime.is_keyed)
+        self.committer: RecordCommitter = RecordCommitter(self, self.replica)
         self.block_damage: BlockDamage = BlockDamage(self, self.repair, self.candidacy)
         self.storage: ShardStorage = ShardStorage(
             self.disk, self.machine, self.snapshot_bytes, self._cell.kernel.world, self.block_damage.on_found_by_merge
@@ -368,7 +366,7 @@ class ShardCopy(CopyHost):
     def service(self) -> Service:
         """Return a service for the records of a shard, in the place of the commands of clients."""
         self.replica.end_term("its log is given up")
-        self.records: RecordService = RecordService(self)
+        self.records: RecordService = RecordService(self, self.storage, self.committer.commit_after_rest)
         return self.records
 
     @property
@@ -577,7 +575,7 @@ class ShardCopy(CopyHost):
     @on(interleave=True)
     async def fetch_blocks(self, message: FetchBlocks) -> None:  # noqa: ARG002
         """Read the blocks of all scans that wait."""
-        await self.fetcher.fetch_all()
+        await self.replica.fetcher.fetch_all()
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Warn as a Raft peer does, and of damaged blocks."""
@@ -692,11 +690,3 @@ class ShardCopy(CopyHost):
         """Whether this copy may run for leader now."""
         is_occupied = self.saving.is_full or self.parts.snapshotter.is_installing or self.is_busy
         return not is_occupied and self.candidacy.is_free
-
-
-def _is_below_keyed_actor(copy: ShardCopy) -> bool:
-    """Return False for the one shard of a durable actor without keys."""
-    cell = copy._cell
-    while cell.parent is not None:
-        cell = cell.parent
-    return bool(getattr(cell.kind._durability, "is_keyed", False))

@@ -23,14 +23,14 @@ if TYPE_CHECKING:
     from zactor.replication.coretimer import CoreTimer
     from zactor.replication.diskpace import DiskTrouble
     from zactor.replication.diskspace import DiskSpace
-    from zactor.replication.messages import NoSpace
-    from zactor.stateful.entities.store import NotCached, RowChanges, ShardRuntime
+    from zactor.stateful.entities.store import RowChanges, ShardRuntime
     from zactor.storage.setbacks import Setback
 
     from .blocks import RowBlock
     from .census import Census
     from .founding import PlacementMemory
     from .intake import SnapshotIntake
+    from .records import RecordService
     from .reports import CopyReport, Flaw, LeaderReport, ProcessReport
     from .storage import ShardStorage
     from .table import RowTable
@@ -78,11 +78,9 @@ class CopyHost(Member[Raft]):
         block_damage: DamageCalls
         committer: CommitterCalls
         condition: ConditionCalls
-        fetcher: FetcherCalls
         group_sleep: SleepCalls
         pilot: PilotCalls | None
-        records: RecordCalls
-        replica: ReplicaCalls
+        records: RecordService
 
         @property
         def table(self) -> RowTable: ...
@@ -95,13 +93,6 @@ class CopyHost(Member[Raft]):
         def scrubbed(self) -> None: ...
         def step_down(self, because: str) -> None: ...
         def wants_other_leader(self, because: str) -> None: ...
-
-
-class TermStore(Protocol):
-    """A store of `replica.py`. A store that is not open calls no `done`."""
-
-    @property
-    def is_open(self) -> bool: ...
 
 
 class MemberCalls(Protocol):
@@ -137,7 +128,6 @@ class CommitterCalls(Protocol):
 
     def keep(self, changes: RowChanges, done: Done) -> None: ...
     def confirm(self, done: Done) -> None: ...
-    def commit_after_rest(self, began_ns: int) -> None: ...
     def wake_copy(self) -> None: ...
 
 
@@ -157,12 +147,6 @@ class DamageCalls(Protocol):
     def warning(self) -> str: ...
     def on_found(self, block: RowBlock) -> bool: ...
     def on_changed(self) -> None: ...
-
-
-class FetcherCalls(Protocol):
-    """The reads of blocks that a scan has missed: see `fetching.py`."""
-
-    def request(self, store: TermStore, miss: NotCached, done: Done) -> None: ...
 
 
 class SleepCalls(Protocol):
@@ -193,45 +177,3 @@ class PilotCalls(Protocol):
     is_steering: bool
 
     def summary(self) -> LeaderReport | None: ...
-
-
-class RecordCalls(Protocol):
-    """The records on their way into the log: see `records.py`."""
-
-    may_propose: bool
-    leadership: object | None
-
-    @property
-    def reads(self) -> ConfirmationCalls: ...
-    @property
-    def joiner(self) -> JoinerCalls: ...
-    @property
-    def is_idle(self) -> bool: ...
-    @property
-    def has_erasure(self) -> bool: ...
-    @property
-    def whole_index(self) -> int: ...
-    def keep(self, changes: RowChanges, done: Done) -> bool: ...
-    def propose(self, order: Callable[[bytes], tuple[int, object] | None], no_space: NoSpace | None) -> None: ...
-    def discard(self) -> None: ...
-
-
-class ConfirmationCalls(Protocol):
-    """The rounds in which a majority confirms its leader: see `records.py`."""
-
-    @property
-    def is_idle(self) -> bool: ...
-    def confirm(self, done: Done) -> None: ...
-
-
-class JoinerCalls(Protocol):
-    """The parts of a record that spans several entries: see `records.py`."""
-
-    first_index: int
-
-
-class ReplicaCalls(Protocol):
-    """The shard that runs at the leader: see `replica.py`."""
-
-    @property
-    def store(self) -> TermStore | None: ...

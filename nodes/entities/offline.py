@@ -24,8 +24,7 @@ from nodes.raft.messages import EntryType
 from zactor.errors import Corrupt
 from zactor.replication.lineage import Lineage
 from zactor.replication.logfiles import finding_of
-from zactor.stateful.entities.damaged import entities_around
-from zactor.stateful.entities.rows import OWN, Row
+from zactor.stateful.entities.rows import OWN, Row, entities_around
 from zactor.stateful.entities.shard_files import SHARD_FILES
 from zactor.stateful.entities.store import DamagedRows
 from zactor.storage.atomic import make_folders

@@ -161,7 +161,7 @@ class ShardPlacement(PlacementHost):
         """Note that a copy has read its folder."""
         self._copies[copy.shard] = copy
         self.reclaimer.enrol(copy)
-        self.runtime.on_copy(AppliedRows(copy))
+        self.runtime.on_copy(AppliedRows(copy, copy.replica.fetcher))
         self.note_change()
 
     def note_change(self) -> None:

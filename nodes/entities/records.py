@@ -16,7 +16,9 @@ from typing import cast
 
 import msgspec
 
+from nodes.raft.core import Raft
 from zactor.errors import Failure, Refused
+from zactor.replication.member import Member
 from zactor.replication.messages import NoSpace
 from zactor.replication.parts import decoded
 from zactor.replication.protocols import InstalledHead
@@ -26,7 +28,7 @@ from zactor.replication.service import Service
 from zactor.replication.statemachine import StateMachine
 from zactor.stateful.entities.store import RowChanges
 
-from .interfaces import CopyHost
+from .storage import ShardStorage
 from .table import residue_of
 
 PART_SIZE = 1 << 20
@@ -116,15 +118,20 @@ class _Batch(msgspec.Struct):
 
 
 class RecordService(Service):
-    """The records of one copy, in the place of the changes of clients."""
+    """The records of one copy, in the place of the changes of clients.
+
+    If records wait at the end of a commit, `commit_next` gets the time at which that commit began.
+    """
 
     reads: Confirmations
 
-    def __init__(self, actor: CopyHost) -> None:
+    def __init__(self, actor: Member[Raft], storage: ShardStorage, commit_next: Callable[[int], None]) -> None:
         machine = cast("StateMachine", _NoClients())
         super().__init__(actor, machine, lease_ns=0)  # a copy has no sessions
         self.reads = Confirmations(actor, machine)
         self._copy = actor
+        self._storage = storage
+        self._commit_next = commit_next
         self.joiner = PartJoiner()
         self.discard()
 
@@ -175,13 +182,13 @@ class RecordService(Service):
         changes = self.joiner.take(index, cast("int", mark), body, known)
         if changes is None:
             return
-        self._copy.table.apply(changes)
+        self._storage.table.apply(changes)
         self.applied += 1
         self._batch = None
         if batch is None:
             return
         if self._dones:
-            self._copy.committer.commit_after_rest(self._began_ns)
+            self._commit_next(self._began_ns)
         for done in batch.dones:
             done()
 

@@ -8,16 +8,27 @@ ends, those changes may be lost, even if the same copy is elected again. So the 
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
+from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
-from zactor.stateful.entities.store import NotCached, RowChanges, wake
+from zactor.message import Message
+from zactor.stateful.entities.store import NotCached, RowChanges, ShardRuntime, wake
 
+from .blocks import RowBlock
 from .interfaces import CopyHost
-from .pacing import pacer_of
+from .storage import WINDOW_SIZE
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
 
 FULL = "its disk is full; it goes on when there is free space"
 STALLED = "its disk has stalled"
+
+REPAIR_LOOK_S = 0.005
+"""Seconds between two looks of a scan that waits for the repair of a block."""
 
 
 class ShardReplica:
@@ -26,10 +37,11 @@ class ShardReplica:
     def __init__(self, copy: CopyHost) -> None:
         self._copy = copy
         self.store: LeaderStore | None = None
+        self.fetcher = BlockFetcher(copy)
 
     def begin_term(self) -> None:
         """Let the shard run. The copy leads, and has applied all entries of earlier terms."""
-        self.store = LeaderStore(self._copy)
+        self.store = LeaderStore(self._copy, self)
         self._copy.runtime.begin(self.store)
 
     def end_term(self, because: str) -> None:
@@ -46,8 +58,9 @@ class ShardReplica:
 class LeaderStore:
     """The `ShardStore` of one term. The shard calls it in the shard's own turns, and not in turns of the copy."""
 
-    def __init__(self, copy: CopyHost) -> None:
+    def __init__(self, copy: CopyHost, replica: ShardReplica) -> None:
         self._copy = copy
+        self._replica = replica
         self.shard = copy.shard
         self.term = copy.core.term
         self.scan = copy.table.scan
@@ -60,7 +73,7 @@ class LeaderStore:
     def is_open(self) -> bool:
         """Whether the term lasts, and the copy has not failed. A store that is not open calls no `done`."""
         copy = self._copy
-        return copy.replica.store is self and copy._cell.actor is copy
+        return self._replica.store is self and copy._cell.actor is copy
 
     @property
     def committed_index(self) -> int:
@@ -81,7 +94,7 @@ class LeaderStore:
     def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
         """Read the blocks that a `scan` has missed, and keep them until `release`."""
         if self.is_open:
-            self._copy.fetcher.request(self, miss, done)
+            self._replica.fetcher.request(self, miss, done)
 
     def release(self) -> None:
         """Free the blocks that were fetched."""
@@ -125,8 +138,9 @@ class LeaderStore:
 class AppliedRows:
     """The `CommittedRows` of a copy. The few blocks that it fetches stay until the next merge or term."""
 
-    def __init__(self, copy: CopyHost) -> None:
+    def __init__(self, copy: CopyHost, fetcher: BlockFetcher) -> None:
         self._copy = copy
+        self._fetcher = fetcher
 
     @property
     def is_open(self) -> bool:
@@ -140,4 +154,95 @@ class AppliedRows:
 
     def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
         """Read the blocks that a `scan` has missed."""
-        self._copy.fetcher.request(self, miss, done)
+        self._fetcher.request(self, miss, done)
+
+
+class FetchBlocks(Message[None]):
+    """A timer message: read the blocks that scans have missed."""
+
+
+class BlockFetcher:
+    """Reads blocks of one copy's sorted file into `table.fetched`.
+
+    A scan cannot wait for the disk, so it raises `NotCached`, and is repeated when its blocks are fetched. During the
+    read the term may end, or a merge may replace the file. Both are checked after each wait.
+    """
+
+    def __init__(self, copy: CopyHost) -> None:
+        self._copy = copy
+        self._misses: list[tuple[LeaderStore | AppliedRows, NotCached, Callable[[], None]]] = []
+
+    def request(self, store: LeaderStore | AppliedRows, miss: NotCached, done: Callable[[], None]) -> None:
+        """Read the missed blocks soon, in a turn of the copy, and then call `done`."""
+        if not self._misses:
+            self._copy.after(0.0, FetchBlocks())
+        self._misses.append((store, miss, done))
+
+    async def fetch_all(self) -> None:
+        """Read the blocks of all scans that wait."""
+        misses = self._misses
+        self._misses = []
+        for store, miss, done in misses:
+            await self._fetch(store, *miss.args)
+            if store.is_open:
+                done()
+
+    async def _fetch(self, store: LeaderStore | AppliedRows, file: str, blocks: list[RowBlock]) -> None:
+        copy = self._copy
+        table = copy.table
+        reader = copy.storage.reader(file, WINDOW_SIZE if len(blocks) > 2 else 0)
+        fetched = {}
+        for block in blocks:
+            content = b""
+            if block not in table.patches:
+                content = table.fetched.get(block) or await reader.read(block)
+            if table.file != file or not store.is_open:
+                return
+            if block.is_in(content):
+                fetched[block] = content
+            elif block not in table.patches:
+                copy.block_damage.on_found(block)
+        while store.is_open and any(block in table.patches and table.patches[block].is_awaited for block in blocks):
+            await copy.sleep(REPAIR_LOOK_S)
+        if store.is_open:
+            table.fetched.update(fetched)
+
+
+class CommitPacer:
+    """The shards of one process take turns to commit: one in each pass of the kernel, in the order of asking.
+
+    Each commit costs a sync, and with copies some messages. A busy process touches most of its shards in every pass. If
+    they all committed each time, each commit would have one or two messages, and the process would mostly wait for its
+    disk. In turns, the others keep their records open meanwhile. A process with little to do makes its passes at once.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: deque[Callable[[], None]] = deque()
+        self._last_ns = -1  # the time of the turn or pass in which the last one began
+
+    def ask(self, kernel: Kernel, on_turn: Callable[[], None]) -> bool:
+        """Return whether a shard may commit now. If not, `on_turn` is called in a later pass, outside of all turns."""
+        if not self._waiting and kernel.now_ns != self._last_ns:
+            self._last_ns = kernel.now_ns
+            return True
+        if not self._waiting:
+            self._plan(kernel)
+        self._waiting.append(on_turn)
+        return False
+
+    def _plan(self, kernel: Kernel) -> None:
+        kernel.waits.at(kernel.now_ns + 1, lambda: self._release(kernel))
+
+    def _release(self, kernel: Kernel) -> None:
+        self._last_ns = kernel.now_ns
+        self._waiting.popleft()()
+        if self._waiting:
+            self._plan(kernel)
+
+
+_PACERS: WeakKeyDictionary[ShardRuntime, CommitPacer] = WeakKeyDictionary()
+
+
+def pacer_of(runtime: ShardRuntime) -> CommitPacer:
+    """Return the pacer that the copies of a runtime share."""
+    return _PACERS.setdefault(runtime, CommitPacer())

@@ -7,6 +7,12 @@ def _rows(former_package: str, package: str, stems: str) -> dict[str, str]:
     return {f"{former_package}.{former}": f"{package}.{renamed or former}" for former, _, renamed in names}
 
 
+def _folded(package_of_0_3: str, package: str, stems: str) -> dict[str, str]:
+    """Return the rows of the platform's modules that have become parts of others, by their names of 0.3.0 and 0.4.0."""
+    package = f"zactor.stateful.{package}"
+    return _rows(package_of_0_3, package, stems) | _rows(package, package, stems)
+
+
 STORED_NAMES = {
     **_rows("zactor.clients", "zactor.stateful.durable", "state_copies=client"),
     **_rows("zactor.clients", "zactor.stateful.entities", "entities=client"),
@@ -16,7 +22,7 @@ STORED_NAMES = {
     **_rows(
         "zactor.clients.sql",
         "zactor.stateful.sql",
-        "cells comparisons database engine formats functions numbers origins result rewriting scanning statement"
+        "cells comparisons database engine functions numbers origins result rewriting scanning statement"
         " tables unpacking",
     ),
     **_rows(
@@ -29,15 +35,9 @@ STORED_NAMES = {
         " state_store step_jobs step_runner steps store stored_errors strikes timers",
     ),
     **_rows("zactor.durability", "zactor.stateful.erasing", "erased_answers=answers"),
+    **_rows("zactor.durability.feeds", "zactor.stateful.feeds", "emitter feed messages readers writing"),
     **_rows(
-        "zactor.durability.feeds",
-        "zactor.stateful.feeds",
-        "emitter feed fitting messages offsets readers recorded_batches writing",
-    ),
-    **_rows(
-        "zactor.durability.permits",
-        "zactor.stateful.limits",
-        "background gate holder limit_clock lines messages process threads",
+        "zactor.durability.permits", "zactor.stateful.limits", "background gate holder lines messages process threads"
     ),
     **_rows("zactor.durability", "zactor.stateful.introspection", "step_functions"),
     **_rows("zactor.durability.scans", "zactor.stateful.introspection", "outlines"),
@@ -47,33 +47,28 @@ STORED_NAMES = {
     **_rows(
         "zactor.entities",
         "zactor.stateful.entities",
-        "askers common copies damaged entity keyless messages old_runs operating outboxes recorded replay rewriting"
-        " rows runtime shard store strikes subscriber timer_clock timers usual_calls whatif",
+        "copies entity messages operating outboxes recorded replay rows runtime shard store strikes subscriber timers"
+        " whatif",
     ),
-    **_rows(
-        "zactor.entities", "zactor.stateful.erasing", "erased_steps=steps erasures purge_messages=messages purging"
-    ),
+    **_rows("zactor.entities", "zactor.stateful.erasing", "erased_steps=steps erasures purge_messages=messages"),
     **_rows("zactor.entities", "zactor.stateful.feeds", "feeds=shard_feeds"),
-    **_rows("zactor.entities", "zactor.stateful.limits", "queued_steps=queued_in_shards"),
     **_rows("zactor.entities", "zactor.stateful.sql", "scanning=shard_pages"),
     **_rows("zactor.jobs", "zactor.stateful.limits", "limit=link"),
     **_rows("zactor.workflows", "zactor.stateful.feeds", "run_feed"),
-    **_rows("zactor.workflows", "zactor.stateful.limits", "queued_steps=queued_in_runs"),
     **_rows("zactor.workflows", "zactor.stateful.sql", "run_columns"),
     **_rows(
         "zactor.workflows",
         "zactor.stateful.workflows",
-        "arguments arrivals awaiting backlog callers calls checking debugging driver effects ending"
-        " execution handlers history limits=capacity messages outputs plain_agents queries recorded_state"
-        " result_types retrying rewriting run_events run_loop run_state run_values run_view stored_runs"
-        " surroundings turns waiting_answers workflow",
+        "arguments arrivals awaiting callers calls checking driver effects ending execution handlers history"
+        " limits=capacity messages queries recorded_state result_types retrying run_loop run_state run_values run_view"
+        " stored_runs turns workflow",
     ),
     **_rows(
         "zactor.workflows.agents",
         "zactor.stateful.workflows.agents",
-        "approved capability defaults messages options replay_checks results running shown steps timestamps waiting",
+        "approved capability defaults messages options replay_checks running shown steps waiting",
     ),
-    **_rows("zactor.workflows.loop", "zactor.stateful.workflows.loop", "backports driven inline set_order tasks"),
+    **_rows("zactor.workflows.loop", "zactor.stateful.workflows.loop", "backports driven set_order tasks"),
 }
 """The modules that keep the `__name__` that they had in 0.3.0: that name, and the module's path today.
 
@@ -390,7 +385,7 @@ MOVED = {
         " httpserver=server httptokens=tokens httpwebsocket=websocket",
     ),
     **_rows("zactor.kernel.actors", "zactor.stateful.entities.routing", "leader_watch"),
-    **_rows("zactor.kernel.asking", "zactor.stateful.entities.routing", "bundling node_routes routed shard_route"),
+    **_rows("zactor.kernel.asking", "zactor.stateful.entities.routing", "node_routes"),
     **_rows("zactor.kernel.delivery", "zactor.stateful.entities.routing", "bundles"),
     "zactor.clients.waiting_inputs": "zactor.introspection.waiting_inputs",
     "zactor.sim.step_uses": "zactor.introspection.step_uses",
@@ -408,7 +403,7 @@ MOVED = {
     **_rows("zactor.cli", "zactor.stateful.entities", "drain=cli_drain shards=cli_shards"),
     **_rows("zactor.cli", "zactor.stateful.feeds", "follow=cli"),
     **_rows("zactor.cli", "zactor.stateful.sql", "query=cli query_output=cli_output"),
-    **_rows("zactor.cli", "zactor.stateful.workflows", "run_report=cli_report workflow_runs=cli_runs"),
+    **_rows("zactor.cli", "zactor.stateful.workflows", "run_report=cli_runs workflow_runs=cli_runs"),
     **_rows("zactor.cli.commands", "zactor.stateful.durable", "state=cli"),
     **_rows("zactor.cli.commands", "zactor.stateful.workflows", "workflow=cli"),
     **_rows("zactor.launchers.backup", "zactor.stateful.entities", "dealing"),
@@ -426,7 +421,33 @@ MOVED = {
         " unfinished_steps=entity_folders",
     ),
     **_rows("zactor.workflows", "zactor.stateful.introspection", "constants=query_copies holders=query_copies"),
-    "zactor.workflows.useless_locks": "zactor.stateful.workflows.run_loop",
-    **_rows("zactor.view", "zactor.stateful.workflows.viewer", "run_details run_list run_reader"),
+    **_rows("zactor.view", "zactor.stateful.workflows.viewer", "run_details run_list"),
+    **_folded(
+        "zactor.entities",
+        "entities",
+        "askers=shard common=rows damaged=operating keyless=shard lowered_retention=head_walk old_runs=head_walk"
+        " published_offers=subscriber queued_steps=timers rewriting=operating timer_clock=timers usual_calls=runtime",
+    ),
+    **_folded(
+        "zactor.kernel.asking", "entities.routing", "bundling=bundles routed=node_routes shard_route=node_routes"
+    ),
+    **_folded("zactor.durability.feeds", "feeds", "fitting=feed offsets=feed recorded_batches=emitter"),
+    **_folded("zactor.durability.permits", "limits", "limit_clock=holder"),
+    **_folded("zactor.clients.sql", "sql", "formats=cli_output nulls=comparisons"),
+    **_folded(
+        "zactor.workflows",
+        "workflows",
+        "backlog=arrivals cli_report=cli_runs debugging=workflow failing=run_state loop.inline=run_loop"
+        " outputs=turns plain_agents=run_loop queued_steps=run_state rewriting=handlers run_events=driver"
+        " run_traces=run_state surroundings=calls useless_locks=run_loop waiting_answers=arrivals",
+    ),
+    **_folded("zactor.workflows.agents", "workflows.agents", "results=capability timestamps=capability"),
+    **_folded("zactor.view", "workflows.viewer", "run_reader=runs_page"),
+    **dict.fromkeys(
+        ("zactor.entities.purging", "zactor.stateful.erasing.purging"), "zactor.stateful.entities.operating"
+    ),
+    "zactor.stateful.limits.queued_in_shards": "zactor.stateful.entities.timers",
+    "zactor.stateful.limits.queued_in_runs": "zactor.stateful.workflows.run_state",
+    **_rows("nodes.entities", "nodes.entities", "fetching=replica pacing=replica"),
 }
 """The old name of each module, and its name today."""

@@ -9,15 +9,16 @@ Add no switch: a replay that differs names the release that made its recording.
 
 from __future__ import annotations
 
+from zactor.kernel.cell import Cell
 from zactor.storage.disk import Disk
 from zactor.storage.length import VERSIONS_WITHOUT
 
 
-def replays_rules_of_0_3(disk: Disk) -> bool:
-    """Return whether the owner of `disk` is replayed from a recording of 0.3.0 or before."""
-    return disk._replayed_version() in (*VERSIONS_WITHOUT, "0.3.0.dev0", "0.3.0")
+def replays_rules_of_0_3(cell: Cell) -> bool:
+    """Return whether an actor is replayed from a recording of 0.3.0 or before."""
+    return Disk(cell)._replayed_version() in (*VERSIONS_WITHOUT, "0.3.0.dev0", "0.3.0")
 
 
-def replays_rules_of_0_4(disk: Disk) -> bool:
-    """Return whether the owner of `disk` is replayed from a recording of 0.4.0 or before."""
-    return replays_rules_of_0_3(disk) or disk._replayed_version() in ("0.4.0.dev0", "0.4.0")
+def replays_rules_of_0_4(cell: Cell) -> bool:
+    """Return whether an actor is replayed from a recording of 0.4.0 or before."""
+    return replays_rules_of_0_3(cell) or Disk(cell)._replayed_version() in ("0.4.0.dev0", "0.4.0")

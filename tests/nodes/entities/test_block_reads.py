@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, is_frame_whole, read_index
-from nodes.entities.fetching import BlockFetcher
 from nodes.entities.patches import BlockPatch
 from nodes.entities.repair import BlockDamage
+from nodes.entities.replica import BlockFetcher
 from nodes.entities.storage import READS, BlockReader, ShardStorage
 from nodes.entities.table import RowTable
 from tests.nodes.entities.test_table import MACHINE, Copy

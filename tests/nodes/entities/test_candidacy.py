@@ -221,13 +221,16 @@ def test_a_doubt_does_not_wait_for_the_entries_of_a_learner() -> None:
     ("case", "stands"),
     [("split", True), ("second", False), ("unanswered", False), ("a third is up", False), ("0.3.0", False)],
 )
-def test_only_the_first_copy_stands_again_and_only_when_it_cannot_win_any_more(case: str, stands: bool) -> None:
+def test_only_the_first_copy_stands_again_and_only_when_it_cannot_win_any_more(
+    case: str, stands: bool, monkeypatch
+) -> None:
     census = others(down=() if case == "a third is up" else (2,))
     census.wanted = ((1, 0, 2) if case == "second" else (0, 1, 2),)
     candidacy, copy = beside(census, EndDoubt.NONE)
     copy.rng = Random(0)
     copy.may_stand = True
-    copy.disk = SimpleNamespace(_replayed_version=lambda: case)
+    copy._cell = None
+    monkeypatch.setattr("zactor.storage.disk.Disk._replayed_version", lambda _disk: case)
     candidacy.hurry()
     copy.core.campaign(because="it stands", is_transfer=True)
     copy.core.election.on_persisted(copy.core.next_number)

@@ -47,7 +47,7 @@ def copy(monkeypatch):
 
 
 def test_a_copy_alone_applies_a_record_in_its_turn_and_after_the_sync(copy):
-    RecordCommitter(copy).keep({}, list)
+    RecordCommitter(copy, None).keep({}, list)
 
     assert (copy.done, copy.actions.saved_index) == (["propose", "sync", "persisted", "apply"], 7)
 
@@ -63,7 +63,7 @@ def test_a_record_takes_the_usual_way_behind_other_work_or_with_other_copies(cop
     else:
         setattr(copy.saving, obstacle, True)
 
-    RecordCommitter(copy).keep({}, list)
+    RecordCommitter(copy, None).keep({}, list)
 
     assert copy.done == ["wake"]
 
@@ -75,7 +75,7 @@ def test_a_save_that_cannot_be_synced_at_once_is_neither_lost_nor_counted(copy, 
     else:
         copy.actions.saved_index = 6
 
-    RecordCommitter(copy).keep({}, list)
+    RecordCommitter(copy, None).keep({}, list)
 
     assert copy.done == ["propose", "save later"]
 
@@ -93,7 +93,7 @@ def test_a_save_that_cannot_be_synced_at_once_is_neither_lost_nor_counted(copy, 
 def test_only_the_only_voter_confirms_a_read_itself_and_not_ahead_of_earlier_reads(copy, members, is_idle, done):
     copy.core.members, copy.records.reads.is_idle = members, is_idle
 
-    RecordCommitter(copy).confirm(lambda: copy.done.append("answer"))
+    RecordCommitter(copy, None).confirm(lambda: copy.done.append("answer"))
 
     assert copy.done == done
 
@@ -101,6 +101,6 @@ def test_only_the_only_voter_confirms_a_read_itself_and_not_ahead_of_earlier_rea
 def test_a_read_of_an_earlier_term_is_never_confirmed(copy):
     copy.core.leadership = SimpleNamespace(progress={})
 
-    RecordCommitter(copy).confirm(pytest.fail)
+    RecordCommitter(copy, None).confirm(pytest.fail)
 
     assert copy.done == []

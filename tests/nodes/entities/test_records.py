@@ -33,10 +33,9 @@ class Copy:
         self._cell = SimpleNamespace(kernel=SimpleNamespace(now_ns=0))
         self.core = SimpleNamespace(log=RaftLog(Members(())))
         self.rests: list[int] = []
-        self.committer = SimpleNamespace(commit_after_rest=self.rests.append)
-        self.storage = SimpleNamespace(reader=lambda _file: None)
         self.table = RowTable(lambda *_place: None)
-        self.records = RecordService(self)
+        self.storage = SimpleNamespace(reader=lambda _file: None, table=self.table)
+        self.records = RecordService(self, self.storage, self.rests.append)
         self.room = 99
 
     def now_ns(self) -> int:

@@ -17,7 +17,7 @@ from zactor.message import CLIENT_NUMBER, UNDECODABLE
 from zactor.sim.virtual import Virtual, VirtualWorld
 from zactor.stateful.durable.idempotency import session_name
 from zactor.stateful.entities import runtime
-from zactor.stateful.entities.routing.shard_route import KEY_WINDOW
+from zactor.stateful.entities.routing.node_routes import KEY_WINDOW
 
 
 class Put(Message[int]):

@@ -10,9 +10,9 @@ from zactor.kernel.addresses import SLOTS, slot_of
 from zactor.message import encode
 from zactor.stateful.durable.timers import CANCELLED, SKEW_NS, Timer
 from zactor.stateful.entities import rows
-from zactor.stateful.entities.damaged import entities_around
+from zactor.stateful.entities.rows import entities_around
 from zactor.stateful.entities.store import DamagedRows
-from zactor.stateful.entities.timer_clock import TimerClock
+from zactor.stateful.entities.timers import TimerClock
 from zactor.values.codec import decode_any
 
 KEYS = sorted("".join(each) for count in (1, 2, 3) for each in itertools.product("\0\1aé", repeat=count))

@@ -113,11 +113,11 @@ def test_a_random_program_means_the_same_without_the_shortcuts(seed, monkeypatch
 
         return call
 
-    monkeypatch.setattr(runtime, "took_usual_call", counted(runtime.took_usual_call))
+    monkeypatch.setattr(runtime.EntityRuntime, "_took_usual_call", counted(runtime.EntityRuntime._took_usual_call))
     monkeypatch.setattr(Attributes, "only_entry", counted(Attributes.only_entry))
     with_shortcuts = story(seed, monkeypatch)
-    monkeypatch.setattr(runtime, "took_usual_call", lambda *_values: False)
+    monkeypatch.setattr(runtime.EntityRuntime, "_took_usual_call", lambda *_values: False)
     monkeypatch.setattr(Attributes, "only_entry", lambda _self: None)
 
     assert with_shortcuts == story(seed, monkeypatch)
-    assert min(taken["took_usual_call"], taken["only_entry"]) > 80
+    assert min(taken["_took_usual_call"], taken["only_entry"]) > 80

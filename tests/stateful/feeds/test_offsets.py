@@ -6,7 +6,6 @@ import pytest
 
 from zactor.stateful.durable.entries import Entries, apply
 from zactor.stateful.feeds import feed as feeds
-from zactor.stateful.feeds import offsets
 from zactor.stateful.feeds.feed import HANDLER, Feed
 from zactor.stateful.feeds.messages import Missed, Reset, WrongOffset
 
@@ -49,7 +48,7 @@ def test_a_new_writer_leaves_a_gap_wherever_its_clock_stands(clock: int) -> None
 
 
 def test_only_spans_without_items_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(offsets, "OLD_SPANS_MAX", 1)
+    monkeypatch.setattr("zactor.stateful.feeds.feed.OLD_SPANS_MAX", 1)
     feed = Feed(Entries({}))
 
     for offset in range(10, 70, 10):

@@ -9,8 +9,8 @@ import random
 import pytest
 
 from zactor import UserError
+from zactor.stateful.limits.holder import LimitClock
 from zactor.stateful.limits.ledger import PermitLedger
-from zactor.stateful.limits.limit_clock import LimitClock
 from zactor.stateful.limits.lines import PLACES_MAX, PermitWaiter, WaitingLines
 from zactor.stateful.limits.link import StepLimit
 from zactor.stateful.limits.messages import ExchangePermits, HolderOrigin, PermitTicket

@@ -11,9 +11,9 @@ from tests.stateful.limits.restarts import restart_within_process
 from zactor import Limit, Message, RunParked, Workflow, start_of
 from zactor.stateful.durable.export import pieces_of
 from zactor.stateful.durable.messages import GetCopy
+from zactor.stateful.entities import timers
 from zactor.stateful.entities.messages import EraseEntity
 from zactor.stateful.limits import lines
-from zactor.stateful.limits import queued_in_shards as queued_steps
 from zactor.stateful.limits.holder import PermitHolder
 from zactor.stateful.workflows.messages import EraseRun
 
@@ -519,10 +519,10 @@ def test_a_restart_reads_the_queue_in_many_turns_and_serves_meanwhile_and_keeps_
     site.stage.run(3)
     site.stage.kill("a", stay=True)
     site.stage.start("crm")
-    monkeypatch.setattr(queued_steps, "PAGE_ROWS", 2)
+    monkeypatch.setattr(timers, "PAGE_ROWS", 2)
 
     with monkeypatch.context() as slow:
-        slow.setattr(queued_steps.ShardQueuedSteps, "resume_next_page", lambda _self: None)
+        slow.setattr(timers.ShardQueuedSteps, "resume_next_page", lambda _self: None)
         site.stage.start("a")
         site.submit("young")
         site.stage.ask("a:void", EraseRun() if site.sort == "workflow" else EraseEntity())

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.stateful.limits.test_ledger import MS_NS, OTHER_COMPUTER, SECOND_NS, exchange, tickets
+from zactor.stateful.limits.holder import SAMPLES_ENOUGH, LimitClock
 from zactor.stateful.limits.ledger import QUIET_NS, PermitLedger
-from zactor.stateful.limits.limit_clock import SAMPLES_ENOUGH, LimitClock
 from zactor.stateful.limits.lines import PermitWaiter, WaitingLines
 from zactor.stateful.limits.link import StepLimit
 from zactor.stateful.limits.messages import UNUSED_NS, PermitTicket

@@ -9,7 +9,7 @@ from decimal import Decimal
 
 import pytest
 
-from zactor.stateful.sql.formats import csv_lines
+from zactor.stateful.sql.cli_output import csv_lines
 
 PARTS = [*",;\t\r\n\0 |\"'\ufeff", "tea", "=1+1", "-1+1", "+1+1", "@a"]
 

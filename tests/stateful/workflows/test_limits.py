@@ -8,7 +8,7 @@ from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Go, Note, Release, calls, charge, fee
 from zactor import Actor, ActorFailed, Cancelled, GetResult, Message, Ref, RunCancelled, on
 from zactor.stateful.durable import outbox
-from zactor.stateful.workflows import backlog, driver, execution, turns
+from zactor.stateful.workflows import arrivals, driver, execution, turns
 from zactor.stateful.workflows.history import RunTurn, stored
 from zactor.stateful.workflows.messages import EraseRun
 
@@ -21,7 +21,7 @@ def _small_limits(request, monkeypatch):
     if "real_size" in request.node.name:
         return
     monkeypatch.setattr(execution, "ENTRIES_MAX", 40)
-    for module in (execution, driver, backlog, turns):
+    for module in (execution, driver, arrivals, turns):
         for name in ("SIZE_MAX", "RESULTS_SIZE_MAX", "RESERVE_SIZE", "SIGNALS_SIZE_MAX", "ARRIVALS_SIZE_MAX"):
             if hasattr(module, name):
                 monkeypatch.setattr(module, name, getattr(module, name) >> (8 if name == "RESERVE_SIZE" else 10))

@@ -9,7 +9,7 @@ from tests.stateful.limits.restarts import restart_within_process
 from zactor import Actor, Cron, Duration, Keyed, Message, Workflow, on, start_of
 from zactor.stateful.checks.waiting_runs import runs_in_rows
 from zactor.stateful.entities import head_walk, rows
-from zactor.stateful.entities.lowered_retention import LoweredRetention
+from zactor.stateful.entities.head_walk import LoweredRetention
 from zactor.stateful.entities.store import ENTITY
 from zactor.stateful.workflows.retention import RetentionLoss
 

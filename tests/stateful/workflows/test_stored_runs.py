@@ -10,10 +10,15 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.stateful.durable import outbox
 from zactor.stateful.durable.durable_asks import AskAnswered
 from zactor.stateful.durable.step_jobs import PAUSE_NS_MAX, StepEnded, step_options
-from zactor.stateful.workflows import backlog as backlogs
-from zactor.stateful.workflows import history
-from zactor.stateful.workflows.arrivals import AnswerArrival, AskAgainArrival, CancelArrival, StepArrival
-from zactor.stateful.workflows.backlog import Arrived, Backlog
+from zactor.stateful.workflows import arrivals, history
+from zactor.stateful.workflows.arrivals import (
+    AnswerArrival,
+    Arrived,
+    AskAgainArrival,
+    Backlog,
+    CancelArrival,
+    StepArrival,
+)
 from zactor.stateful.workflows.capacity import SentAmounts
 from zactor.stateful.workflows.history import RunCommand, RunHeader, RunTurn, read_turn, stored
 from zactor.stateful.workflows.retention import RetentionLoss, expiry_ns
@@ -66,7 +71,7 @@ def test_stored_arrivals_keep_their_times_and_their_order_and_none_replaces_anot
 
 
 def test_a_full_run_leaves_out_only_new_results_and_answers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backlogs, "ARRIVALS_SIZE_MAX", 10)
+    monkeypatch.setattr(arrivals, "ARRIVALS_SIZE_MAX", 10)
     new = [result("new"), AnswerArrival(AskAnswered(key="new"))]
     kept = [Arrived(NOW_NS, result("old"), has_waited=True), Arrived(NOW_NS, CancelArrival())]
     kept.append(Arrived(NOW_NS, AskAgainArrival("key")))

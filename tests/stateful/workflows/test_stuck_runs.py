@@ -94,7 +94,7 @@ def test_a_cancellation_that_0_4_has_left_waiting_is_taken_at_the_next(virtual, 
     kinds.failures[:] = [OSError()]
     runs.begin(compensated(by_a_step))
     with monkeypatch.context() as patch:
-        patch.setattr(driver, "replays_rules_of_0_4", lambda _disk: True)
+        patch.setattr(driver, "replays_rules_of_0_4", lambda _cell: True)
         assert virtual.cancel("runs:1").status == "parked"
 
     virtual.cancel("runs:1")

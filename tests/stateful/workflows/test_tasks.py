@@ -29,6 +29,7 @@ from tests.stateful.workflows.kinds import (
     script,
 )
 from zactor import Cancelled, CancelRun
+from zactor.stateful.entities.replay import _break_where_run_goes_on
 from zactor.stateful.workflows import execution
 from zactor.stateful.workflows.loop import driven
 
@@ -199,7 +200,7 @@ def test_the_debugger_stops_in_the_task_that_goes_on(runs):
     runs.begin(lambda self, go: asyncio.gather(work(3), work(2)))
     shown = io.StringIO()
     debugger = pdb.Pdb(stdin=io.StringIO("p seconds * 100\nc\n"), stdout=shown, nosigint=True, readrc=False)
-    Scripted._break_in_run(debugger)
+    _break_where_run_goes_on(debugger, Scripted.__module__)
     assert runs.result() == [3, 2]
     assert "-> return seconds\n(Pdb) 200" in shown.getvalue()
 

@@ -42,8 +42,7 @@ from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.steps import STEPS, begin_step
 from zactor.stateful.durable.strikes import CRASH_MARKER, MarkerFile
 from zactor.stateful.durable.timers import Timers
-from zactor.stateful.feeds.feed import Feed
-from zactor.stateful.feeds.fitting import has_current_items
+from zactor.stateful.feeds.feed import Feed, has_current_items
 from zactor.stateful.feeds.messages import FeedOwner, ReadFeed, stored_item
 from zactor.stateful.feeds.writing import append_items, fit_feed
 from zactor.topics import Topic

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, SupportsFloat
 
 from zactor.stateful.durable.stored_errors import StoredError
 from zactor.stateful.former_rules import replays_rules_of_0_3
-from zactor.storage.disk import Disk
 from zactor.units import TimeSpan, to_seconds
 from zactor.values.stored import loads
 
@@ -124,7 +123,7 @@ def fix_wait(error: RetryAfter, wall_ns: int) -> str:
 def pause_after(cell: Cell, options: StepOptions, ended: StepEnded) -> int:
     """Return the nanoseconds between a failed attempt and the next one."""
     usual_ns = options.pause_after(ended.attempt)
-    if replays_rules_of_0_3(Disk(cell)):
+    if replays_rules_of_0_3(cell):
         return usual_ns
     attributes = StoredError.read(ended.body).attributes
     asked_ns: int = loads(attributes[_WAIT]) if _WAIT in attributes else _NO_WAIT

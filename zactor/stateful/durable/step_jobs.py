@@ -16,7 +16,7 @@ from zactor.kernel.cell import Mail, Wait
 from zactor.message import BUILT_IN, Message
 from zactor.stateful.durable.attempts import Attempt
 from zactor.stateful.durable.stored_errors import error_text
-from zactor.stateful.feeds.recorded_batches import RecordedBatches
+from zactor.stateful.feeds.emitter import RecordedBatches
 from zactor.stateful.limits.link import StepLimit
 from zactor.units import TimeSpan, to_ns
 from zactor.values.secret import hidden

@@ -47,8 +47,7 @@ from zactor.stateful.durable.step_asks import begin_ask
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepsInterrupted, is_final_error
 from zactor.stateful.durable.step_traces import StepTraces
 from zactor.stateful.durable.stored_errors import LostClass, stored_error
-from zactor.stateful.feeds.emitter import Emitter
-from zactor.stateful.feeds.recorded_batches import RecordedBatches
+from zactor.stateful.feeds.emitter import Emitter, RecordedBatches
 from zactor.stateful.limits.gate import StepGate
 from zactor.stateful.limits.lines import Release
 from zactor.stateful.limits.link import StepLimit

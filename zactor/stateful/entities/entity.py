@@ -29,7 +29,7 @@ from zactor.stateful.durable.steps import STEPS, StepRow
 from zactor.stateful.durable.stored_defaults import warn_of_stored_defaults
 from zactor.stateful.durable.timers import ONCE, Timer, Timers
 from zactor.stateful.entities import rows
-from zactor.stateful.entities.lowered_retention import LoweredRetention
+from zactor.stateful.entities.head_walk import LoweredRetention
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.feeds.messages import FeedOwner, ReadFeed
 from zactor.stateful.feeds.writing import feed_of, follow_on
@@ -391,7 +391,7 @@ class Entity(DurableContext):
 
     def wake_askers(self) -> None:
         """Handle the asks again that this entity has answered by `NotYet`, and those of its feed's readers."""
-        self.shard.askers.wake(self.key)
+        self.shard.wake_askers(self.key)
         if self.shell.readers is not None:
             self.shell.readers.wake(self)
 

@@ -1,4 +1,4 @@
-"""Goes through the stored entities of a shard in the background.
+"""Goes through the stored entities of a shard in the background, for a lowered retention and for old runs.
 
 Calls wait while the messages of a page are handled. If each shard went at its own pace, a turn would have a page of
 every shard. So all walks of a process together read one page in a turn, and then rest for as long as that page takes.
@@ -7,11 +7,14 @@ every shard. So all walks of a process together read one page in a turn, and the
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Corrupt
+from zactor.message import BUILT_IN
+from zactor.stateful.durable.entries import RUN_SHAPES
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.store import ENTITY, DamagedRows, NotCached
+from zactor.units import format_duration
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard
@@ -74,3 +77,102 @@ class HeadWalk:
                 self._take(row, value)
         shard.runtime.next_walk_ns = shard.cell.kernel.now_ns + (1 + shard.backlog - backlog) * PAUSE_NS
         self.go_on_soon()
+
+
+class LoweredRetention:
+    """Gives a lowered `retention` to the runs that have ended before, by a walk.
+
+    A run that ends sets its timer by the retention of that day. After a raise, the timer comes early and the run sets
+    it again. After a cut, the timer would come late, and no message wakes an ended run. So the shard stores the longest
+    retention that a timer may have. If the setting is below that, the shard looks through its runs and wakes the late
+    ones.
+
+    Invariant: the stored retention is lowered only after a whole walk, so the next term repeats a walk that was cut
+    short.
+    """
+
+    def __init__(self, shard: Shard) -> None:
+        self._shard = shard
+        workflow: Any = shard.cell.actor
+        self._has_late_alarm = workflow._has_late_alarm
+        self._retention_ns = min(int(workflow.retention), rows.RETENTION_NS_MAX)
+        self._woken_count = 0
+
+    def begin(self) -> None:
+        """Store the retention, or begin a walk. An older version stores none, and neither does a new shard."""
+        shard = self._shard
+        stored_ns = shard.entries.values.get(rows.RETENTION)
+        if stored_ns == self._retention_ns:
+            return
+        if shard.stored.total and (stored_ns is None or stored_ns > self._retention_ns):
+            HeadWalk(shard, self._take_head, self._end).go_on_soon()
+        else:
+            shard.entries.put(rows.RETENTION, self._retention_ns)
+            shard.shell.must_write |= bool(shard.stored.total)
+
+    def _take_head(self, row: bytes, head: bytes) -> None:
+        self.wake_if_late(rows.key_in(row), rows.read_head(head).attributes)
+
+    def wake_if_late(self, key: str, attributes: bytes) -> None:
+        """Wake a run whose timer is beyond the retention. A restored run needs that without a walk."""
+        if self._has_late_alarm(attributes, self._retention_ns):
+            alarm: Any = self._shard.cell.wires[f"{BUILT_IN}RunAlarm"].message
+            self._shard.post(key, alarm())
+            self._woken_count += 1
+
+    def _end(self, walk: HeadWalk) -> None:
+        shard = self._shard
+        if self._woken_count:
+            fields = {"shard": shard.store.shard, "count": self._woken_count}
+            text = format_duration(self._retention_ns)
+            shard.cell.kernel.log("info", shard.cell, "retention_lowered", fields | {"retention": text})
+        if walk.is_whole:
+            shard.entries.put(rows.RETENTION, self._retention_ns)
+            shard.shell.must_write = True
+            shard.wake()
+
+
+class OldRuns:
+    """Adds the shapes of values to the runs of zactor 0.2.0: one walk opens them, and a second sees none left.
+
+    The shapes come from the code that first opens a run. To wait for the run's next message could take months, and the
+    classes may have changed by then. So the shard opens each such run soon after a term has begun.
+
+    Such a run has shared entries without shapes. When no run uses these entries any more, the shard drops the entries,
+    and later terms have nothing to do.
+    """
+
+    def __init__(self, shard: Shard) -> None:
+        self._shard = shard
+        self._handler = shard.cell.wires.get(f"{BUILT_IN}RewriteRun")
+        self._unused: set[str] = set()  # shared entries without shapes, which the second pass has not met
+
+    def begin(self) -> None:
+        """Begin, if the shard has runs without shapes."""
+        if self._handler is not None:
+            names = (rows.SHARED + name for name, _ in self._shard.entries.of(rows.SHARED))
+            self._unused = {name for name in names if RUN_SHAPES not in self._shard.shared.named(name)}
+        if self._unused:
+            HeadWalk(self._shard, self._open_run, self._look_again).go_on_soon()
+
+    def _open_run(self, row: bytes, head: bytes) -> None:
+        assert self._handler is not None, "the node is a workflow"
+        if rows.shared_name_in(head) in self._unused:
+            self._shard.post(rows.key_in(row), self._handler.message(only_values=True))  # type: ignore[call-arg]
+
+    def _look_again(self, _walk: HeadWalk) -> None:
+        HeadWalk(self._shard, self._note_used, self._end).go_on_soon()
+
+    def _note_used(self, _row: bytes, head: bytes) -> None:
+        self._unused.discard(rows.shared_name_in(head))
+
+    def _end(self, walk: HeadWalk) -> None:
+        shard = self._shard
+        if not walk.is_whole:  # the next term tries again
+            return
+        for name in sorted(self._unused):
+            shard.entries.drop(name)
+        if self._unused:
+            shard.shell.must_write = True
+            shard.wake()
+            shard.runtime.note("old_runs_shaped", shard=shard.store.shard)

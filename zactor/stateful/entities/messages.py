@@ -164,6 +164,6 @@ class OfferedMessage(msgspec.Struct, frozen=True, array_like=True):
 
 
 class OfferPublished(Message[None], wire=f"{BUILT_IN}OfferPublished", idempotent=True, repeated=True):
-    """Gives the leader published messages that another process of the node remembers. See `published_offers.py`."""
+    """Gives the leader published messages that another process of the node remembers. See `subscriber.py`."""
 
     messages: tuple[OfferedMessage, ...]

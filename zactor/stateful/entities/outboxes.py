@@ -86,10 +86,6 @@ class ShardOutboxes:
             if outbox is None or int(number) <= outbox.log.last - len(outbox):
                 shard.entries.drop(name)
 
-    def last_numbers(self) -> dict[str, int]:
-        """Return the last number of each outbox, by the name of the outbox's counter."""
-        return {rows.CHANNEL + name: last for name, (_epoch, last) in self._shard.entries.of(rows.CHANNEL)}
-
     def count_from(self, keys: set[str]) -> int:
         """Count the messages that these entities may have told. Unread messages of the same slots all count."""
         slots = set(map(slot_of, keys))

@@ -59,11 +59,6 @@ DeedFields: TypeAlias = tuple[str, str, str, object]
 """A `Deed` as a plain tuple. Each handler has deeds, and a named tuple would cost a Python call for each."""
 
 
-def is_run(entity: Entity) -> bool:
-    """Return whether an entity is the run of a workflow."""
-    return entity.shard.runtime.has_runs
-
-
 def without_line_numbers(text: str) -> str:
     """Return a text with `shop.py` for each place such as `shop.py:41`."""
     return _LINE_NUMBER.sub("", text) if ".py:" in text else text

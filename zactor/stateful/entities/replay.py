@@ -9,13 +9,17 @@ wrong: a stay may end in turns that were never committed. So each new object beg
 
 from __future__ import annotations
 
+import inspect
 import os
 import pdb
 import re
+import sys
+import traceback
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from itertools import zip_longest
+from types import FrameType
 from typing import Any
 
 from msgspec import Raw
@@ -30,6 +34,7 @@ from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk
 from zactor.kernel.envelopes import shown_name
+from zactor.kernel.events import is_muted
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import BUILT_IN, Message, Opaque, format_id
@@ -42,10 +47,11 @@ from zactor.stateful.durable.entries import ATTRIBUTES, RNG, ROW, TIMER
 from zactor.stateful.durable.outbox import is_too_much
 from zactor.stateful.entities.entity import Entity
 from zactor.stateful.entities.messages import FORMER_STATUS_MARK
-from zactor.stateful.entities.recorded import RUN_STATE, EntityTap, is_run, without_line_numbers
+from zactor.stateful.entities.recorded import RUN_STATE, EntityTap, without_line_numbers
 from zactor.stateful.entities.runtime import EntityRuntime
 from zactor.stateful.entities.shard import Shard, ShardParked
 from zactor.stateful.feeds.messages import FeedItem
+from zactor.stateful.introspection.user_code import first_place
 from zactor.table import Table
 from zactor.values.bulk import put_together
 from zactor.values.codec import decode_any, read
@@ -276,7 +282,7 @@ class EntityReplay(EntityTap):
             function = self._function_of(message)
             kind: Any = self._entity.cell.kind
             if self._entity.memory is not None and function is kind.run:  # a run that waits goes on after an await
-                kind._break_in_run(self._debugger)
+                _break_where_run_goes_on(self._debugger, kind.__module__)
             else:
                 break_at(self._debugger, function)
 
@@ -308,7 +314,7 @@ class EntityReplay(EntityTap):
                 self._unknown += len(deeds)
             return
         has_other_rows = not any(deed.kind == RUN_STATE for deed in recorded) or _has_former_status(self._mail.message)
-        if is_run(entity) and has_other_rows:  # those of an older version
+        if entity.shard.runtime.has_runs and has_other_rows:  # those of an older version
             recorded = [deed for deed in recorded if deed.sort != "state"]
             deeds = [deed for deed in deeds if deed.sort != "state"]
         for old, new in zip_longest(_in_order(recorded), _in_order(deeds)):
@@ -358,14 +364,14 @@ class EntityReplay(EntityTap):
     def _is_same(self, old: Deed, new: Deed) -> bool:
         if (old.sort, old.to, old.wire) != (new.sort, new.to, new.wire):
             return False
-        if old.sort == "error" and is_run(self._entity):
+        if old.sort == "error" and self._entity.shard.runtime.has_runs:
             return _error_of_run(old.body) == _error_of_run(new.body)
         if old.body.__class__ is not bytes or new.body.__class__ is not bytes:
             return bool(old.body == new.body)
         if blanked(new.body) == old.body:
             return True
         kind = self._type_of(new)
-        if new.sort == "answer" and is_run(self._entity) and _is_run_status(kind):
+        if new.sort == "answer" and self._entity.shard.runtime.has_runs and _is_run_status(kind):
             return _status_of_run(old.body).items() <= _status_of_run(new.body).items()  # later versions add fields
         return same_value(new.body, old.body, kind)
 
@@ -433,6 +439,27 @@ class _ReplayOutboxes:
 
     def add(self, *_values: object) -> None:
         pass
+
+
+def _break_where_run_goes_on(debugger: pdb.Pdb, workflow_module: str) -> None:
+    """Stop at the next line of the user's coroutines. No breakpoint could: the event decides which task goes on."""
+
+    def trace(frame: FrameType, event: str, _value: object) -> Any:
+        if event == "call":
+            is_coroutine = frame.f_code.co_flags & inspect.CO_COROUTINE
+            return trace if is_coroutine and first_place([frame], workflow_module) else None
+        if event != "line" or is_muted.get() or sys.gettrace() is not trace:
+            return trace
+        debugger.reset()
+        for outer, _ in traceback.walk_stack(frame):
+            debugger.botframe = outer
+            if outer.f_trace is trace:
+                outer.f_trace = debugger.trace_dispatch
+        debugger.set_step()
+        sys.settrace(debugger.trace_dispatch)
+        return debugger.trace_dispatch(frame, event, None)
+
+    sys.settrace(trace)
 
 
 def _error_of_run(text: str) -> str:

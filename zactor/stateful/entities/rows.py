@@ -38,11 +38,13 @@ from zactor.stateful.durable.entries import (
     RNG,
     ROW,
     TIMER,
+    Entries,
     Kept,
+    entries_of_kind,
     outgoing_entries,
 )
 from zactor.stateful.durable.timers import CANCELLED, sort_of
-from zactor.stateful.entities.store import ENTITY, RowChanges
+from zactor.stateful.entities.store import ENTITY, DamagedRows, RowChanges
 from zactor.values.codec import decode_any
 
 OUTBOX = b"o"
@@ -74,7 +76,7 @@ PUBLISHED_GAPS = "H"  # with a publisher: the ids that leaders have passed over,
 UNSWEPT = "Y"  # the time of the oldest erasure that waits for a sweep, see `erasures.py`
 ALL_MARKED = "U"  # says that no older version has erased entities, or that their answers were found since
 CLOCK = "T"  # a boot, and the highest offset of its wall clock from its steady clock with which a timer was set
-RETENTION = "R"  # the longest `retention` that the timer of a run may have, see `lowered_retention.py`
+RETENTION = "R"  # the longest `retention` that the timer of a run may have, see `head_walk.py`
 SCHEDULE = "C"  # with a slot and the name of a workflow's schedule: its next time, see `workflows/schedules.py`
 OUTGOING_TRACE = "K"  # with a slot, a receiver and a number: the trace context of a message in an outbox
 
@@ -142,6 +144,61 @@ read_outgoing = msgspec.msgpack.Decoder(OutgoingRow).decode
 _read_table_row = msgspec.msgpack.Decoder(TableRow).decode
 
 
+class SharedEntries:
+    """The classes, layouts and shapes that a shard keeps once for all its entities.
+
+    These entries are mostly larger than the attributes, so an entity stores only a hash as a name.
+    """
+
+    def __init__(self, entries: Entries, *, is_keyed: bool) -> None:
+        self._entries = entries
+        self._is_keyed = is_keyed
+        self._decoded: dict[str, dict[str, Any]] = {}
+
+    def named(self, name: str) -> dict[str, Any]:
+        """Return the shared entries with this name."""
+        if name not in self._decoded:
+            self._decoded[name] = decode_any(self._entries.values[name])
+        return self._decoded[name]
+
+    def share(self, values: Mapping[str, Any]) -> str:
+        """Store the class, layouts and shapes of an entity, unless the shard has the same. Return the name."""
+        entries = self._entries
+        name, content = shared_entries(values)
+        if not self._is_keyed and tuple(values[CLASS]) != tuple(entries.values.get(CLASS, ())):
+            entries.put(CLASS, values[CLASS])  # not before: after an upgrade that fails, the old code may go on
+        if name not in entries.values:
+            entries.put(name, content)
+        return name
+
+    def adopt(self, kept: Kept, source: Entries) -> Kept:
+        """Give the shard the layout and shapes of an entity's message, so that the message can outlive the entity."""
+        kind, _ = kept
+        for name in entries_of_kind(kind):
+            if name in source.values:
+                self._entries.put(name, source.values[name])
+        return kept
+
+
+class SlotCounter:
+    """A count that is stored by slot, and so stays right when the slots are dealt to other shards."""
+
+    def __init__(self, entries: Entries, letter: str) -> None:
+        self._entries = entries
+        self._letter = letter
+        self.total = 0
+
+    def load(self) -> None:
+        """Add up the slots, once the shard's entries have been read."""
+        self.total = sum(count for _, count in self._entries.of(self._letter))
+
+    def add(self, slot: int, more: int) -> None:
+        """Change the count of a slot."""
+        name = f"{self._letter}{slot:02}"
+        self._entries.put(name, self._entries.values.get(name, 0) + more)
+        self.total += more
+
+
 def key_prefix(key: str) -> bytes:
     """Return the beginning of the rows of all entities whose keys begin like this."""
     return ENTITY + key.encode().replace(b"\0", b"\0\1")
@@ -166,6 +223,16 @@ def belongs_to_entity(row: Row) -> bool:
     """Return whether a row is one of an entity, and not of the shard."""
     row_key, _ = row
     return row_key.startswith(ENTITY)
+
+
+def entities_around(damage: DamagedRows) -> tuple[bytes, bytes]:
+    """Return the first row of the first entity that has damaged rows, and the row behind the last such entity."""
+    first = damage.first
+    last = damage.last
+    # An erased entity splits the damage. The parts then end just before its head, and begin at its `END`.
+    begin = first if first.endswith(END) else head_of(key_in(first))
+    end = head_of(key_in(last)) + END if b"\0\0" in last else last + b"\0"
+    return begin, end
 
 
 def shared_name(shared_id: bytes) -> str:

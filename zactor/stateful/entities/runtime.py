@@ -18,9 +18,11 @@ from typing import Any, NoReturn
 
 from zactor.actor import SYNC, Actor, Handler, LinkChanged
 from zactor.context import Later
-from zactor.errors import Unhandled, UserError
+from zactor.errors import Corrupt, Unhandled, UserError
 from zactor.kernel.addresses import (
+    ASKED,
     NODE_LENGTH_MAX,
+    SENT,
     Leaders,
     NotServed,
     Sharding,
@@ -37,7 +39,8 @@ from zactor.kernel.queries import inspection
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, Ref, decoder
 from zactor.plugins import registry
-from zactor.stateful.durable.context import OUTSIDE_OF_A_TRANSACTION
+from zactor.stateful.durable.context import OUTSIDE_OF_A_TRANSACTION, kept_failure
+from zactor.stateful.durable.continuity import ACKNOWLEDGED
 from zactor.stateful.durable.draining import GetStepsState, steps_of
 from zactor.stateful.durable.entries import CLASS, Entries
 from zactor.stateful.durable.large_attributes import LargeAttributes
@@ -56,8 +59,7 @@ from zactor.stateful.entities.shard import Shard
 from zactor.stateful.entities.store import PLACEMENT, CommittedRows, ShardStore
 from zactor.stateful.entities.strikes import Strikes
 from zactor.stateful.entities.subscriber import CopiedSubscriber
-from zactor.stateful.entities.usual_calls import took_usual_call
-from zactor.stateful.feeds.fitting import has_current_items
+from zactor.stateful.feeds.feed import has_current_items
 from zactor.stateful.holds.of_actors import hold_warnings
 from zactor.stateful.limits.process import limit_counts, limit_warnings
 from zactor.storage.statefolder import PLACEMENT_NAME
@@ -78,6 +80,9 @@ TURN_NS = 10_000_000
 """The bounds of a turn. Each turn costs a record in each changed shard, so a whole bundle should fit into one turn."""
 
 PASS_ON_NS = 60_000_000_000
+
+_CHAIN_LENGTH = 4
+"""The links of a router's attempt without an idempotency key: see `addresses.ROUTED`."""
 
 
 def placement_kind() -> type[Actor]:
@@ -300,7 +305,7 @@ class EntityRuntime:
     def receive(self, handler: Handler | None, message: Message[object]) -> Later[Any]:
         """Give a message to the shard of the addressed key. The shard answers after the commit, so return `HELD`."""
         mail = self._kernel.current
-        if handler is not None and took_usual_call(self, handler, mail):
+        if handler is not None and self._took_usual_call(handler, mail):
             return HELD
         if mail.ask is None and handler is not None and self._took_notice(mail, handler):
             return HELD
@@ -323,6 +328,51 @@ class EntityRuntime:
         else:
             self.give(shard, DurableRequest(mail, message, handler, numbering, key, slot))
         return HELD
+
+    def _took_usual_call(self, handler: Handler, mail: Mail) -> bool:
+        """Run a usual call, hold the answer, and return True. For any other call, do nothing and return False.
+
+        A busy shard mostly gets the usual call: the next call of a session, to an entity in memory. The whole way, from
+        `receive` by `Shard.take` to `Receiving.transact`, finds that out in twenty functions, which cost as much as the
+        transaction. So the shortcut stays flat.
+
+        A second way can drift from the first. So the shortcut decides nothing: at any doubt it changes nothing and
+        returns False. The handler runs in the same `Entity.handle`. `tests/stateful/entities/test_shortcuts.py`
+        compares the two ways.
+        """
+        ask = mail.ask
+        if ask is None or ask.chain is None or len(ask.chain) != _CHAIN_LENGTH:
+            return False
+        (session, number), (sort, lowest), (place, previous), _ = ask.chain
+        is_asked = sort == ASKED
+        entity = self.active.get(place[1:])
+        if entity is None or entity.place != place or not (is_asked or sort == SENT) or not number:
+            return False
+        shard = entity.shard
+        shell = shard.shell
+        sessions = shell.receiving.inbox.ordered
+        if not shard.takes_at_once() or sessions.judge(session, number, previous) != "new":
+            return False
+        if not entity.is_ready() or not self.strikes.mark_unless_suspect(session, number):
+            return False
+
+        self.due[shard] = None
+        self.active.move_to_end(entity.key)
+        self.current = entity
+        entity.may_refuse = is_asked
+        try:
+            value, kept, error = entity.handle(handler, mail.message, is_asked=is_asked)
+            if not is_asked:
+                value = ACKNOWLEDGED
+                kept = None
+                error = error if isinstance(error, Corrupt) else None
+            elif error is not None:
+                kept = kept_failure(error)
+            sessions.take(session, number, lowest, kept)
+            shell.commits.held.append((mail, shell.answer, (ask, value, error)))
+        finally:
+            shard.leave()
+        return True
 
     def _took_notice(self, mail: Mail, handler: Handler) -> bool:
         """Take a publication or a `LinkChanged`, which come without a router. Return False for any other message."""
@@ -505,7 +555,7 @@ class EntityRuntime:
             found["shard_refused"] = f"shard {number} cannot run here: {because}"
         for shard in self._loaded():
             found |= shard.shell.continuity.warnings()
-            if shard.start.has_failed and self.entity("") is None:
+            if shard.start_pause_ns and self.entity("") is None:
                 found["cannot_start"] = self.cell.last_error or ""
         return found | limit_warnings(self.cell) | hold_warnings(self.cell)
 

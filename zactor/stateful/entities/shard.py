@@ -19,6 +19,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from zactor.backoff import Backoff
 from zactor.errors import Corrupt
 from zactor.kernel.addresses import SLOTS, WAITING, NotServed, NotYet, OutOfOrder, channel_of, slot_of
 from zactor.kernel.cell import Cell, Mail, Wait
@@ -32,14 +33,12 @@ from zactor.stateful.durable.parked import ParkedMessages
 from zactor.stateful.durable.shell import DurableShell
 from zactor.stateful.durable.state_store import DurableRequest
 from zactor.stateful.entities import rows
-from zactor.stateful.entities.askers import WaitingAskers
-from zactor.stateful.entities.common import SharedEntries, SlotCounter
 from zactor.stateful.entities.entity import Entity
-from zactor.stateful.entities.keyless import KeylessStart
-from zactor.stateful.entities.lowered_retention import LoweredRetention
-from zactor.stateful.entities.old_runs import OldRuns
+from zactor.stateful.entities.head_walk import LoweredRetention, OldRuns
+from zactor.stateful.entities.messages import Activate
 from zactor.stateful.entities.operating import ShardOperating
 from zactor.stateful.entities.outboxes import ChannelRows, ShardOutboxes
+from zactor.stateful.entities.rows import SharedEntries, SlotCounter
 from zactor.stateful.entities.store import NotCached, RowChanges, ShardStore
 from zactor.stateful.entities.subscriber import PublishedRequest
 from zactor.stateful.entities.timers import ShardTimers
@@ -66,6 +65,12 @@ RECORD_SIZE = 4 << 20
 
 WRITE_NS = 100_000_000
 """The time after which acknowledged messages leave the disk, if no record has come."""
+
+START_PAUSES_NS = Backoff(100_000_000, 60_000_000_000)
+"""The pauses before the next start of an actor without keys, after one has failed."""
+
+HOLD_NS = 3_600_000_000_000
+"""The longest time for which an ask waits in the shard for the end of a run."""
 
 
 class ShardParked(ParkedMessages):
@@ -108,7 +113,6 @@ class Shard:
         self.erased_steps: ErasedSteps = ErasedSteps(self)
         self.erasures: ShardErasures = ShardErasures(self)
         self.purged_runs: PurgedRuns = PurgedRuns(self)
-        self.askers: WaitingAskers = WaitingAskers(self.shell, self.later, self.take_again)
         self.serve: Callable[[DurableRequest], Any] = ShardOperating(self).serve
         self.page = ShardScans(self).pieces
         self.feeds: ShardFeeds = ShardFeeds(self)
@@ -121,11 +125,14 @@ class Shard:
         self.stored: SlotCounter = SlotCounter(self.entries, rows.STORED)  # of entities
         self.waiting: SlotCounter = SlotCounter(self.entries, rows.WAITING)  # of runs that have not ended
         self.shared: SharedEntries = SharedEntries(self.entries, is_keyed=runtime.is_keyed)
-        self.start: KeylessStart = KeylessStart(self.later, self.take_first, is_keyed=runtime.is_keyed)
+        self.start_pause_ns = 0  # after the last failed start of an actor without keys; 0 if none has failed
+        self._is_start_paused = False
         self.schedules: Any = None  # the `ShardSchedules` of a workflow, whose package is above this one
         self._changes: RowChanges = {}
         self._size = 0  # the bytes of the changes
         self._waiting: deque[DurableRequest] = deque()
+        self._askers: dict[str, list[DurableRequest]] = {}  # asks that wait for the end of a run, by its key
+        self._has_askers_alarm = False
         self._in_this_turn: dict[Entity, None] = {}
         self._cursor = rows.OWN
         self._fetches = 0
@@ -153,7 +160,7 @@ class Shard:
         self.outboxes.load()
         if RNG not in values:
             self.entries.put(RNG, (self.cell.rng().getrandbits(63), 0))
-        if version < about.version and (self.runtime.is_keyed or not version):  # else with the upgrade: see `common.py`
+        if version < about.version and (self.runtime.is_keyed or not version):  # else with the upgrade: see `rows.py`
             self.entries.put(CLASS, (self.cell.kind.__name__, about.version))
             self.shell.must_write = bool(version)
         self.stored.load()
@@ -166,7 +173,7 @@ class Shard:
         self.purged_runs.load()
         if self.runtime.subscriber is not None:
             self.runtime.subscriber.take_over(self)
-        self.start.soon()
+        self.start_keyless()
         OldRuns(self).begin()
         if self.runtime.has_runs:
             if not self._kernel.is_on_hold:
@@ -181,7 +188,7 @@ class Shard:
         text = f"shard {self.store.shard} of {self.node}: {because}"
         self.shell.close(lambda: NotServed(text, "deposed"))
         self.timers.queued.close()
-        for request in (*self._waiting, *self.askers.take_all()):
+        for request in (*self._waiting, *self._take_askers()):
             self.shell.answer(request.mail.ask, None, NotServed(text))
         self._waiting = deque()
         self._later.clear()
@@ -237,15 +244,32 @@ class Shard:
             self._waiting.append(DurableRequest(mail, message, handler, None, key, slot_of(key)))
             self.wake()
 
-    def take_first(self, request: DurableRequest) -> None:
-        """Handle a message before all that wait."""
-        self._waiting.appendleft(request)
-        self.wake()
-
     def take_again(self, requests: Iterable[DurableRequest]) -> None:
         """Queue requests that have waited elsewhere: asks for the end of a run, or remembered publications."""
         self._waiting.extend(requests)
         self.wake()
+
+    def start_keyless(self) -> None:
+        """Start an actor without keys, the only entity of its shard, before all messages that wait.
+
+        An entity starts with the first message. An actor without keys may never get a message: `on_start` may set the
+        timers that do all the work. So each term begins with a start, and a start that fails is tried again after a
+        pause.
+        """
+        if not self.runtime.is_keyed:
+            self._waiting.appendleft(DurableRequest(Mail(Activate(), 0, 0, 0, 0, None), Activate(), None))
+            self.wake()
+
+    def _start_keyless_later(self) -> None:
+        """Try a failed start again after a pause, as the supervision of an actor without copies does."""
+        if not self.runtime.is_keyed and not self._is_start_paused:
+            self._is_start_paused = True
+            self.start_pause_ns = START_PAUSES_NS.after(self.start_pause_ns)
+            self.later(self.start_pause_ns, self._end_start_pause)
+
+    def _end_start_pause(self) -> None:
+        self._is_start_paused = False
+        self.start_keyless()
 
     def _handled(self, request: DurableRequest) -> bool:
         """Handle a message. Return False, with nothing changed, if the message has to wait."""
@@ -288,7 +312,7 @@ class Shard:
         mail = self.runtime.feed(entity, request.message, request.mail.root, request.mail.cause)
         mail.trace = request.mail.trace
         if not entity.is_ready() and self._kernel.run_for(mail, entity.open) is not None:
-            self.start.again_later()
+            self._start_keyless_later()
             return
         if request.handler is not None:
             self._kernel.run_for(mail, entity.handle, request.handler, request.message)
@@ -304,7 +328,7 @@ class Shard:
         assert ask is not None, "it came from a router"
         value, _, error = self.shell.receiving.transact(request, request.key, ask.id, is_asked=True)
         if isinstance(error, NotYet):
-            self.askers.add(request)
+            self._hold_asker(request)
         else:
             self.hold(self.shell.answer, ask, value, error)
 
@@ -319,6 +343,41 @@ class Shard:
             count += 1
         if count and waiting and not self._fetches:
             self.wake()
+
+    # --- asks that wait for the end of a run
+
+    def _hold_asker(self, request: DurableRequest) -> None:
+        """Hold an ask that a workflow's run has answered by `NotYet`.
+
+        A run may wait for months. If the run itself held the asks, each run with an asker would have to stay in memory.
+        So the run answers `NotYet`, and the shard holds the ask until the run calls `wake_askers`.
+
+        Nothing here is stored. After `HOLD_NS`, or at the end of the term, an ask goes back to the router, which knows
+        whether the asker still waits.
+        """
+        waiting = self._askers.setdefault(request.key, [])
+        waiting.append(request)
+        if len(waiting).bit_count() == 1:  # whenever their number has doubled: callers that poll leave many
+            now_ns = self._kernel.now_ns
+            waiting[:] = [each for each in waiting if each.mail.ask is not None and each.mail.ask.deadline_ns > now_ns]
+        if not self._has_askers_alarm:
+            self._has_askers_alarm = True
+            self.later(HOLD_NS, self._give_askers_back)
+
+    def wake_askers(self, key: str) -> None:
+        """Have the held asks for an entity handled again."""
+        if key in self._askers:
+            self.take_again(self._askers.pop(key))
+
+    def _take_askers(self) -> list[DurableRequest]:
+        askers = self._askers
+        self._askers = {}
+        return [each for waiting in askers.values() for each in waiting]
+
+    def _give_askers_back(self) -> None:
+        self._has_askers_alarm = False
+        for request in self._take_askers():
+            self.shell.answer(request.mail.ask, None, NotYet("ask again"))
 
     # --- entities
     def entity(self, key: str) -> Entity:
@@ -420,7 +479,7 @@ class Shard:
 
     def sent_numbers(self) -> dict[str, int]:
         """Return the last number of each outbox, by the name of the outbox's counter."""
-        return self.outboxes.last_numbers()
+        return {rows.CHANNEL + name: last for name, (_epoch, last) in self.entries.of(rows.CHANNEL)}
 
     def sender_entry(self, slot: int, sender: str) -> str:
         """Return the name under which the numbers of a durable sender are stored."""

@@ -43,9 +43,6 @@ Such a change has no value, and is applied before the other changes of the recor
 RowChanges: TypeAlias = dict[bytes, bytes | None]
 """New values by row key. None removes a row, which need not exist."""
 
-CallLater: TypeAlias = Callable[[int, Callable[[], None]], None]
-"""`Shard.later`: calls a function after so many nanoseconds, if the term lasts."""
-
 
 class Residue(IntEnum):
     """Says whether the files of a copy have bytes of erased entities, and how soon a merge has to come."""

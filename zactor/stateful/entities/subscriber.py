@@ -7,7 +7,7 @@ and remembers each message (`remembered.py`) until its own copy shows that a lea
 A process misses messages while being down. Suppose two of three processes were down, and one of the two is elected.
 That leader lacks messages that only the third process has. So it first asks the others, and hands the shard over, once,
 if messages are missing. That keeps their order. If the third process is silent, or cannot lead, it offers its messages
-later (`published_offers.py`).
+later.
 
 Read `receive`, `handle`, then `_look`.
 """
@@ -17,22 +17,31 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from zactor.actor import Handler
-from zactor.errors import Corrupt
+from zactor.errors import Corrupt, TooLarge, Unhandled
+from zactor.kernel.addresses import WhoLeads
 from zactor.kernel.asking.numbered import Numbering
-from zactor.kernel.cell import Mail, Wait
-from zactor.message import detached
+from zactor.kernel.cell import NOTHING, Cell, Mail, Published, Wait
+from zactor.kernel.formats.layouts import Layout, layout_of
+from zactor.kernel.runtime import class_of
+from zactor.kernel.versions import find_handler, read_message
+from zactor.message import Message, Opaque, Ref, detached
 from zactor.stateful.durable.entries import PUBLISHED, Entries
 from zactor.stateful.durable.published import Publications
 from zactor.stateful.durable.state_store import DurableRequest
 from zactor.stateful.entities import rows
-from zactor.stateful.entities.messages import ListPublished, OfferPublished
-from zactor.stateful.entities.published_offers import PublishedOffers, ask_instance, running_others, unpacked
+from zactor.stateful.entities.messages import ListPublished, OfferedMessage, OfferPublished
 from zactor.stateful.entities.published_progress import IdSpan, PublishedProgress, is_same_life
 from zactor.stateful.entities.remembered import REMEMBERED_SIZE_MAX, ForgottenRun, Publication, RememberedMessages
 from zactor.stateful.entities.store import HEARTBEAT_NS, CommittedRows, NotCached
+from zactor.values.bulk import split
+from zactor.values.codec import encoded
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.runtime import EntityRuntime
@@ -53,6 +62,13 @@ STALL_NS = 1_000_000_000
 LINGER_NS = HEARTBEAT_NS * 5 // 4
 """A stopping leader stays for this time after its last mark, since only a heartbeat tells the others of the commit."""
 
+OFFER_MAX = 1000
+OFFER_SIZE = 1 << 20
+"""The most messages in one offer, and the size in bytes beyond which an offer takes no further message."""
+
+ANSWER_NS = 1_000_000_000
+"""The time for which a process waits for the answer of another process of the node."""
+
 
 class PublishedRequest(DurableRequest):
     """A published message for the shard. Without a handler, the message is a dead letter, and only moves the mark."""
@@ -69,13 +85,13 @@ class CopiedSubscriber:
         self._cell = runtime.cell
         self._kernel = runtime.cell.kernel
         self._memory: RememberedMessages = RememberedMessages(runtime.cell) if before is None else before._memory
-        self._offers = PublishedOffers(runtime, self._memory)
         self._committed: CommittedRows | None = None
         self._progress = self._progress_in(Entries({}))  # by the committed rows
         self._judged: object = None  # the rows and the count at the last look
         self._has_timer = False
         self._oldest: Publication | None = None
         self._offer_ns = 0  # when `_oldest` is offered
+        self._older_term = 0  # the last term whose leader has not understood an offer
         self._progressed_ns: int | None = None  # when a look last found newly committed messages
         self._stop_look_ns: int | None = None
         self._has_handed_over = False
@@ -117,7 +133,7 @@ class CopiedSubscriber:
         for offered in offer.messages:
             if (offered.publisher, offered.id) in own:
                 continue
-            if (publication := unpacked(self._cell, offered)) is None:
+            if (publication := _unpacked(self._cell, offered)) is None:
                 self._runtime.note("published_unreadable", publisher=offered.publisher, message=offered.wire)
                 break
             requests.append(_request(publication, publication.handler, is_offered=True))
@@ -214,7 +230,41 @@ class CopiedSubscriber:
             self._offer_ns = now_ns if is_in_gap else now_ns + STALL_NS
         if now_ns >= self._offer_ns:
             self._offer_ns = now_ns + STALL_NS
-            self._offers.send()
+            self._offer()
+
+    def _offer(self) -> None:
+        """Find the leader, and offer it the oldest remembered messages.
+
+        An offer changes nothing in the sender's memory: the sender sees in its own copy when the messages are
+        committed. So an offer may safely be lost or repeated.
+        """
+        for name in self._running_others():
+            self._ask(name, WhoLeads()).notify = partial(self._offer_to, name)
+
+    def _offer_to(self, name: str, leaders: Wait) -> None:
+        term = leaders.value.terms.get(0, 0) if leaders.error is None else 0
+        if not term or term == self._older_term or not self._memory.messages:
+            return
+
+        def on_answer(asked: Wait) -> None:
+            if isinstance(asked.error, Unhandled):
+                self._older_term = term
+
+        try:
+            self._ask(name, _offer_of(self._memory.messages)).notify = on_answer
+        except TooLarge:  # a message of 8 MiB or more; it stays here, until this process leads or stops
+            self._older_term = term
+
+    def _running_others(self) -> list[str]:
+        """Return the other instances of the node whose processes run."""
+        runtime = self._runtime
+        peers = self._kernel.peers
+        return [name for name in runtime.instances() if name != runtime.name and peers.runs(peers.process_of(name))]
+
+    def _ask(self, name: str, message: Message[object]) -> Wait:
+        """Ask another process of the node. The ask is not caused by the message that is being handled."""
+        asked: Wait = self._kernel.run_for(NOTHING, self._kernel.ask, self._cell, Ref(name), message, ANSWER_NS)
+        return asked
 
     def _lose(self, runs: Iterable[ForgottenRun]) -> None:
         for publisher, count in self._memory.lose_forgotten(runs).items():
@@ -237,9 +287,9 @@ class CopiedSubscriber:
         """
         now_ns = self._kernel.world.now_ns()
         if self._stop_look_ns is None and self._memory.count:
-            for name in running_others(self._runtime):
-                ask_instance(self._cell, name, ListPublished(taken={})).notify = self._on_list_of_other
-            self._offers.send()
+            for name in self._running_others():
+                self._ask(name, ListPublished(taken={})).notify = self._on_list_of_other
+            self._offer()
         if self._stop_look_ns is None or now_ns >= self._stop_look_ns:
             self._stop_look_ns = now_ns + STOP_LOOK_NS
             self._look()
@@ -260,7 +310,7 @@ class CopiedSubscriber:
     def take_over(self, shard: Shard) -> None:
         """Give a new leader the messages that no earlier leader has committed."""
         taken = shard.shell.receiving.publications.last_taken()
-        running = running_others(self._runtime)
+        running = self._running_others()
         if running and self._may_lack_messages(taken):
             self._ask_next(shard, ListPublished(taken=taken), running, set())
         else:
@@ -292,7 +342,7 @@ class CopiedSubscriber:
             self._ask_next(shard, question, others, theirs)
 
         if others:
-            ask_instance(self._cell, others.pop(), question).notify = on_answer
+            self._ask(others.pop(), question).notify = on_answer
         elif self._lacking(theirs):
             self._kernel.waits.sleep(self._cell, ARRIVAL_NS).notify = lambda _pause: self._decide(shard, theirs)
         else:
@@ -338,3 +388,48 @@ def _request(publication: Publication, handler: Handler | None, *, is_offered: b
     # The message has the same id in all processes, so they can count its strikes together.
     numbering = Numbering("", publication.publisher, mail.id, 0, publication.publisher)
     return PublishedRequest(mail, detached(mail.message), handler, numbering, "", 0, publication.previous, is_offered)
+
+
+def _offer_of(publications: Iterable[Publication]) -> OfferPublished:
+    messages: list[OfferedMessage] = []
+    size = 0
+    for each in islice(publications, OFFER_MAX):
+        offered = _packed(each)
+        size += len(offered.body) + sum(map(len, offered.blobs))
+        if size > OFFER_SIZE and messages:
+            break
+        messages.append(offered)
+    return OfferPublished(messages=tuple(messages))
+
+
+def _packed(publication: Publication) -> OfferedMessage:
+    mail = publication.mail
+    message = mail.message
+    if isinstance(message, Opaque):
+        wire = message.name
+        body = bytes(message.body)
+        blobs = message.blobs
+        layout = message.layout
+    else:
+        value, blobs = split(message)
+        wire = message.wire
+        body = encoded(value)
+        layout = layout_of(message.__class__)
+    numbers = mail.id, mail.cause, mail.root, mail.hlc, publication.previous
+    return OfferedMessage(publication.publisher, *numbers, wire, body, tuple(map(bytes, blobs)), *(layout or ()))
+
+
+def _unpacked(cell: Cell, offered: OfferedMessage) -> Publication | None:
+    """Decode an offered message. Return None if the code of this process cannot read it."""
+    layout = Layout(offered.mark, offered.layout) if offered.mark else None
+    message: Message[object]
+    message = opaque = Opaque(name=offered.wire, body=msgspec.Raw(offered.body), blobs=offered.blobs, layout=layout)
+    kind = offered.wire + offered.mark
+    try:
+        if cell.wires.get(kind) or find_handler(cell, kind, layout):
+            message = read_message(cell, opaque)
+    except Exception:  # a message may check itself, with its own code and errors
+        return None
+    handler = class_of(cell.kind).handlers.get(message.__class__)
+    mail = Published(message, offered.id, offered.cause, offered.root, offered.hlc, offered.publisher)
+    return None if handler is None else Publication(mail, handler, offered.publisher, offered.previous)

@@ -1,7 +1,7 @@
 """Repeats purges on the rows of a save, while `restore` deals them. Pure.
 
 To start the node and purge there would put the data on the restored disks first, and clients could read it. So the rows
-are filtered before any is written. The filter does what an erasure and `purging.py` do in a running shard:
+are filtered before any is written. The filter does what an erasure and a purge do in a running shard:
 
 - The entity's rows and timers go, with its unfinished steps, which had ended before the first purge was complete.
 - Its kept answers lose their content and its key, and the messages that are parked for it go.
@@ -24,10 +24,9 @@ from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.idempotent_answers import IdempotentAnswers
 from zactor.stateful.durable.parked import parked_entries
 from zactor.stateful.entities import rows
-from zactor.stateful.entities.common import SlotCounter
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.entities.outboxes import append_offline
-from zactor.stateful.entities.rows import Row, StoredEntity
+from zactor.stateful.entities.rows import Row, SlotCounter, StoredEntity
 from zactor.stateful.erasing.purge_list import ListedPurge, PurgedKeys
 from zactor.stateful.erasing.purged_runs import put_purged_run
 from zactor.stateful.erasing.steps import erased_steps

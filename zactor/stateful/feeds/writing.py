@@ -18,8 +18,7 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import UserError
 from zactor.kernel.runtime import class_of
 from zactor.stateful.durable.entries import FEED, FEED_SHAPES
-from zactor.stateful.feeds.feed import HANDLER, RESET, Feed
-from zactor.stateful.feeds.fitting import fit_items
+from zactor.stateful.feeds.feed import HANDLER, RESET, Feed, fit_items
 from zactor.system.checksum import crc32c
 
 if TYPE_CHECKING:

@@ -22,10 +22,9 @@ from decimal import Decimal
 
 from zactor.errors import DiskFull, Refused, TooLarge, UserError
 from zactor.stateful.sql.cells import SPELLINGS_MAX, SqlColumn, compare_moments
-from zactor.stateful.sql.comparisons import ComparisonCheck
+from zactor.stateful.sql.comparisons import ComparisonCheck, null_warnings
 from zactor.stateful.sql.foreign import warnings_for
 from zactor.stateful.sql.functions import NUMBER, ExactFunctions
-from zactor.stateful.sql.nulls import null_warnings
 from zactor.stateful.sql.numbers import SqlValue, StandIns, short_float
 from zactor.stateful.sql.origins import ValueOrigins
 from zactor.stateful.sql.paths import PathCheck

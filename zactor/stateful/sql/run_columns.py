@@ -8,7 +8,6 @@ from datetime import UTC, datetime, timedelta
 from msgspec import Raw
 
 from zactor.stateful.entities.rows import table_prefix, table_rows
-from zactor.stateful.limits.queued_in_runs import limit_in
 from zactor.stateful.sql.scans.messages import ClassOutline
 from zactor.stateful.sql.scans.pages import PageWriter, TableRows, split_attributes
 from zactor.stateful.workflows.arrivals import BeginArrival, read_arrival
@@ -24,7 +23,7 @@ from zactor.stateful.workflows.history import (
     read_header,
     read_turn,
 )
-from zactor.stateful.workflows.run_state import status_of
+from zactor.stateful.workflows.run_state import limit_in, status_of
 from zactor.values.codec import decode_any
 from zactor.values.secret import BLANK, Secret, texts_of_secrets
 from zactor.values.stored import dumps, loads

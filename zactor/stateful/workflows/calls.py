@@ -12,18 +12,22 @@ the mark, so a recorded step keeps the same idempotency key, whatever is renamed
 from __future__ import annotations
 
 import datetime
+import enum
 import functools
 import itertools
 import struct
 import sys
 import typing
-from types import FunctionType
+from collections.abc import Collection
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from zactor.actor import describe
 from zactor.moved.main_names import MAIN, with_module
 from zactor.stateful.introspection.step_functions import LAMBDA, RealCall, RealFunction
+from zactor.stateful.introspection.user_code import frames_of_run
 from zactor.stateful.workflows.history import (
     ASK,
     KEYS_BY_CALL,
@@ -38,12 +42,14 @@ from zactor.stateful.workflows.history import (
 )
 from zactor.stateful.workflows.python_marks import PythonMarks, portable_path
 from zactor.stateful.workflows.result_types import ResultType, answer_type_of, plain_result_type, result_type_of
-from zactor.stateful.workflows.surroundings import RunSurroundings
 from zactor.system.checksum import crc32c
 from zactor.values.fingerprints import digest_of_argument, has_digest
+from zactor.values.hints import attribute_hints
+from zactor.values.lazy_imports import imported
 from zactor.values.plain import PLAIN, encode
 from zactor.values.renames import aliases_of
-from zactor.values.secret import MARK, texts_of_secrets
+from zactor.values.secret import MARK, holds_secret, texts_of_secrets
+from zactor.values.stored import dumps
 
 T = TypeVar("T")
 
@@ -63,6 +69,12 @@ _DIGESTS = [struct.Struct(f"<{count}I") for count in range(ARGUMENTS_MAX + 2)]
 _POSITIONS = range(ARGUMENTS_MAX)
 _TIME_CLASSES = frozenset((int, float, datetime.datetime))
 _SECRET_MARK = MARK.encode()[0]
+
+PLACE_DEPTH_MAX = 3
+"""Attributes and items in the place of a resource. `services.clients['eu'].charges` has three."""
+
+PLACE_ITEMS_MAX = 100
+"""Items of a container in which a resource is looked for. Each step with a resource pays for the search."""
 
 
 class WithNewArguments(NamedTuple):
@@ -139,6 +151,86 @@ Purpose = Literal["run", "check", "rewrite"]
 """Why a history is replayed: to go on with the run, to compare arguments, or to rewrite the fingerprints."""
 
 
+class RunSurroundings:
+    """The `Surroundings` of one execution. The methods look at the code that is calling a method of `Workflow` now.
+
+    A fingerprint leaves out secrets, and knows a client by the name of its variable.
+    `secrets` come from the settings and the history so far. So each replay has the same secrets.
+    """
+
+    __slots__ = ("_kind", "secrets")
+
+    def __init__(self, workflow: Any) -> None:
+        self._kind = workflow.__class__
+        self.secrets: list[str] = []
+        for name in _settings_with_secrets(self._kind):
+            self.secrets += texts_of_secrets(dumps(getattr(workflow, name, None), repr))
+
+    def parts_of_function(self, function: Any) -> tuple[tuple[str, ...], list[Any]]:
+        """Return the present and former paths of a function, and the function's captured values."""
+        real = RealCall(function, (), {})
+        return (real.path, *real.functions[0].former_paths), [real.values, real.named, real.captured]
+
+    def names_of_global(self, value: object) -> tuple[str, ...]:
+        """Return the globals that the code names and that hold an object: `hotels`, or `services.hotels`."""
+        found: dict[str, None] = {}
+        for frame in frames_of_run():
+            names = _names_in(frame.f_code)
+            for name in names:
+                holder = imported(frame.f_globals.get(name))
+                if holder is value or vars(self._kind).get(name) is value:
+                    found[name] = None
+                elif isinstance(holder, ModuleType | type):
+                    attributes = vars(holder)
+                    found |= {f"{name}.{each}": None for each in names if imported(attributes.get(each)) is value}
+        return tuple(sorted(found))
+
+    def places_of(self, resource: object) -> tuple[str, ...]:
+        """Return the shortest expressions by which the code can reach a resource: `clients['eu']`, `self.hotels`."""
+        names: dict[str, None] = {}
+        level: dict[str, object] = {}
+        for frame in frames_of_run():
+            own_names = _names_in(frame.f_code)
+            names |= dict.fromkeys(own_names)
+            level |= {name: imported(frame.f_globals[name]) for name in own_names if name in frame.f_globals}
+            if isinstance(workflow := frame.f_locals.get("self"), self._kind):
+                level["self"] = workflow
+        for _ in range(PLACE_DEPTH_MAX):
+            level = {place + suffix: part for place, holder in level.items() for suffix, part in _parts(holder, names)}
+            places = [place for place, part in level.items() if part is resource]
+            if places:
+                return tuple(sorted(places))
+        return ()
+
+
+def _parts(holder: object, names: Collection[str]) -> list[tuple[str, object]]:
+    """Return the items of a container, or the attributes that the code names, each with a selecting suffix."""
+    if isinstance(holder, dict | list | tuple) and len(holder) > PLACE_ITEMS_MAX:
+        return []
+    if isinstance(holder, dict):
+        return [(f"[{key!r}]", item) for key, item in list(holder.items()) if isinstance(key, str | int | enum.Enum)]
+    if isinstance(holder, list | tuple):
+        return [(f"[{index}]", item) for index, item in enumerate(holder)]
+    attributes = getattr(holder, "__dict__", {})
+    return [(f".{name}", imported(attributes[name])) for name in names if name in attributes]
+
+
+@functools.lru_cache(maxsize=1024)
+def _names_in(code: CodeType) -> tuple[str, ...]:
+    """Return the globals and attributes that some code names, also in inner lambdas."""
+    names = list(code.co_names)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            names += _names_in(constant)
+    return tuple(dict.fromkeys(names))
+
+
+@functools.lru_cache(maxsize=1024)
+def _settings_with_secrets(kind: type) -> tuple[str, ...]:
+    hints = attribute_hints(kind)
+    return tuple(name for name in describe(kind).settings if holds_secret(hints.get(name)))
+
+
 class RunCalls:
     """The calls of one execution.
 
@@ -204,7 +296,7 @@ class RunCalls:
             if real.lambdas and (recorded is None or self.purpose == "rewrite"):
                 self.pythons.note_lambdas(number, real)
             command.function = real.path.removesuffix(command.name) if real.last_name == command.name else real.path
-        elif sort == ASK and call.subject.__class__.answer not in _PLAIN_ANSWERS:  # see `waiting_answers.py`
+        elif sort == ASK and call.subject.__class__.answer not in _PLAIN_ANSWERS:  # see `arrivals.py`
             command.function = f"{call.subject.__module__}:{call.subject.__class__.__qualname__}"
         if recorded is None:
             arguments = _arguments_of(call, real)

@@ -13,8 +13,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from zactor.kernel import events
-from zactor.stateful.workflows.arrivals import AnswerArrival, StepArrival, read_arrival
+from zactor.stateful.workflows.arrivals import AnswerArrival, StepArrival, read_arrival, stored_answer
 from zactor.stateful.workflows.calls import AGENT_MODULE, ChangedArguments, RunCalls
 from zactor.stateful.workflows.execution import Execution, RunDiffers, UnreadableRun
 from zactor.stateful.workflows.history import ENDED, PARKED, STEP, UNSTARTED
@@ -23,7 +22,6 @@ from zactor.stateful.workflows.retention import RetentionLoss
 from zactor.stateful.workflows.run_state import DIFFERS, new_execution
 from zactor.stateful.workflows.run_values import RunTables, migrated
 from zactor.stateful.workflows.stored_runs import StoredRun
-from zactor.stateful.workflows.waiting_answers import stored_answer
 from zactor.values import dropped_fields
 from zactor.values.changes import are_current, decode_shapes
 from zactor.values.phrases import counted
@@ -119,8 +117,7 @@ class RunCheck:
         execution.calls.purpose = "check"
         execution.calls.changed_before = before
         try:
-            with events.muted():
-                execution.replay(tables.history)
+            execution.replay(tables.history)
             _check_waiting_results(execution, tables)
         finally:
             execution.close()

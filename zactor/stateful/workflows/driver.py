@@ -4,7 +4,7 @@ The simple way would be to give the code each event at once. Then a run that was
 otherwise than one that was not: a late signal could overtake a timeout. And code that fails halfway would have sent
 half of a turn's messages. Four rules prevent that:
 
-- Arrivals, awaited signals and due times become turns earliest first: see `backlog.py`.
+- Arrivals, awaited signals and due times become turns earliest first: see `arrivals.py`.
 - A turn that raises, or that differs from the history, is neither stored nor done. The run is parked and keeps the
   event. If a cancellation waits, that goes first instead.
 - While a run has a step that a crash could lose, or waits for a time, the run's timer is set early enough.
@@ -21,6 +21,7 @@ from zactor.actor import Actor
 from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Cancelled, Forbidden, Overloaded, Refused
 from zactor.kernel.cell import sender_name
+from zactor.kernel.events import stamps
 from zactor.message import Message, Ref
 from zactor.stateful.durable.durable_asks import failure_of, wrapped
 from zactor.stateful.durable.entries import FEED
@@ -32,23 +33,23 @@ from zactor.stateful.feeds.run_feed import closing_attempt, end_attempt, is_give
 from zactor.stateful.feeds.writing import append_items, close_attempts, take_back
 from zactor.stateful.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
 from zactor.stateful.limits.messages import StepDueByPermit
-from zactor.stateful.limits.queued_in_runs import unqueue_all, unqueue_step
 from zactor.stateful.workflows.arrivals import (
     AnswerArrival,
+    Arrived,
     AskAgainArrival,
+    Backlog,
     BeginArrival,
     CancelArrival,
     RunArrival,
     StepArrival,
+    has_cancellation,
 )
 from zactor.stateful.workflows.awaiting import CommandPromise
-from zactor.stateful.workflows.backlog import Arrived, Backlog, has_cancellation
 from zactor.stateful.workflows.callers import answer_askers
 from zactor.stateful.workflows.capacity import ARRIVALS_SIZE_MAX, FULL, SIGNALS_SIZE_MAX, HistoryFull, TurnFull
 from zactor.stateful.workflows.effects import RunEffects
 from zactor.stateful.workflows.ending import ContinueAsNew
 from zactor.stateful.workflows.execution import Execution, UnreadableRun
-from zactor.stateful.workflows.failing import keeps_whole_error, note_failing, shorten_pauses
 from zactor.stateful.workflows.history import (
     ALL_STEPS,
     ARRIVALS,
@@ -62,6 +63,7 @@ from zactor.stateful.workflows.history import (
     LOSSES,
     PARKED,
     QUEUED,
+    RAISED,
     REFUSED,
     RETRYING,
     RETURNED,
@@ -76,7 +78,6 @@ from zactor.stateful.workflows.history import (
     stored,
 )
 from zactor.stateful.workflows.messages import ResumeRun, RunAlarm, RunEnded, RunParked
-from zactor.stateful.workflows.outputs import HandlerFull, count_outputs, encoded_outputs
 from zactor.stateful.workflows.retention import RETAINED, expiry_ns
 from zactor.stateful.workflows.retrying import (
     failure_text,
@@ -87,11 +88,20 @@ from zactor.stateful.workflows.retrying import (
     take_back_error,
     whole_error,
 )
-from zactor.stateful.workflows.run_events import log_commit, log_refusal, log_warnings, warn_of_signals
-from zactor.stateful.workflows.run_state import RunState, new_execution
-from zactor.stateful.workflows.run_traces import begin_trace, end_trace, export_ended_spans, note_signal
-from zactor.stateful.workflows.turns import answer_turn, cancelled_step_turn, outcome_of, row_of, step_turn, time_turn
-from zactor.storage.disk import Disk
+from zactor.stateful.workflows.run_state import ERROR_LENGTH_MAX, RunState, new_execution
+from zactor.stateful.workflows.turns import (
+    HandlerFull,
+    answer_turn,
+    cancelled_step_turn,
+    count_outputs,
+    encoded_outputs,
+    outcome_of,
+    row_of,
+    step_turn,
+    time_turn,
+)
+from zactor.values.secret import Secret
+from zactor.values.text import readable
 
 SIGNALS_MAX = 10_000
 """Signals that wait for a `receive`, as in a mailbox."""
@@ -109,6 +119,12 @@ SHORT_ENTRIES = 256
 """A run whose feed gives it more entries stays in memory, too."""
 
 _NEVER = 1 << 63
+
+TURN_COMMITTED = "run_went_on"
+"""The debug event after the commit of each turn."""
+
+IGNORED_STARTS_NS = 60_000_000_000
+"""The least time between two events `start_ignored` of one node and level in a process. Webhooks repeat in bursts."""
 
 
 class _AwaitedSignal(NamedTuple):
@@ -152,14 +168,14 @@ class RunDriver:
         started_ns = run.now_ns
         if run.header.status in ENDED:
             # Waiting callers tell runs apart by this time, and commands by its microsecond.
-            gap_ns = 1 if replays_rules_of_0_3(Disk(run.context.cell)) else 1000
+            gap_ns = 1 if replays_rules_of_0_3(run.context.cell) else 1000
             started_ns = max(started_ns, run.header.started_ns + gap_ns)
             run.forget_end()
         run.header.status = RUNNING
         run.header.started_ns = started_ns
         run.context.cell.measured().count("runs_started", 1)
         run.renew(seed)
-        begin_trace(run, run.context.cell.kernel.current.trace)
+        run.begin_trace(run.context.cell.kernel.current.trace)
         self.take(BeginArrival(body))
         return True
 
@@ -171,7 +187,7 @@ class RunDriver:
         if header.status in ENDED:
             raise RunEnded(f"{run.context.name} has ended, so it takes no {name}")
         body = stored_value(message, name)
-        note_signal(run, message)
+        run.trace_signal(message)
         waiting = run.attributes.get(SIGNALS, {})
         may_be_large = run.context.size + len(body) > SIGNALS_SIZE_MAX  # else nobody needs to add up the signals
         is_full = may_be_large and sum(map(len, waiting.values())) + len(body) > SIGNALS_SIZE_MAX
@@ -181,7 +197,7 @@ class RunDriver:
             amount = f"{SIGNALS_SIZE_MAX >> 20} MiB of" if is_full else f"{SIGNALS_MAX:,}"
             raise Overloaded(f"{amount} signals wait for {run.context.name} already")
         run.values.note_signal(body)
-        header.signals = max(header.signals + 1, run.now_ns)  # its number is its time: see `backlog.py`
+        header.signals = max(header.signals + 1, run.now_ns)  # its number is its time: see `arrivals.py`
         run.table(SIGNALS)[header.signals, message.wire] = body
         if header.status == UNSTARTED:
             run.set_alarm(run.now_ns + run.entity.retention)
@@ -209,7 +225,7 @@ class RunDriver:
         self.take(None if is_repeated else CancelArrival())
 
     def _has_rules_of_0_4(self) -> bool:
-        return replays_rules_of_0_4(Disk(self.run.context.cell))
+        return replays_rules_of_0_4(self.run.context.cell)
 
     def erase(self) -> bool:
         """Give the run up, without calling the user's code. Return whether anything was stored."""
@@ -253,7 +269,7 @@ class RunDriver:
         """Erase a run whose `retention` is over, or set the timer again: the setting may have changed."""
         run = self.run
         header = run.header
-        has_old_rule = replays_rules_of_0_3(Disk(run.context.cell))
+        has_old_rule = replays_rules_of_0_3(run.context.cell)
         due_ns = header.alarm_ns if has_old_rule else expiry_ns(header, run.entity.retention)
         header.alarm = 0
         header.alarm_ns = 0
@@ -264,7 +280,7 @@ class RunDriver:
             run.context.release()
             return
         if header.status == UNSTARTED:
-            warn_of_signals(run)
+            self._warn_of_signals()
         run.context.erase()
 
     def resume(self) -> None:
@@ -289,7 +305,7 @@ class RunDriver:
             self.take(is_watchdog=True)
         elif run.header.status == RUNNING and FAILING in run.attributes and not self._has_rules_of_0_4():
             execution = run.load()
-            if execution is not None and shorten_pauses(run, execution):
+            if execution is not None and run.shorten_pauses(execution):
                 run.log("info", "run_retried", by=sender_name(run.context.cell.kernel.current))
             self.take()
 
@@ -311,7 +327,7 @@ class RunDriver:
 
     def take_permit(self, step: StepDueByPermit) -> None:
         """Go on with a queued step that has got a permit."""
-        unqueue_step(self.run, step.key)
+        self.run.unqueue_step(step.key)
         self._effects.permitted = step
         self.take()
 
@@ -396,7 +412,7 @@ class RunDriver:
         run = self.run
         if isinstance(arrival, StepArrival):
             turn = step_turn(execution, arrival.message, run.now_ns)
-            if turn is not None and turn.event == RETRYING and keeps_whole_error(run, execution):
+            if turn is not None and turn.event == RETRYING and run.keeps_whole_error(execution):
                 turn.body = whole_error(execution, arrival.message.body).encode()
             return turn
         if isinstance(arrival, BeginArrival):
@@ -467,17 +483,17 @@ class RunDriver:
         run.values.note_turn(turn, has_failed=main.error is not None)
         execution.size += len(row)
         if turn.event == RETRYING or FAILING in run.attributes:
-            note_failing(run, execution, turn, None if arrived is None else arrived.arrival)
+            run.note_failing(execution, turn, None if arrived is None else arrived.arrival)
         if LOSSES in run.attributes:
             self._effects.forget_losses(execution)
         if signal is not None:
             del run.attributes[SIGNALS][signal.row_key]
         if run.context.cell.kernel.log_debug:
-            log_commit(run, execution, turn)
+            self._log_commit(execution, turn)
         if execution.spans is not None:
-            export_ended_spans(run, execution)
+            run.export_ended_spans(execution)
         if execution.loop.warnings:
-            log_warnings(run, execution)
+            self._log_warnings(execution)
         if ended is not None:
             end_attempt(run, ended)
         if execution.emitted:
@@ -544,14 +560,14 @@ class RunDriver:
         run = self.run
         header = run.header
         run.unload()
-        unqueue_all(run)
+        run.unqueue_all()
         run.attributes.pop(FAILING, None)
         if FEED in run.context.entries.values:
             run.context.effect(close_attempts, run.context)  # those of steps that the code has given up
         if isinstance(error, ContinueAsNew):
-            ended = end_trace(run, "continued")
+            ended = run.end_trace("continued")
             run.renew(next_seed(header.nonce))
-            begin_trace(run, None, link=ended)
+            run.begin_trace(None, link=ended)
             if has_got_cancel:
                 header.is_cancelled = False
             self._arrivals.clear()
@@ -565,11 +581,11 @@ class RunDriver:
             header.status = REFUSED if isinstance(error, Refused) else WITHDRAWN
         header.ended_ns = max(run.now_ns, header.started_ns)
         if run.trace is not None:
-            end_trace(run, header.status)
+            run.end_trace(header.status)
         run.context.note_waiting(is_waiting=False)
-        warn_of_signals(run)
+        self._warn_of_signals()
         if header.status == REFUSED and error is not None:
-            log_refusal(run, error)
+            self._log_refusal(error)
         run.context.cell.measured().count(f"runs_{header.status}", 1)
         run.context.effect(run.context.wake_askers)
         answer_askers(run)
@@ -621,3 +637,69 @@ class RunDriver:
         self._goes_on = True
         self._is_reloaded = True
         self._effects.given.clear()
+
+    # --- log events
+
+    def _log_commit(self, execution: Execution, turn: RunTurn) -> None:
+        """Log a turn after the commit. `crash_at_every_await` listens for this event."""
+        context = self.run.context
+        has_result = turn.event in (RETURNED, RAISED)
+        fields = {"key": context.key, "turn": execution.turns, "waits_for": turn.waits_for, "place": turn.place}
+        if has_result and execution.woken is not None and execution.woken.command.sort == STEP:
+            fields["idempotency_key"] = execution.woken.key
+        context.effect(context.hold, context.cell.kernel.log, "debug", context.cell, TURN_COMMITTED, fields)
+
+    def _log_warnings(self, execution: Execution) -> None:
+        """Log the loop's warnings for a turn that is stored, such as a task that has failed."""
+        for event, fields in execution.loop.warnings:
+            self.run.log("warning", event, **fields)
+        execution.loop.warnings = ()
+
+    def _log_refusal(self, error: BaseException) -> None:
+        """Log why the run was refused, when that is durable: often nobody waits for the result.
+
+        The event does not pass the tap, since the replay of an older recording would then differ.
+        """
+        context = self.run.context
+        kernel = context.cell.kernel
+        reason = readable(Secret.masked(f"{type(error).__name__}: {error}"))[:ERROR_LENGTH_MAX]
+        fields = stamps(kernel.hlc, kernel.current) | {"key": context.key, "error": reason}
+        context.effect(context.hold, kernel.world.log, "info", context.cell.name, "run_refused", fields)
+
+    def _warn_of_signals(self) -> None:
+        """Name the signals that no `receive` will take any more."""
+        if signals := self.run.attributes.get(SIGNALS):
+            names = sorted({wire.rpartition(".")[2] for _, wire in signals})
+            self.run.log("warning", "signals_not_received", count=len(signals), signals=names)
+
+    def note_ignored_start(self, message: Message[object]) -> None:
+        """Count and log a first message for a run that has ended or is cancelled, as by a schedule with a fixed key.
+
+        An asker gets the old result, so only a told message is a warning. The event does not pass the tap: whether it
+        is logged depends on other runs, which a replay lacks.
+        """
+        has_ended = self.run.header.status in ENDED
+        if not (has_ended or self.run.header.is_cancelled):
+            return
+        context = self.run.context
+        cell = context.cell
+        kernel = cell.kernel
+        cell.measured().count("starts_ignored", 1)
+        level = "info" if context.is_asked and type(message).answer not in (None, type(None)) else "warning"
+        quiet_until_ns: dict[tuple[str, str], int] = vars(kernel).setdefault("ignored_starts", {})
+        if kernel.now_ns < quiet_until_ns.get((cell.name, level), 0):
+            return
+        quiet_until_ns[cell.name, level] = kernel.now_ns + IGNORED_STARTS_NS
+        fields = {
+            "key": context.key,
+            "message": type(message).__name__,
+            "sender": sender_name(kernel.current),
+            "because": "the run of this key has ended, and is kept for its retention",
+            "fix": "give each run its own key, or send start_of(message, again=True)",
+        }
+        if not has_ended:
+            fields |= {
+                "because": "the run of this key is cancelled, and has not ended",
+                "fix": "start again after its end",
+            }
+        kernel.world.log(level, cell.name, "start_ignored", stamps(kernel.hlc, kernel.current) | fields)

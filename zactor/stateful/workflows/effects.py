@@ -17,7 +17,6 @@ from zactor.stateful.durable.step_jobs import StepJob
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.feeds.writing import before_attempt
 from zactor.stateful.limits.messages import StepDueByPermit
-from zactor.stateful.limits.queued_in_runs import queue_step, unqueue_step
 from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.execution import Execution
 from zactor.stateful.workflows.history import ASK, LOSSES, QUEUED, STEP, TELL
@@ -82,7 +81,7 @@ class RunEffects(msgspec.Struct):
         if self.permitted is not None and self.permitted.key == step.key:
             self.attempt(step, self.permitted.since_ns)
             return
-        if queue_step(run, step):
+        if run.queue_step(step):
             return
         name = step.command.name
         before = run.attributes.get(LOSSES, {}).get(step.key, 0)
@@ -147,7 +146,7 @@ class RunEffects(msgspec.Struct):
         runner = context.step_runner()
         for step in dict.fromkeys(steps):
             if (step.is_abandoned or step.is_cancelled) and not step.is_done:
-                unqueue_step(self.run, step.key)
+                self.run.unqueue_step(step.key)
                 if at_once or step.is_cancelled:
                     context.effect(runner.withdraw, step.key)
                 else:

@@ -224,36 +224,40 @@ class Execution:
     # --- turns
     def replay(self, rows: Iterable[bytes], *, is_end: bool = False) -> None:
         """Go through a history, or with `is_end` through the last row of an ended run. Raises `RunDiffers`."""
-        for row in rows:
-            turn = read_turn(row)
-            self._recorded = [each for each in turn.commands if each.sort != PATCH]
-            if turn.commands and turn.commands[-1].name.startswith(WRITER_MARK):
-                writer = turn.commands.pop()
-                if self.calls.purpose != "rewrite":
-                    self.calls.pythons.read(writer)
-            self._marks = [each.name for each in turn.commands if each.sort == PATCH]
-            for mark in self._marks:
-                if mark.startswith(PYTHON_MARK):
-                    self._python = mark
-                elif not self._patches.setdefault(mark, True):  # the mark also answers a call that comes later now
-                    differs = RunDiffers(f'got True from `patched("{mark}")`', "", "asks earlier, and gets False", "")
-                    differs.advice = "leave that call of `patched` in its place, and give the earlier one another name"
-                    raise differs
-            try:
-                self._take(turn)
-                self._compare(turn, is_end=is_end)
-            except ValueError as problem:
-                raise RunDiffers("stored a value", "", f"cannot read it: {problem}", "") from None
-            except RunDiffers as differs:
-                if self._python in ("", _THIS_PYTHON):
-                    differs.name_pythons(self.calls.pythons.others)
-                else:
-                    differs.name_pythons((self._python.removeprefix(PYTHON_MARK),), "may order tasks otherwise")
-                raise
-            if self.calls.purpose == "rewrite":
-                self.calls.pythons.add_mark(turn.commands)
-            self.size += len(row)
-            self.outputs.clear()
+        with events.muted():  # the live turns have logged all
+            for row in rows:
+                self._replay_row(row, is_end=is_end)
+
+    def _replay_row(self, row: bytes, *, is_end: bool) -> None:
+        turn = read_turn(row)
+        self._recorded = [each for each in turn.commands if each.sort != PATCH]
+        if turn.commands and turn.commands[-1].name.startswith(WRITER_MARK):
+            writer = turn.commands.pop()
+            if self.calls.purpose != "rewrite":
+                self.calls.pythons.read(writer)
+        self._marks = [each.name for each in turn.commands if each.sort == PATCH]
+        for mark in self._marks:
+            if mark.startswith(PYTHON_MARK):
+                self._python = mark
+            elif not self._patches.setdefault(mark, True):  # the mark also answers a call that comes later now
+                differs = RunDiffers(f'got True from `patched("{mark}")`', "", "asks earlier, and gets False", "")
+                differs.advice = "leave that call of `patched` in its place, and give the earlier one another name"
+                raise differs
+        try:
+            self._take(turn)
+            self._compare(turn, is_end=is_end)
+        except ValueError as problem:
+            raise RunDiffers("stored a value", "", f"cannot read it: {problem}", "") from None
+        except RunDiffers as differs:
+            if self._python in ("", _THIS_PYTHON):
+                differs.name_pythons(self.calls.pythons.others)
+            else:
+                differs.name_pythons((self._python.removeprefix(PYTHON_MARK),), "may order tasks otherwise")
+            raise
+        if self.calls.purpose == "rewrite":
+            self.calls.pythons.add_mark(turn.commands)
+        self.size += len(row)
+        self.outputs.clear()
 
     def turn(self, turn: RunTurn) -> None:
         """Do a live turn, and fill in the row. Raises the failures that no code can catch, such as a limit."""

@@ -19,7 +19,17 @@ from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.workflows.arrivals import AnswerArrival, StepArrival
 from zactor.stateful.workflows.callers import probe, result_of
 from zactor.stateful.workflows.driver import RunDriver
-from zactor.stateful.workflows.history import UNSTARTED
+from zactor.stateful.workflows.execution import RunDiffers
+from zactor.stateful.workflows.history import (
+    HEADER,
+    HISTORY,
+    PARKED,
+    RUNNING,
+    UNSTARTED,
+    read_header,
+    shorten_functions,
+    stored,
+)
 from zactor.stateful.workflows.messages import (
     CancelFoundRun,
     CancelRun,
@@ -36,9 +46,8 @@ from zactor.stateful.workflows.messages import (
     StartRunAgain,
     StartScheduledRun,
 )
-from zactor.stateful.workflows.rewriting import rewrite_run
-from zactor.stateful.workflows.run_events import note_ignored_start
-from zactor.stateful.workflows.run_state import RunState
+from zactor.stateful.workflows.run_state import RunState, new_execution
+from zactor.stateful.workflows.run_values import RunValues
 
 
 def take_message(entity: Any, message: Message[object]) -> Any:
@@ -50,7 +59,7 @@ def take_message(entity: Any, message: Message[object]) -> Any:
     ask = entity._cell.kernel.current.ask
     has_waited = ask is not None and (WAITING, 0) in chain_of(ask)  # it has started a run, which may be erased by now
     if not has_waited and not driver.start(message):
-        note_ignored_start(driver.run, message)
+        driver.note_ignored_start(message)
     is_awaited = kind.answer not in (None, type(None)) and entity._cell.durable.transaction().is_asked
     return result_of(driver.run, kind) if is_awaited else None
 
@@ -63,7 +72,7 @@ def _start(entity: Actor, message: StartRun | StartRunAgain) -> RunStatus:
         raise Refused(str(problem)) from None
     is_new = driver.start(first, again=isinstance(message, StartRunAgain))
     if not is_new and not driver.run.context.is_asked:  # else the answer says so
-        note_ignored_start(driver.run, first)
+        driver.note_ignored_start(first)
     return dataclasses.replace(driver.run.status(), is_new=is_new)
 
 
@@ -73,7 +82,7 @@ def _start_scheduled(entity: Any, message: StartScheduledRun) -> None:
     if type(first) not in entity._first:  # a refusal would only be logged, and a failure parks the start
         raise TypeError(f"a run of {type(entity).__name__} does not begin with {type(first).__name__} any more")
     if not driver.start(first, seed=message.seed):
-        note_ignored_start(driver.run, first)
+        driver.note_ignored_start(first)
 
 
 def _retry(entity: Actor, _message: RetryRun | RetryFoundRun) -> RunStatus:
@@ -95,6 +104,43 @@ def _for_found_run(entity: Actor, message: CancelFoundRun | RetryFoundRun) -> Ru
     return _cancel(entity, message) if isinstance(message, CancelFoundRun) else _retry(entity, message)
 
 
+def _rewrite(entity: Any, message: RewriteRun) -> bool:
+    """Write a run again with the names that the code has now, for `zactor state upgrade`. No step is made.
+
+    Return whether anything was written. Raises `Refused` if the code does not fit the run.
+    """
+    context = entity._cell.durable.transaction()
+    state = vars(entity)
+    if HEADER not in state:
+        return False
+    header = read_header(state[HEADER])
+    values = RunValues(context, state, header.status)
+    try:
+        values.check()
+        if message.only_values or header.status not in (RUNNING, PARKED):
+            return values.has_changed
+        return _rewrite_commands(entity, context.name, header.nonce) or values.has_changed
+    except RunDiffers as differs:
+        raise Refused(f"the run {context.name} {differs}") from None
+
+
+def _rewrite_commands(entity: Actor, address: str, nonce: str) -> bool:
+    history = vars(entity)[HISTORY]
+    execution = new_execution(entity, address, nonce)
+    execution.calls.purpose = "rewrite"
+    try:
+        execution.replay(history.values())
+    finally:
+        execution.close()
+    has_changed = False
+    for index, turn in enumerate(execution.calls.rewritten):
+        shorten_functions(turn.commands)
+        if (row := stored(turn)) != history[index]:
+            history[index] = row
+            has_changed = True
+    return has_changed
+
+
 def _step_ended(entity: Actor, message: StepEnded) -> None:
     RunDriver(entity, own_context(entity)).take_result(StepArrival(message), message.key, message.attempt)
 
@@ -114,7 +160,7 @@ HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {
     EraseRun: lambda entity, _message: RunDriver(entity).erase(),
     GetStatus: lambda entity, _message: RunState(entity).status(),
     GetResult: lambda entity, _message: result_of(RunState(entity)),
-    RewriteRun: rewrite_run,
+    RewriteRun: _rewrite,
     StepEnded: _step_ended,
     StepsInterrupted: lambda entity, message: RunDriver(entity, own_context(entity)).excuse(message.attempts),
     StepDueByPermit: lambda entity, message: RunDriver(entity, own_context(entity)).take_permit(message),

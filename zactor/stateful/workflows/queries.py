@@ -18,7 +18,6 @@ import msgspec
 
 from zactor.actor import Actor, Handler
 from zactor.errors import Cancelled, Refused
-from zactor.kernel import events
 from zactor.stateful.durable.entries import RUN_SHAPES
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.workflows.checking import other_arguments
@@ -121,9 +120,8 @@ def _begin(entity: Actor, context: Entity) -> RunHeader:
 
 def _replay(execution: Execution, rows: list[bytes], last_rows: list[bytes]) -> Execution:
     try:
-        with events.muted():
-            execution.replay(rows)
-            execution.replay(last_rows, is_end=True)
+        execution.replay(rows)
+        execution.replay(last_rows, is_end=True)
     except BaseException:
         execution.close()
         raise

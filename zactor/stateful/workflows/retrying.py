@@ -21,9 +21,8 @@ import msgspec
 from zactor.errors import ActorFailed, Refused, Unhandled
 from zactor.kernel import events
 from zactor.stateful.durable.stored_errors import error_from, error_text
-from zactor.stateful.workflows.arrivals import AnswerArrival, AskAgainArrival, RunArrival, StepArrival
+from zactor.stateful.workflows.arrivals import AnswerArrival, AskAgainArrival, Backlog, RunArrival, StepArrival
 from zactor.stateful.workflows.awaiting import CommandPromise
-from zactor.stateful.workflows.backlog import Backlog
 from zactor.stateful.workflows.ending import leaves_of
 from zactor.stateful.workflows.execution import Execution, RunDiffers
 from zactor.stateful.workflows.history import (
@@ -41,7 +40,7 @@ from zactor.stateful.workflows.history import (
 from zactor.values.secret import BLANK, Secret
 
 ERROR_LENGTH_MAX = 300
-"""Characters of the error in the row of a failed attempt. `failing.py` keeps the whole of the last one."""
+"""Characters of the error in the row of a failed attempt. `FAILING` keeps the whole of the last one."""
 
 _UNDONE = (ActorFailed.wire, Unhandled.wire)
 """The failures of an ask whose handler has had no effect."""
@@ -89,9 +88,7 @@ def place_of_failure(execution: Execution, turn: RunTurn, error: BaseException) 
 
 
 def _text_of(error: BaseException) -> str:
-    first = error
-    while isinstance(first, BaseExceptionGroup):  # its own text only counts its members
-        first = first.exceptions[0]
+    first = leaves_of(error)[0]  # the text of a group only counts its members
     try:
         text = f"{type(error).__name__}: {error}"
     except Exception:  # its `__str__` is people's code
@@ -133,8 +130,7 @@ def take_back_error(execution: Execution, error: BaseException, rows: list[bytes
             rows[index] = _as_failed_attempt(execution, rows[index])
     trial.calls.purpose = "check"
     try:
-        with events.muted():
-            trial.replay(rows)
+        trial.replay(rows)
     except RunDiffers:
         return
     if not trial.calls.changed_arguments:

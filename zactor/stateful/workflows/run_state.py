@@ -7,20 +7,26 @@ truth, and the execution is a cache. Whoever doubts the execution calls `unload`
 from __future__ import annotations
 
 import hashlib
+import heapq
 import traceback
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.clocks.hlc import WALL_MASK
-from zactor.kernel import events
 from zactor.kernel.caller import report_unasked_failure
+from zactor.kernel.tracing import place_of, report_failure, start_span, wants_failures
 from zactor.stateful.durable.context import NoRoom
 from zactor.stateful.durable.entries import FEED, RUN_TRACE
 from zactor.stateful.durable.stored_errors import CUT, TEXT_LENGTH_MAX, error_text
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.feeds.writing import begin_anew
-from zactor.stateful.former_rules import replays_rules_of_0_4
-from zactor.stateful.limits.queued_in_runs import awaited_limit, unqueue_all
+from zactor.stateful.former_rules import replays_rules_of_0_3, replays_rules_of_0_4
+from zactor.stateful.limits.process import linked_limits
+from zactor.stateful.workflows.arrivals import RunArrival, StepArrival
+from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.capacity import SentAmounts
 from zactor.stateful.workflows.execution import Execution, RunDiffers
 from zactor.stateful.workflows.history import (
@@ -31,7 +37,9 @@ from zactor.stateful.workflows.history import (
     HISTORY,
     LOSSES,
     PARKED,
+    QUEUED,
     REFUSED,
+    RETRYING,
     RUNNING,
     SIGNALS,
     UNSTARTED,
@@ -41,13 +49,15 @@ from zactor.stateful.workflows.history import (
     last_turn,
     read_failing,
     read_header,
+    read_turn,
     set_result_type,
+    stored,
 )
 from zactor.stateful.workflows.messages import ResumeRun, RunAlarm, RunStatus
-from zactor.stateful.workflows.run_traces import RunTrace, enter_trace, read_trace, report_parking
+from zactor.stateful.workflows.retrying import whole_error, without_secrets
 from zactor.stateful.workflows.run_values import RunValues
-from zactor.storage.disk import Disk
 from zactor.table import Table
+from zactor.tracing.w3c import FLAGS_AT, is_sampled
 from zactor.values.copying import copied
 from zactor.values.secret import Secret
 from zactor.values.text import readable
@@ -65,6 +75,29 @@ WHOLE_LENGTH_MAX = TEXT_LENGTH_MAX + ERROR_LENGTH_MAX
 """Characters of an error in a header: the stored text of an exception, with its class and advice."""
 
 _NOT_FAILING = FailingStep()
+
+WHOLE_ERRORS_SIZE_MAX = 1 << 20
+"""Bytes of a history beyond which all further rows have only the beginning of an error."""
+
+
+class RunTrace(msgspec.Struct, array_like=True, gc=False):
+    """The context for all that a run does. With `start_ns`, that is the context of the run's own span.
+
+    A run is woken by timers, results and signals of other traces, and stays in one trace. So the run stores its context
+    when it starts, and each transaction goes on in that context. The context is an entry of its own, and no attribute:
+    a replay compares the attributes, and has no traces.
+
+    The span of a run is reserved at the start, and exported after the commit of the end, by whichever process leads
+    then. `continue_as_new` ends the span, and begins a trace that has a link to it.
+    """
+
+    context: bytes
+    start_ns: int = 0
+    parent: bytes | None = None
+    link: bytes | None = None
+
+
+_read_trace = msgspec.msgpack.Decoder(RunTrace).decode
 
 
 class RunState:
@@ -91,7 +124,7 @@ class RunState:
         self.values = RunValues(self.context, self.attributes, self.header.status)
         self.now_ns: int = max(entity._cell.kernel.hlc, self.header.signals) & WALL_MASK  # it never goes back
         traced = self.context.entries.values.get(RUN_TRACE)
-        self.trace: RunTrace | None = None if traced is None else read_trace(traced)
+        self.trace: RunTrace | None = None if traced is None else _read_trace(traced)
         self.execution: Execution | None = None
         self.failure: BaseException | None = None  # the error that has parked the run in this transaction
         self.sent: SentAmounts | None = None
@@ -100,7 +133,7 @@ class RunState:
         """Return the execution in memory, or replay the history. None: the run differs, and is parked."""
         cell = self.context.cell
         if self.trace is not None or cell.kernel.current.trace is not None or cell.spans is not None:
-            enter_trace(self)
+            self._enter_trace()
         execution: Execution | None = self.context.memory
         if execution is None or execution.is_for_queries:
             self.unload()
@@ -111,8 +144,7 @@ class RunState:
                 execution.calls.key_format = self.context.key_format()
             try:
                 self.values.check()
-                with events.muted():
-                    execution.replay(self.attributes[HISTORY].values())
+                execution.replay(self.attributes[HISTORY].values())
             except RunDiffers as differs:
                 self.park_for(differs)
                 return None
@@ -160,16 +192,16 @@ class RunState:
         whole = readable(Secret.masked(because))
         short = whole[:ERROR_LENGTH_MAX]
         header.error = whole if len(whole) <= WHOLE_LENGTH_MAX else whole[:WHOLE_LENGTH_MAX] + CUT
-        if replays_rules_of_0_4(Disk(self.context.cell)):
+        if replays_rules_of_0_4(self.context.cell):
             header.error = short
         header.place = place
         self.set_alarm(0)
-        unqueue_all(self)
+        self.unqueue_all()
         self.attributes.pop(LOSSES, None)
         is_own = not isinstance(error, RunDiffers)
         more = {"exc_info": error} if is_own and error is not None else {}
         self.log("error", "run_parked", error=short, place=place, **more)
-        report_parking(self, error, step_key)
+        self._report_parking(error, step_key)
         self.context.park(ResumeRun(), f"{place}: {short}" if place and is_own else short)
         self.context.effect(self.context.wake_askers)
         self.context.cell.measured().count(f"runs_{PARKED}", 1)
@@ -211,7 +243,7 @@ class RunState:
         """Answer `GetStatus`."""
         self.check_started()
         last = last_turn(self.attributes[HISTORY])
-        return status_of(self.header, last, awaited_limit(self), self.attributes.get(FAILING))
+        return status_of(self.header, last, self._awaited_limit(), self.attributes.get(FAILING))
 
     def check_started(self) -> None:
         """Raise `NoSuchEntity` if the key has no run."""
@@ -229,6 +261,206 @@ class RunState:
         """Log an event of the run."""
         cell = self.context.cell
         cell.kernel.log(level, cell, event, fields)
+
+    # --- the attribute `FAILING`: the step that has failed most often, and is tried again
+
+    def keeps_whole_error(self, execution: Execution) -> bool:
+        """Return whether the row of a failed attempt is to have the whole error.
+
+        Filters need the whole error, but a history has no room for 10,000 long errors. So the rows have only the
+        beginnings, and `FAILING` has the whole. Beside other steps a row has the whole, too: the attribute may come
+        back to that step.
+        """
+        has_room = len(execution.keyed) > 1 and execution.size < WHOLE_ERRORS_SIZE_MAX
+        return has_room and not replays_rules_of_0_4(self.context.cell)
+
+    def note_failing(self, execution: Execution, turn: RunTurn, arrival: RunArrival | None) -> None:
+        """Update `FAILING` after the stored turn of an `arrival`: a failed attempt, or a turn that follows on one.
+
+        The status of a run is read without a replay. The history has each failed attempt, but does not say whether the
+        code still wants that step. So each turn that can change the answer writes it down.
+        """
+        if replays_rules_of_0_3(self.context.cell):
+            return
+        shown = execution.keyed.get(read_failing(self.attributes[FAILING]).key) if FAILING in self.attributes else None
+        if shown is not None and not _is_retried(shown):
+            shown = None
+        failed = execution.open[turn.number] if turn.event == RETRYING else None
+        if failed is not None and _is_retried(failed) and (shown is None or failed.attempt >= shown.attempt):
+            assert isinstance(arrival, StepArrival), "only the end of an attempt makes such a turn"
+            self._show_failing(failed, turn, b"" if replays_rules_of_0_4(self.context.cell) else arrival.message.body)
+        elif shown is None:
+            self.attributes.pop(FAILING, None)
+            if others := list(filter(_is_retried, execution.keyed.values())):
+                step = max(others, key=lambda each: (each.attempt, each.number))
+                failure = next(turn for _, turn in self._failed_attempts() if turn.number == step.number)
+                self._show_failing(step, failure)
+
+    def shorten_pauses(self, execution: Execution) -> bool:
+        """End the pauses of all steps now, also in their rows, and so after a crash. Return whether there was any."""
+        paused = {
+            each.number: each for each in execution.keyed.values() if _is_retried(each) and each.due_ns > self.now_ns
+        }
+        if not paused:
+            return False
+        for index, turn in self._failed_attempts():
+            if (step := paused.pop(turn.number, None)) is not None:
+                turn.pause_ns = self.now_ns - turn.at_ns
+                self.attributes[HISTORY][index] = stored(turn)
+                step.due_ns = self.now_ns
+                heapq.heappush(execution.times, (step.due_ns, step.number))
+            if not paused:
+                break
+        shown = read_failing(self.attributes[FAILING])
+        shown.next_ns = min(shown.next_ns, self.now_ns)
+        self.attributes[FAILING] = stored(shown)
+        return True
+
+    def _failed_attempts(self) -> Iterator[tuple[int, RunTurn]]:
+        """Yield the turns of failed attempts with their indexes, the newest first."""
+        history = self.attributes[HISTORY]
+        turns = ((index, read_turn(history[index])) for index in reversed(range(len(history))))
+        return ((index, turn) for index, turn in turns if turn.event == RETRYING)
+
+    def _show_failing(self, step: CommandPromise, failure: RunTurn, whole: bytes = b"") -> None:
+        # An earlier version may have written the row, with secrets.
+        error = whole_error(step.execution, whole) if whole else without_secrets(step.execution, failure.body.decode())
+        next_ns = failure.at_ns + max(0, failure.pause_ns)
+        self.attributes[FAILING] = stored(FailingStep(step.key, step.attempt, error, next_ns))
+
+    # --- steps that are queued at a limit: see `limits/gate.py`
+
+    def queue_step(self, step: CommandPromise) -> bool:
+        """Queue a step whose attempt has waited for a while. Return whether the step is queued now.
+
+        A queued step has a separate timer, which the permit fires. The watchdog leaves such a step alone. Invariant: a
+        step is a row of the table `QUEUED` just as long as that timer exists, so a step without a timer always has the
+        watchdog.
+        """
+        if step.key in self.attributes.get(QUEUED, ()):
+            return True
+        if step.details.limit is None:
+            return False
+        context = self.context
+        runner = context.step_runner()
+        message = runner.message_to_queue(context.name, step.command.name, step.key, step.details.limit)
+        if message is None:
+            return False
+        self.table(QUEUED)[step.key] = f"{context.timers.after_permit(message)} {message.limit}"
+        context.effect(runner.drop_queued, step.key)
+        return True
+
+    def unqueue_step(self, key: str) -> None:
+        """End the timer of a step, if the step is queued."""
+        queued = self.attributes.get(QUEUED)
+        if queued is not None and key in queued:
+            timer, _, _ = queued.pop(key).partition(" ")
+            self.context.timers.cancel(int(timer))
+            if not queued:
+                del self.attributes[QUEUED]
+
+    def unqueue_all(self) -> None:
+        """Take the steps of a run out of the limits' lines, since the run is parked or the history ends."""
+        for key in list(self.attributes.get(QUEUED, ())):
+            self.unqueue_step(key)
+
+    def _awaited_limit(self) -> str:
+        """Return the node of a limit for which a step of a run waits, or ""."""
+        if QUEUED in self.attributes:
+            return limit_in(next(iter(self.attributes[QUEUED].values())))
+        cell = self.context.cell
+        limits = ["", *linked_limits(cell).values()]
+        if limits == [""]:
+            return ""
+        limit = self.context.step_runner().gate.awaited_limit(self.context.name)
+        index = limits.index(limit) if limit in limits else 0
+        if cell.kernel.tap is not None:  # a replay has no attempts
+            index = cell.kernel.tap.reading(cell, index)
+        return limits[index]
+
+    # --- the trace
+
+    def begin_trace(self, parent: bytes | None, link: bytes | None = None) -> None:
+        """Give a new history its trace: below `parent`, or else a new trace if the process makes spans."""
+        spans = self.context.cell.spans
+        trace = None if parent is None else RunTrace(parent)
+        if spans is not None and not spans.skips(parent):
+            ids = hashlib.blake2b(self.header.nonce.encode(), digest_size=FLAGS_AT).digest()
+            own = spans.reserve(self._span_name(), parent, ids)
+            trace = None if own is None else RunTrace(own, self.now_ns, parent, link)
+        self._store_trace(trace)
+
+    def _enter_trace(self) -> None:
+        """Let the rest of the transaction belong to the run's trace, and not to that of the current message."""
+        if self.trace is None and self.context.cell.spans is not None:
+            self.begin_trace(None)  # the run is older than the spans
+        self.context.go_on_in_trace(None if self.trace is None else self.trace.context)
+
+    def end_trace(self, outcome: str) -> bytes | None:
+        """Have the span of a history exported after the commit. Return its context."""
+        trace = self.trace
+        if trace is None:
+            return None
+        context = self.context
+        spans = context.cell.spans
+        if spans is not None and trace.start_ns and is_sampled(trace.context):
+            attributes = place_of(context.cell, context.key) | {"zactor.workflow": type(self.entity).__name__}
+            attributes["zactor.run.outcome"] = outcome
+            links = () if trace.link is None else (trace.link,)
+            name = self._span_name()
+
+            def export() -> None:
+                spans.resume(name, trace.context, trace.parent, attributes, trace.start_ns, links).end()
+
+            context.effect(context.hold, export)
+        self._store_trace(None)
+        return trace.context
+
+    def export_ended_spans(self, execution: Execution) -> None:
+        """Have the spans exported after the commit that the user's code has ended in the turn that was just stored."""
+        assert execution.spans is not None, "the caller has seen them"
+        for end in execution.spans.ends:
+            self.context.effect(self.context.hold, end)
+        execution.spans.ends = []
+
+    def trace_signal(self, message: object) -> None:
+        """Give the sender of a signal a span in its own trace, with a link to the run."""
+        cell = self.context.cell
+        mail = cell.kernel.current
+        spans = cell.spans
+        if spans is not None and not spans.skips(mail.trace):
+            links = () if self.trace is None else (self.trace.context,)
+            start_span(spans, cell, message, mail.id, mail.trace, links).end()
+
+    def _report_parking(self, error: BaseException | None, step_key: str) -> None:
+        """Have a parked run reported after the commit. If a step has just parked it, one record stands for both."""
+        context = self.context
+        if not wants_failures(context.cell):
+            return
+        fields = {"key": context.key, "message_type": type(self.entity).__name__, "place": self.header.place}
+        if (job := context.step_runner().job_of(step_key)) is not None and job.is_failure_wanted:
+            job.is_failure_wanted = False
+            error = job.error  # it has the frames of the step, which the stored error lacks
+            fields |= {"step": job.name, "attempt": job.attempt}
+        node, _, _ = context.name.partition(":")
+        what = f"a run of {node} is parked" if error is not None else f"a run of {node} is parked: {self.header.error}"
+        trace = context.cell.kernel.current.trace
+        context.effect(context.hold, report_failure, context.cell, "run_parked", what, error, fields, trace)
+
+    def _span_name(self) -> str:
+        return f"run {type(self.entity).__name__}"
+
+    def _store_trace(self, trace: RunTrace | None) -> None:
+        if trace != self.trace:
+            self.trace = trace
+            self.context.effect(_put_trace, self.context, trace)
+
+
+def _put_trace(context: Any, trace: RunTrace | None) -> None:
+    if trace is not None:
+        context.entries.put(RUN_TRACE, stored(trace))
+    elif RUN_TRACE in context.entries.values:
+        context.entries.drop(RUN_TRACE)
 
 
 def _digest(text: str) -> str:
@@ -277,3 +509,13 @@ def status_of(header: RunHeader, last: RunTurn | None, limit: str = "", failing:
         next_attempt_ns=step.next_ns,
         is_cancelled=header.is_cancelled,
     )
+
+
+def limit_in(row: str) -> str:
+    """Return the node of the limit in a row of `QUEUED`."""
+    _, _, limit = row.partition(" ")
+    return limit
+
+
+def _is_retried(step: CommandPromise) -> bool:
+    return step.attempt > 1 and not (step.is_abandoned or step.is_cancelled)

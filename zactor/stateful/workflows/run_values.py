@@ -20,7 +20,16 @@ import msgspec
 from zactor.moved.main_names import MAIN
 from zactor.stateful.durable.entries import RUN_SHAPES, with_shapes
 from zactor.stateful.durable.error_changes import classes_of_error, classes_of_failure, migrated_error, migrated_wire
-from zactor.stateful.workflows.arrivals import AnswerArrival, BeginArrival, RunArrival, StepArrival, read_arrival
+from zactor.stateful.workflows.arrivals import (
+    AnswerArrival,
+    BeginArrival,
+    RunArrival,
+    StepArrival,
+    give_stored_form,
+    read_arrival,
+    set_stored_answer,
+    stored_answer,
+)
 from zactor.stateful.workflows.calls import origin_of
 from zactor.stateful.workflows.execution import UnreadableRun
 from zactor.stateful.workflows.history import (
@@ -39,7 +48,6 @@ from zactor.stateful.workflows.history import (
     read_turn,
     stored,
 )
-from zactor.stateful.workflows.waiting_answers import give_stored_form, set_stored_answer, stored_answer
 from zactor.values.changes import Migration, are_current, classes_named_in, decode_shapes
 from zactor.values.stored import TAG, Unkeepable, dumps, has_objects, loads, names_of_classes
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import Log, ProcessWorld, Simulation
-from zactor.stateful.workflows.run_events import TURN_COMMITTED
+from zactor.stateful.workflows.driver import TURN_COMMITTED
 from zactor.supervision import Restarts
 from zactor.testing.stateful_nodes import RUN_CRASHES
 from zactor.topology.trials import Fault

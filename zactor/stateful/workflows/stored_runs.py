@@ -15,7 +15,6 @@ import msgspec
 from zactor.stateful.durable.entries import ATTRIBUTES, RUN_SHAPES, Entries
 from zactor.stateful.durable.stored_errors import error_text
 from zactor.stateful.entities import rows
-from zactor.stateful.limits.queued_in_runs import limit_in
 from zactor.stateful.workflows.history import (
     ARRIVALS,
     CANCELLED,
@@ -43,7 +42,7 @@ from zactor.stateful.workflows.history import (
     spell_out_functions,
 )
 from zactor.stateful.workflows.messages import RunStatus
-from zactor.stateful.workflows.run_state import status_of
+from zactor.stateful.workflows.run_state import limit_in, status_of
 from zactor.units import format_duration
 from zactor.values.codec import decode_any
 from zactor.values.stored import loads

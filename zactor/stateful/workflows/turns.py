@@ -1,23 +1,48 @@
-"""Makes the turn for each event of a run, and the row of a turn that is done. Pure."""
+"""Makes the turn for each event of a run, and the row of a turn that is done. Pure.
+
+The messages of a turn are checked before the turn is stored, so that sending cannot fail the transaction.
+"""
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from zactor.errors import AskTimeout, Cancelled, Failure, Refused, TooLarge, Unhandled
-from zactor.stateful.durable.durable_asks import AskAnswered, answer_of
+from zactor.kernel.topics.publishing import check_topic
+from zactor.message import Message, Ref
+from zactor.stateful.durable.durable_asks import AskAnswered, WrappedValue, answer_of, wrapped
 from zactor.stateful.durable.outcomes import stored_value
 from zactor.stateful.durable.retries import pause_after
 from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.durable.stored_errors import stored_error
 from zactor.stateful.workflows.awaiting import CommandPromise
-from zactor.stateful.workflows.capacity import RESERVE_SIZE, RESULTS_SIZE_MAX, results_full, row_full
+from zactor.stateful.workflows.capacity import (
+    ASK_OVERHEAD,
+    RESERVE_SIZE,
+    RESULTS_SIZE_MAX,
+    SentAmounts,
+    outbox_full,
+    results_full,
+    row_full,
+)
 from zactor.stateful.workflows.ending import ContinueAsNew
 from zactor.stateful.workflows.execution import Execution
-from zactor.stateful.workflows.history import ASK, RAISED, RETURNED, SIZE_MAX, SLEEP, STEP, RunTurn, stored
+from zactor.stateful.workflows.history import (
+    ASK,
+    PUBLISH,
+    RAISED,
+    RETURNED,
+    SIZE_MAX,
+    SLEEP,
+    STEP,
+    TELL,
+    RunTurn,
+    stored,
+)
 from zactor.stateful.workflows.messages import StepCancelled
 from zactor.stateful.workflows.retrying import failed_attempt
 from zactor.table import ROW_SIZE_MAX
+from zactor.topics import Topic
 
 _NONE = stored_value(None, "")
 
@@ -99,3 +124,50 @@ def row_of(execution: Execution, turn: RunTurn) -> bytes:
     if execution.size + len(row) > size_max and not (execution.main and execution.main.is_done):
         raise results_full(execution.address)
     return row
+
+
+class ToldMessage(NamedTuple):
+    """The details of a `tell` or a `publish`."""
+
+    target: Ref[Any] | Topic[Any]
+    message: Message[Any]
+
+
+class HandlerFull(Exception):
+    """Earlier turns of the transaction have filled an outbox. The next transaction repeats the turn."""
+
+
+def encoded_outputs(execution: Execution) -> dict[int, WrappedValue]:
+    """Return the encoded messages by command number. Raises the error of a message that cannot be sent."""
+    encoded = {}
+    for promise in execution.outputs:
+        command = promise.command
+        if command.sort != STEP:
+            try:
+                encoded[promise.number] = wrapped(promise.details if command.sort == ASK else promise.details.message)
+                if command.sort == PUBLISH:
+                    check_topic(type(execution.workflow), command.target, type(promise.details.message))
+            except (TypeError, Failure) as problem:
+                execution.loop.failure_place = command.place
+                raise type(problem)(f"{command.place}: {problem}") from None
+    return encoded
+
+
+def count_outputs(execution: Execution, encoded: dict[int, WrappedValue], sent: SentAmounts | None) -> SentAmounts:
+    """Return the amounts that a transaction has sent with this turn. Raises `TurnFull` and `HandlerFull`."""
+    alone = SentAmounts()
+    together = SentAmounts(sent)
+    has_room = True
+    for promise in execution.outputs:
+        command = promise.command
+        if command.sort == ASK or (command.sort == TELL and not promise.details.target.drop):
+            value = encoded[promise.number]
+            size = len(value.body) + (len(value.layout) + ASK_OVERHEAD if command.sort == ASK else 0)
+            if not together.add(command.target, size):
+                has_room = False
+            if not alone.add(command.target, size):
+                execution.loop.failure_place = command.place
+                raise outbox_full(command.target)
+    if not has_room:
+        raise HandlerFull
+    return together

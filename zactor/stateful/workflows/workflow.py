@@ -37,12 +37,12 @@ from zactor.stateful.workflows.ending import ContinueAsNew
 from zactor.stateful.workflows.execution import Execution
 from zactor.stateful.workflows.history import ASK, NO_TIME, PUBLISH, RECEIVE, SLEEP, STEP, TELL, RunCommand
 from zactor.stateful.workflows.messages import RunEnded
-from zactor.stateful.workflows.outputs import ToldMessage
 from zactor.stateful.workflows.queries import query_handler
 from zactor.stateful.workflows.recorded_state import state_without_places
 from zactor.stateful.workflows.retention import has_late_alarm
 from zactor.stateful.workflows.schedules import ShardSchedules, check_schedules
 from zactor.stateful.workflows.stored_runs import next_move
+from zactor.stateful.workflows.turns import ToldMessage
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan
 from zactor.values.hints import signature_of, type_hints, written_annotations
@@ -199,13 +199,6 @@ class Workflow(Actor):
                 _check_query(cls, handler, is_taken=kind in functions)
                 declared_handlers[kind] = query_handler(handler)
         return declared_handlers
-
-    @classmethod
-    def _break_in_run(cls, debugger: Any) -> None:
-        """Have `replay --pdb` stop where a run goes on. The replay of entities is below this package."""
-        from zactor.stateful.workflows.debugging import break_where_run_goes_on  # only now: it loads pdb
-
-        break_where_run_goes_on(debugger, cls.__module__)
 
     # --- what a run awaits
     @overload

@@ -1,4 +1,4 @@
-"""Splits arriving bundles into single calls or answers, and joins the answers of a commit into bundles.
+"""Decides which calls travel in a bundle, splits arriving bundles, and joins the answers of a commit into bundles.
 
 A letter for each call to an entity costs more than most handlers. But a bundle that ran as one message would share its
 deadline, error and cause among all calls. So a bundle exists only on the wire: each call becomes a separate ask in the
@@ -6,6 +6,10 @@ mailbox, and each answer ends one attempt.
 
 Invariant: a bundle means exactly the letters that `wire.unbundled` returns for the bundle. The loops here are shortcuts
 for the usual case, and hand any other call or answer to the mailroom as such a letter.
+
+Calls go alone to a shard in this process, where nothing is encoded, and to a process of an older version. A message
+also goes alone if it is large, cannot be encoded, or is the first of its class on a link and so brings its layout. Such
+a call goes as an ordinary ask, with the usual checks and errors.
 """
 
 from __future__ import annotations
@@ -17,8 +21,9 @@ from msgspec import Raw
 
 from zactor.kernel.asking.routing import TakeLetter
 from zactor.kernel.cell import Cell, Effect, Mail, RemoteAsk
-from zactor.kernel.connections.link import OPEN, PeerLink
+from zactor.kernel.connections.link import OPEN, WELCOMED, PeerLink
 from zactor.kernel.delivery.backlogs import CONTROL_FRAMES_MIN
+from zactor.kernel.formats.layouts import signed_and_packer
 from zactor.kernel.formats.wire import (
     BUNDLE_BYTES,
     BUNDLED_BODY_BYTES,
@@ -30,9 +35,10 @@ from zactor.kernel.formats.wire import (
     chain_of_call,
     letter_of_answer,
     letter_of_call,
+    unwrap,
 )
 from zactor.kernel.versions import read_answer
-from zactor.message import Message, Opaque, encode
+from zactor.message import Message, Opaque, Ref, encode
 from zactor.values.codec import SCALARS
 
 if TYPE_CHECKING:
@@ -40,6 +46,41 @@ if TYPE_CHECKING:
 
 CALL_BYTES = 64
 """Bytes that a call counts for in a mailbox, besides its body."""
+
+
+def bundling_link(kernel: Kernel, leader: Ref[Any]) -> PeerLink | None:
+    """Return the link to a leader, if the link takes a bundle now."""
+    link: PeerLink | None = leader.peer
+    if link is None or leader.cell is not None or link.protocol < BUNDLES_PROTOCOL:
+        return None
+    if link.ours != OPEN or link.theirs != WELCOMED or leader.name in link.paused:
+        return None
+    if link.has_moved and link is not kernel.peers.link_to(leader.name):
+        return None
+    lane = link.mail
+    is_full = lane.waiters or (lane.frames and lane.full())
+    return None if is_full else link
+
+
+def encoded_call(message: Message[object], known_kinds: set[str]) -> tuple[str, Raw] | None:
+    """Return the kind and the body of a message for a bundle, or None if the message has to go alone."""
+    try:
+        if message.__class__ is Opaque:
+            kind, body, blobs = unwrap(message)
+            if message.layout is not None:
+                kind += message.layout.mark
+            if blobs or kind not in known_kinds:
+                return None
+        elif (kind := message.signed) in known_kinds:
+            body = Raw(encode(message))
+        else:
+            kind, pack = signed_and_packer(message.__class__)
+            if pack is None or kind not in known_kinds:
+                return None
+            body = Raw(encode(pack(message)))
+    except Exception:  # the ordinary ask raises it again, with the name of the field
+        return None
+    return (kind, body) if len(body) <= BUNDLED_BODY_BYTES else None
 
 
 def take_calls(

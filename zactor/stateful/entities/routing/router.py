@@ -5,7 +5,7 @@ by itself, a message could take effect twice, or overtake an earlier message. So
 message until the outcome is known. Messages of durable actors are the exception: their senders number and repeat them.
 
 Nothing is sent within a turn. At the end of the pass each shard gets its new calls as one *bundle*, so a single call
-waits for no other. Read `take`, then `node_routes.py` for the leaders, and `shard_route.py` for the order.
+waits for no other. Read `take`, then `node_routes.py` for the leaders and the order.
 """
 
 from __future__ import annotations
@@ -35,8 +35,7 @@ from zactor.kernel.formats.wire import AGAIN, TOLD, Chain, IsDurable, Letter
 from zactor.message import BUILT_IN, Opaque, Ref, is_idempotent, is_stream
 from zactor.stateful.entities.routing.bundles import take_answers, take_calls
 from zactor.stateful.entities.routing.leader_watch import LeaderWatch, begin_watch
-from zactor.stateful.entities.routing.node_routes import NodeRoutes
-from zactor.stateful.entities.routing.routed import RoutedMessage
+from zactor.stateful.entities.routing.node_routes import NodeRoutes, RoutedMessage
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

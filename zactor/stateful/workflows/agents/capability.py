@@ -6,15 +6,20 @@ The agent's own loop is code of the run, and is replayed. `steps.py` has all tha
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime
+import functools
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any, NoReturn
 
 try:
     import pydantic_ai as ai
+    from pydantic import ConfigDict, TypeAdapter
     from pydantic_ai.agent import EventStreamHandler
     from pydantic_ai.durable_exec import (
+        JSON_CODEC,
         BaseDurabilityCapability,
+        CallToolResult,
         DurabilityEngineSpec,
         conversation_id_from_run_id,
         replay_scope,
@@ -26,16 +31,38 @@ except ImportError as problem:
 from zactor.stateful.workflows.agents.messages import Approval, TextDelta, TextRejected, ToolEnded
 from zactor.stateful.workflows.agents.options import note_tools, running_attempt
 from zactor.stateful.workflows.agents.replay_checks import varying_defaults
-from zactor.stateful.workflows.agents.results import ResultCodec
 from zactor.stateful.workflows.agents.running import is_in_run, new_id, open_calls, running_workflow
 from zactor.stateful.workflows.agents.shown import emitted_text, is_shown, shown_marks
 from zactor.stateful.workflows.agents.steps import StepBackend
-from zactor.stateful.workflows.agents.timestamps import stamp, stamping
 from zactor.stateful.workflows.agents.waiting import SignalWaiter, approvals_for
-from zactor.stateful.workflows.loop.inline import InlineExecutor
+from zactor.stateful.workflows.run_loop import InlineExecutor
 
 TEXT_LENGTH_MAX = 100_000
 """The most characters in one feed item. Some servers send a whole answer as one piece, which could be too large."""
+
+
+class ResultCodec:
+    """The codec for the results of all steps. It stores a tool's result as the model would get it without zactor.
+
+    pydantic-ai writes a result for the model with the aliases of its fields, and with bytes in base64. Its codec for
+    histories does neither, and what comes back from a history is plain JSON. So the model would get other names and
+    values.
+    """
+
+    def dump(self, kind: object, value: object) -> object:
+        """Return a value of a type as JSON."""
+        if kind is CallToolResult:
+            return _tool_results().dump_python(value, mode="json", by_alias=True)
+        return JSON_CODEC.dump(kind, value)
+
+    def load(self, kind: object, payload: object) -> object:
+        """Undo `dump`."""
+        return JSON_CODEC.load(kind, payload)
+
+
+@functools.cache
+def _tool_results() -> TypeAdapter[Any]:
+    return TypeAdapter(CallToolResult, config=ConfigDict(ser_json_bytes="base64"))
 
 
 class ZactorDurability(BaseDurabilityCapability[Any]):
@@ -291,3 +318,57 @@ def _end_open_calls(ctx: ai.RunContext[object], messages: list[ai.ModelMessage])
 
 def _response_id(ctx: ai.RunContext[object]) -> str:
     return f"{ctx.run_id}.{ctx.run_step}"
+
+
+class Transcript:
+    """Gives the messages of one call of an agent the times of the history.
+
+    Hooks may copy messages. So a message counts as stamped by the value of its time, and not by its identity.
+
+    pydantic-ai stamps a new message by the computer's clock, so each replay would make another transcript. Its public
+    interface takes no other clock for that. So hooks overwrite the field `timestamp` when they first see a message.
+    """
+
+    def __init__(self, ctx: ai.RunContext[object]) -> None:
+        self.messages: list[ai.ModelMessage] = ctx.messages
+        self._run_id = ctx.run_id
+        self._workflow = running_workflow()
+        self._settled = {None, *(_time_of(each) for message in ctx.messages for each in (message, *message.parts))}
+
+    def stamp(self) -> None:
+        now = datetime.datetime.fromtimestamp(self._workflow.wall_ns() / 1e9, datetime.UTC)
+        self._settled.add(now)
+        for message in self.messages:
+            for each in (message, *message.parts):
+                is_own = message.run_id == self._run_id or getattr(each, "dynamic_ref", None)  # a renewed system prompt
+                if is_own and _time_of(each) not in self._settled:
+                    each.timestamp = now
+
+
+@contextlib.contextmanager
+def stamping(ctx: ai.RunContext[object]) -> Iterator[Transcript]:
+    """Let `stamp` work during one call of an agent. The messages that the agent was given keep their times."""
+    transcript = Transcript(ctx)
+    transcripts = _transcripts()
+    transcripts[ctx.run_id] = transcript
+    try:
+        yield transcript
+    finally:
+        transcripts.pop(ctx.run_id, None)
+        transcript.stamp()  # also the last messages of an agent that has failed or was cancelled
+
+
+def stamp(ctx: ai.RunContext[object]) -> None:
+    """Give the time of this turn to the messages and parts that the agent has made since the last call."""
+    if is_in_run() and (transcript := _transcripts().get(ctx.run_id)):
+        transcript.messages = ctx.messages  # the agent replaces the list with which it has begun
+        transcript.stamp()
+
+
+def _time_of(message_or_part: object) -> object:
+    return getattr(message_or_part, "timestamp", None)
+
+
+def _transcripts() -> dict[str, Transcript]:
+    transcripts: dict[str, Transcript] = vars(running_workflow()).setdefault("_agent_transcripts", {})
+    return transcripts

@@ -48,7 +48,7 @@ from zactor.stateful.workflows.arguments import StepCall
 from zactor.stateful.workflows.awaiting import StepHandle
 from zactor.stateful.workflows.calls import AGENT_MODULE, new_arguments
 from zactor.stateful.workflows.loop.driven import DrivenLoop
-from zactor.stateful.workflows.loop.inline import InlineExecutor
+from zactor.stateful.workflows.run_loop import InlineExecutor
 from zactor.values.copying import copied
 
 STOPPING_POLL_S = 0.1

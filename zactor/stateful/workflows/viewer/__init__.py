@@ -1,1 +1,1 @@
-"""The page of the runs of workflows, in `zactor view`. Begin with `run_reader`."""
+"""The page of the runs of workflows, in `zactor view`. Begin with `runs_page`."""
