@@ -78,6 +78,8 @@ class LinkedParts(CopyParts):
 class HostedReplica(ShardCopy, RaftPeer):
     """A copy without a placement: it finds its group by its links, as a plain Raft peer does."""
 
+    is_keyed = False
+
     peers: Refs[Any] = link(overflow="drop", own=True, follow=True)
     merge_bytes: int = 1 << 10
     shards: int = 1
