@@ -25,7 +25,7 @@ from zactor.classes.handlers import WITH_ENVELOPE as WITH_ENVELOPE
 from zactor.classes.handlers import Handler as Handler
 from zactor.classes.handlers import OwnHandlers, check_durable_handlers, read_handlers, read_own_handlers
 from zactor.classes.handlers import on as on
-from zactor.classes.method_names import bind_overrides, check_method_names
+from zactor.classes.method_messages import bind_overrides, check_method_names
 from zactor.classes.methods import check_super_calls, classes_of, members_of
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort

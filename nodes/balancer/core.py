@@ -10,30 +10,28 @@ core remembers which worker holds which request, and keeps two rules:
   failed at it.
 
 The actor reports events: `admit`, `answered`, `failed`, `given_back`, `withdraw`, `join` and `gone`. Then it calls
-`ready`, and carries out the decisions. Begin with `Balancer.ready`, which drives four parts:
-
-- `backlog.py` keeps the waiting requests, and ends a request that has waited for too long.
-- `dispatch.py` sends waiting requests to the workers that the policy picks.
-- `health.py` takes a worker out of use while it fails or stalls.
-- `stragglers.py` moves or repeats the requests that are held up at a late worker.
+`ready`, and carries out the decisions. Begin with `Balancer.ready`, which drives the last sections of the class: the
+dispatch, the health checks, and the rescue of stragglers. `backlog.py` keeps the waiting requests, and ends a request
+that has waited for too long.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from zactor.errors import ActorStopped, Failure
+from zactor.backoff import Backoff
+from zactor.errors import ActorFailed, ActorStopped, Failure
 from zactor.message import Load
 
-from .backlog import RequestBacklog
-from .dispatch import RequestDispatch
-from .health import WorkerHealth
+from .backlog import RequestBacklog, is_overdue
 from .messages import DeadlineExceeded
 from .policies.policy import PUSHED, Policy
-from .stragglers import Stragglers
+from .queue import RequestQueue
 from .workers import FAST_NS, LAST_SHARE, SECOND_NS, PoolWorker, Request, Workers, bucket
 
 if TYPE_CHECKING:
@@ -53,6 +51,34 @@ SAMPLED_EVERY = 8
 
 SAMPLED_AFTER = 64
 """The number of a worker's first answers, which are all measured."""
+
+DECLINED_NS = 100_000_000
+"""The time for which a user's policy may keep a request from idle workers before later requests pass."""
+
+PASSING_MAX = 256
+"""The most requests that the policy is asked for in one decision, when the head of the queue is declined."""
+
+ERRORS_MAX = 5
+"""The number of errors in a row after which a worker is ejected."""
+
+EJECTED_NS = SECOND_NS
+"""The length of a first ejection. The length doubles with each ejection, and halves with each second of answers."""
+
+EJECTED_NS_MAX = 30 * SECOND_NS
+
+DOUBLINGS_MAX = 5
+"""The number of doublings after which an ejection has reached `EJECTED_NS_MAX`."""
+
+STALLED = 10
+"""A worker is stalled when its current request has taken so many times as long as usual, and at least `STALLED_NS`."""
+
+STALLED_NS = 100_000_000
+
+HEDGE_SHARE = 0.02
+"""The share of their idle time that workers may spend on hedged requests."""
+
+HEDGE_BUDGET_NS_MAX = SECOND_NS
+"""The most time that is saved up for hedged requests."""
 
 
 class BalancerSettings(msgspec.Struct, frozen=True):
@@ -101,13 +127,14 @@ class Balancer:
         self.decisions = BalancerReady([], [], [], [])
         self.held_count = 0  # the requests at all workers; a hedged request counts twice
         self.hopeless = ""  # the reason why no worker can come back
-        self._dispatch = RequestDispatch(self, rng)
-        self._stragglers = Stragglers(self, self._dispatch, rng)
-        self._health = WorkerHealth(self, self._stragglers, now_ns)
+        self._rng = rng
+        self._stalled_requests: deque[Request] = deque()  # the candidates for hedging
+        self._hedge_budget_ns = HEDGE_BUDGET_NS_MAX
         self._leaving: list[PoolWorker] = []  # workers that are gone, while the outcome of a request there is open
         self._retry_budget = RETRIES_MAX
         self._may_hold_tasks = False  # whether workers may still hold tasks of `map`
         self._ticked_ns = now_ns
+        self._rated_ns = now_ns  # when the workers' rates were last measured
 
     @property
     def has_keys(self) -> bool:
@@ -144,27 +171,27 @@ class Balancer:
             for request in backlog.all():
                 self.end(request, request.error or ActorStopped(f"no worker can come back: {self.hopeless}"))
         if backlog.retries:
-            self._dispatch.send_retries(now_ns)
+            self._send_retries(now_ns)
         if queue.count:
-            self._dispatch.send_queue(queue, now_ns)
+            self._send_queue(queue, now_ns)
         if backlog.tasks.count and not queue.count:
             self._may_hold_tasks = True
-            self._dispatch.send_queue(backlog.tasks, now_ns)
+            self._send_queue(backlog.tasks, now_ns)
         # While tasks take the workers' places, other requests wait without any overload.
         queue.look(now_ns, is_served=self.workers.well_count > 0 and not self._may_hold_tasks)
         if not self.waiting:
-            if self._stragglers.stalled_requests:
-                self._stragglers.hedge(now_ns)
+            if self._stalled_requests:
+                self._hedge(now_ns)
             if self.held_count and self.policy.credit < PUSHED and not self.workers.has_parallel:
-                self._stragglers.steal(now_ns)
+                self._steal(now_ns)
         decisions = self.decisions
         self.decisions = BalancerReady([], [], [], [])
         return decisions
 
     def _tick(self, now_ns: int) -> None:
         """Do the work that depends only on time: check the workers' health, deadlines and overload."""
-        self._health.tick(now_ns)
-        self._stragglers.tick(now_ns - self._ticked_ns)
+        self._check_health(now_ns)
+        self._earn_hedges(now_ns - self._ticked_ns)
         self._ticked_ns = now_ns
         self.backlog.expire(now_ns)
         if self._may_hold_tasks:
@@ -208,7 +235,7 @@ class Balancer:
         self.workers.all[name] = worker
         if worker.weight:
             self.policy.on_joined(worker)
-        self._health.on_changed(worker)
+        self._on_health_changed(worker)
         return worker
 
     def gone(self, name: str) -> list[tuple[Request, PoolWorker]]:
@@ -218,7 +245,7 @@ class Balancer:
             return []
         if worker.weight:
             self.policy.on_gone(worker)
-        self._health.on_changed(worker)
+        self._on_health_changed(worker)
         self._leaving = [each for each in (*self._leaving, worker) if each.held]
         return [(request, worker) for request, _ in worker.held.values()]
 
@@ -231,7 +258,7 @@ class Balancer:
         """Stop sending requests to a worker, or resume."""
         worker = self.workers.all[name]
         worker.is_draining = is_draining
-        self._health.on_changed(worker)
+        self._on_health_changed(worker)
 
     def set_left(self, name: str, count: int, *, is_stuck: bool) -> None:
         """Note that threads of ended requests keep `count` places of a worker.
@@ -242,7 +269,7 @@ class Balancer:
         worker.left = count
         if is_stuck != worker.is_stuck:
             worker.is_stuck = is_stuck
-            self._health.on_changed(worker)
+            self._on_health_changed(worker)
             if is_stuck:  # other workers may do the requests that have not begun
                 self.want_back(worker, [request for request, _ in worker.held.values()])
         self.workers.look(worker)
@@ -293,7 +320,7 @@ class Balancer:
             worker.observe(sent_ns, now_ns)
             worker.sampled_ns = now_ns if self._is_sampled(worker) else -1
             worker.errors_in_a_row = 0
-            self._health.on_response(worker)
+            self._on_response(worker)
         if request.has_ended:
             return False
         request.has_ended = True
@@ -315,7 +342,7 @@ class Balancer:
         """
         self._release(request, worker)
         self.policy.on_error(worker, request, now_ns)
-        self._health.on_error(worker, now_ns)
+        self._count_error(worker, now_ns)
         request.tried += (worker.name,)
         if is_begun or request.error is None:  # a later error must not hide that the work may have been done
             request.error = error
@@ -323,7 +350,7 @@ class Balancer:
             return
         # The client of `map` retries its tasks itself.
         may_repeat = not is_begun or (request.is_idempotent and not request.is_task and self._retry_budget >= 1)
-        if not may_repeat or self._dispatch.have_all_failed(request):
+        if not may_repeat or self._have_all_failed(request):
             self.end(request, request.error)
             return
         if is_begun:
@@ -340,7 +367,7 @@ class Balancer:
         if worker.held:
             self.workers.look(worker)
         else:
-            self._health.on_response(worker)  # a worker without requests cannot be stalled
+            self._on_response(worker)  # a worker without requests cannot be stalled
         if not (request.has_ended or request.holders):
             self.backlog.put_back(request)
 
@@ -372,7 +399,7 @@ class Balancer:
         for worker in (*self.workers.all.values(), *self._leaving):
             yield from [request for request, _ in worker.held.values()]
 
-    # --- for the parts
+    # --- decisions, also for the backlog
     def end(self, request: Request, error: Failure) -> None:
         """Withdraw a request, and add it to the decisions as failed, so that the actor sends its client `error`."""
         self.withdraw(request)
@@ -401,3 +428,266 @@ class Balancer:
         self.held_count -= 1
         worker.is_giving_back = False
         return sent_ns
+
+    # --- dispatch
+    # The policy sees only the *available* workers, which are well and have a free place (`Workers`). When the policy
+    # picks no worker, the request stays at the head of the queue, and the dispatch stops until the next `ready`.
+    def _send_queue(self, queue: RequestQueue, now_ns: int) -> None:
+        """Send the requests of a queue in their order, until no worker is available or the policy picks none.
+
+        A request that is overdue, or has waited too long in an overload, ends with an error instead.
+        """
+        workers = self.workers
+        policy = self.policy
+        while len(workers) and (request := queue.first()) is not None:
+            if is_overdue(request, now_ns):
+                self.backlog.end_overdue(request)
+                continue
+            if queue.has_waited_too_long(request, now_ns):
+                self.backlog.shed(request)
+                continue
+            workers.waiting = queue.count
+            try:
+                worker = policy.pick(workers, request, now_ns, self._rng)
+            except ActorFailed as bug:  # raised by `CheckedPolicy`
+                self.end(request, request.error or bug)
+                continue
+            if worker is None:
+                if self.backlog.declined_reason:  # only a user's policy has such a reason
+                    self._note_no_pick(request, now_ns)
+                    if request.is_declined:
+                        self._pass_declined(queue, now_ns)
+                return
+            run_length = policy.run_length(worker, workers) if queue.count > 1 and policy.has_runs else 1
+            queue.take(request)
+            self._send(request, worker, now_ns)
+            if run_length > 1:
+                run = queue.take_run(request.priority, min(run_length - 1, worker.free), now_ns)
+                self._send_run(run, worker, now_ns)
+
+    def _send(self, request: Request, worker: PoolWorker, now_ns: int) -> None:
+        """Enter a request into a worker's `held`, and decide to send the request there."""
+        worker.held[request.number] = request, now_ns
+        request.holders += 1
+        request.worker = worker
+        request.is_declined = False
+        self.held_count += 1
+        self.decisions.sent.append(request)
+        self.policy.on_sent(worker, request, now_ns)
+        self.workers.look(worker)
+
+    def _send_run(self, run: list[Request], worker: PoolWorker, now_ns: int) -> None:
+        """Send further requests to the worker that was just picked. The policy sees none of these requests."""
+        held = worker.held
+        for request in run:
+            held[request.number] = request, now_ns
+            request.holders = 1
+            request.worker = worker
+        self.held_count += len(run)
+        self.decisions.sent += run
+        self.workers.look(worker)
+
+    # --- dispatch: retries
+    def _send_retries(self, now_ns: int) -> None:
+        """Send each retry to the available worker that would finish first and has not failed at the request.
+
+        The policy is not asked, since it might pick the failed worker again.
+
+        A request at which all workers have failed ends with its error.
+        """
+        retries = self.backlog.retries
+        for request in list(retries.values()):
+            untried = [worker for worker in self.workers if worker.name not in request.tried]
+            if untried:
+                del retries[request.number]
+                self._send(request, min(untried, key=lambda each: each.expected_ns(now_ns)), now_ns)
+            elif self._have_all_failed(request):
+                assert request.error is not None, "a worker has failed at it"
+                self.end(request, request.error)
+
+    def _have_all_failed(self, request: Request) -> bool:
+        """Return whether each worker has failed at a request. False without any worker: a new worker may come."""
+        names = self.workers.weighted()
+        return bool(names) and all(name in request.tried for name in names)
+
+    # --- dispatch: requests that a user's policy declines
+    # A user's policy may also pick no worker by mistake, and would then block the queue for ever. The dispatch cannot
+    # tell that bug from "not now". So a request that is kept from idle workers is *declined*: the request waits on, the
+    # log names the policy, and later requests pass.
+    def _note_no_pick(self, request: Request, now_ns: int) -> None:
+        """Mark a request as declined, and log that, when the policy has kept it from idle workers for `DECLINED_NS`."""
+        if not request.is_declined and not self.held_count and now_ns - request.arrived_ns > DECLINED_NS:
+            request.is_declined = True
+            self.note("request_declined", "", self.backlog.declined_reason)
+
+    def _pass_declined(self, queue: RequestQueue, now_ns: int) -> None:
+        """Send the requests that wait behind the head of the queue, for which the policy keeps picking no worker."""
+        for request in list(islice(queue, 1, PASSING_MAX)):
+            if not len(self.workers) or is_overdue(request, now_ns):
+                return
+            try:
+                worker = self.policy.pick(self.workers, request, now_ns, self._rng)
+            except ActorFailed as bug:
+                self.end(request, request.error or bug)
+                continue
+            if worker is not None:
+                queue.take(request)
+                self._send(request, worker, now_ns)
+                continue
+            self._note_no_pick(request, now_ns)
+            if not request.is_declined:
+                return
+
+    # --- passive health checks
+    # A worker that fails or stalls gets no requests for a while, under every policy. Heartbeats find only dead workers.
+    # A live worker can do harm in two ways:
+    #
+    # - **The worker fails fast.** Then it always has a free place, and would attract most requests. So the time of an
+    #   error never counts as a latency, and `ERRORS_MAX` errors in a row *eject* the worker (outlier detection, as in
+    #   Envoy).
+    # - **The worker stalls**: its current request takes `STALLED` times as long as usual, and at least `STALLED_NS`. A
+    #   serial worker then gets no requests until it responds. `_on_stalled` rescues the requests that the worker holds.
+    #   A worker counts as stalled only if its usual time is known (`PoolWorker.is_measured`).
+    #
+    # These methods only set flags. `PoolWorker.is_well` reads the flags, and `Workers.look` hides the worker from the
+    # policy.
+    def _on_health_changed(self, worker: PoolWorker) -> None:
+        """Note a change of a worker's health: update the lists of usable workers, and begin its slow start again."""
+        worker.since = worker.answered
+        self.workers.health_changed()
+        self.workers.look(worker)
+
+    def _on_response(self, worker: PoolWorker) -> None:
+        """Note that a worker has freed a place, by an answer or an error. A stalled worker gets requests again."""
+        if worker.is_stalled:
+            worker.is_stalled = False
+            self._on_health_changed(worker)
+            self.note("worker_well", worker.name, "it has answered")
+        self.workers.look(worker)
+
+    def _count_error(self, worker: PoolWorker, now_ns: int) -> None:
+        """Count an error of a worker, and eject the worker after too many errors in a row."""
+        worker.errors += 1
+        if not worker.batch or worker.failed_ns != now_ns:  # a failed batch is one failure
+            worker.errors_in_a_row += 1
+        worker.failed_ns = now_ns
+        if worker.errors_in_a_row >= ERRORS_MAX and self.workers.all.get(worker.name) is worker:
+            self._eject(worker, now_ns)
+        self._on_response(worker)
+
+    def _check_health(self, now_ns: int) -> None:
+        """End the ejections that are over, and find stalled workers. Each second, also measure the workers' rates."""
+        if now_ns - self._rated_ns >= SECOND_NS:
+            self._measure_rates(now_ns)
+        for worker in list(self.workers.all.values()):
+            # When no worker is well, an ejected worker is better than none.
+            if worker.ejected_until_ns and (worker.ejected_until_ns <= now_ns or not self.workers.well_count):
+                worker.ejected_until_ns = 0
+                self._on_health_changed(worker)
+                self.note("worker_well", worker.name, "it may try again")
+            begun_ns = worker.begun_ns()
+            limit_ns = max(STALLED_NS, STALLED * worker.execution_ns)
+            if begun_ns and not worker.is_stalled and worker.is_measured and now_ns - begun_ns > limit_ns:
+                self._stall(worker)
+
+    def _measure_rates(self, now_ns: int) -> None:
+        for worker in self.workers.all.values():
+            worker.count(now_ns - self._rated_ns)
+            if worker.ejections and worker.rate and not worker.errors_in_a_row:
+                worker.ejections -= 1
+        self._rated_ns = now_ns
+
+    def _eject(self, worker: PoolWorker, now_ns: int) -> None:
+        """Give a failing worker no requests for a while, which doubles with each ejection.
+
+        Do nothing if fewer than half of all workers would stay well: then the cause is elsewhere.
+        """
+        if worker.ejected_until_ns or 2 * (self.workers.well_count - 1) < len(self.workers.weighted()):
+            return
+        for_ns = Backoff(EJECTED_NS, EJECTED_NS_MAX).at(worker.ejections)
+        worker.ejected_until_ns = now_ns + for_ns
+        because = f"{worker.errors_in_a_row} errors in a row; for {for_ns / SECOND_NS:g} s it gets nothing"
+        self.note("worker_ejected", worker.name, because)
+        worker.ejections = min(worker.ejections + 1, DOUBLINGS_MAX)
+        worker.errors_in_a_row = ERRORS_MAX - 1  # after its return, a single error ejects the worker again
+        self._on_health_changed(worker)
+
+    def _stall(self, worker: PoolWorker) -> None:
+        requests = [request for request, _ in worker.held.values()]
+        if requests[0].is_stream:  # a stream lasts as long as its reader likes, and its timeout measures progress
+            return
+        worker.is_stalled = True
+        self._on_health_changed(worker)
+        self.note("worker_stalled", worker.name, f"it takes {STALLED} times as long as usual, or more")
+        self._on_stalled(worker, requests)
+
+    # --- stragglers: requests that are held up at a late worker, while other workers are idle
+    # A worker holds its current request and a few more, so that it never waits for the network. If the current request
+    # is long, the others wait in vain. Two cures apply, both only while no request waits at the balancer:
+    #
+    # - **Work stealing.** A worker gives back requests that it has not begun, for an idle worker. No work is done
+    #   twice.
+    # - **Hedging** (Dean and Barroso, "The Tail at Scale", 2013). An idempotent request at a stalled worker is also
+    #   sent to an idle worker. The first answer counts, and `answered` cancels the other attempt.
+    #
+    # `_steal` runs only under a policy with a limited credit, and only if all well workers are serial. But
+    # `_on_stalled` asks a stalled worker for its waiting requests at once, under every policy and however long the
+    # queue is.
+    #
+    # A stalled worker may just have a long request. Where latencies vary widely, a few long requests are most of the
+    # work, and doing all of them twice would overload the pool. So hedging has a budget.
+    def _on_stalled(self, worker: PoolWorker, requests: list[Request]) -> None:
+        """Ask a stalled worker to give back all of its `requests` but the first. Note which requests may be hedged."""
+        self.want_back(worker, requests[1:])
+        for request in requests:
+            if request.is_idempotent and request.holders == 1 and not (request.has_ended or request.is_stream):
+                self._stalled_requests.append(request)
+
+    def _earn_hedges(self, passed_ns: int) -> None:
+        """Add a share of the workers' idle time to the budget for sending stalled requests to a second worker.
+
+        Forget the stalled requests that have ended.
+        """
+        idle_count = len([worker for worker in self.workers.all.values() if not worker.held])
+        earned_ns = int(HEDGE_SHARE * passed_ns * idle_count)
+        self._hedge_budget_ns = min(HEDGE_BUDGET_NS_MAX, self._hedge_budget_ns + earned_ns)
+        self._stalled_requests = deque([request for request in self._stalled_requests if not request.has_ended])
+
+    def _hedge(self, now_ns: int) -> None:
+        """Send the requests of stalled workers to idle workers as well, while the budget lasts."""
+        if self._hedge_budget_ns <= 0:
+            return
+        for _ in range(len(self._stalled_requests)):
+            request = self._stalled_requests.popleft()
+            holder = request.worker
+            if request.has_ended or request.holders != 1 or holder is None or not holder.is_stalled:
+                continue
+            if not request.is_idempotent:  # the client has got a part of the answer meanwhile
+                continue
+            idle = [worker for worker in self.workers if not worker.held and worker.name not in request.tried]
+            if idle and self._hedge_budget_ns > 0:
+                self._hedge_budget_ns -= now_ns - holder.begun_ns()  # the second attempt may take as long as the first
+                self._send(request, min(idle, key=lambda each: each.execution_ns), now_ns)
+            else:
+                self._stalled_requests.append(request)
+
+    def _steal(self, now_ns: int) -> None:
+        """Take back the last requests of the worker with the oldest current request, if an idle worker is sooner done.
+
+        The worker gives back up to half of its requests at once, since it reads the demand only between two requests.
+        """
+        if all(worker.held for worker in self.workers):
+            return
+        victims = [each for each in self.workers.well(self._rng) if len(each.held) > 1 and not each.is_giving_back]
+        if not victims:
+            return
+        victim = min(victims, key=PoolWorker.begun_ns)
+        at_idle_ns = min([idle.execution_ns for idle in self.workers if not idle.held])
+        at_victim_ns = victim.expected_ns(now_ns) - victim.execution_ns  # until its last request is done
+        if at_idle_ns >= at_victim_ns:
+            return
+        victim.is_giving_back = True
+        # The idle worker gets a share by its speed. The added 1 and 2 keep the divisor above 0.
+        share = min(0.5, (1 + victim.execution_ns) / (2 + victim.execution_ns + at_idle_ns))
+        count = max(1, int(share * (len(victim.held) - 1)))
+        self.want_back(victim, [request for request, _ in islice(reversed(victim.held.values()), count)])

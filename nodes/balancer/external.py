@@ -30,7 +30,6 @@ from .workers import PoolWorker, Request
 if TYPE_CHECKING:
     from .actor import Broker
     from .gateway import BalancerGateway
-    from .known_workers import KnownWorker
 
 BEAT_S = 2.5
 """The time between two heartbeats, in both directions between the balancer and a Majordomo worker (RFC 7/MDP)."""
@@ -41,6 +40,18 @@ BEATS_MISSED_MAX = 4
 
 class Beat(Message[None]):
     """A timer message: heartbeats are due."""
+
+
+class KnownWorker(msgspec.Struct, frozen=True):
+    """A stored plain worker: its return address, and the number of requests that it takes at a time."""
+
+    address: tuple[bytes, ...]
+    places: int
+
+    @property
+    def routing_id(self) -> bytes:
+        """The id that the worker has chosen for its connection."""
+        return self.address[0]
 
 
 class ExternalWorker:
@@ -177,7 +188,7 @@ class ExternalWorkers:
         tag = b"%b%x" % (self.current_tag_prefix, next(gateway.numbers))
         self._attempts[tag] = _Attempt(external, request, worker)
         if external.can_return and external.dialect is REQ:
-            gateway.returning.file.remove(external.address[0])  # a busy REQ socket would discard a further request
+            gateway.returning.remove(external.address[0])  # a busy REQ socket would discard a further request
         message = request.message
         body = frames_of(message) if message.__class__ is Opaque else message
         gateway.outbox.append([*external.free.popleft(), *external.dialect.request(tag, body)])

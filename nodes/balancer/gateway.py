@@ -83,7 +83,7 @@ class BalancerGateway:
 
     def flush(self) -> None:
         """Send the queued messages to external programs, and write the file of known workers if it has changed."""
-        if self.returning.file.is_changed:  # first: a REQ worker that gets a request must not be in the file
+        if self.returning.is_changed:  # first: a REQ worker that gets a request must not be in the file
             self.returning.write()
         if self.outbox:
             messages = self.outbox

@@ -3,30 +3,37 @@
 A plain worker sends `READY` only once, and has no heartbeats. ZeroMQ reconnects without telling the worker. So after a
 restart, an idle worker would wait for a request, while the balancer waits for `READY`.
 
-Therefore the balancer stores such workers (`known_workers.py`). After a restart a stored worker is *expected*: it joins
-as if it had sent `READY`, and its first message confirms it. If the worker has not reconnected yet, the port reports
-that, and the request goes back into the queue.
+Therefore the balancer stores such workers in a file. After a restart a stored worker is *expected*: it joins as if it
+had sent `READY`, and its first message confirms it. If the worker has not reconnected yet, the port reports that, and
+the request goes back into the queue.
 
 A ROUTER can send only to a routing id that it knows, so this works only for a worker that has chosen its own id. And a
 REQ socket discards a request that comes while it works. So a REQ worker is in the file only while it is idle. The
 worker is removed before it gets a request, and is added when it has rested for `IDLE_S`, since a write for each answer
 would slow it down. A worker that is busy during a restart comes back by its answer.
+
+The file is never synced: without keys all workers run on the balancer's computer, and a power failure ends them, too.
 """
 
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from zactor.message import Message
+from zactor.version import VERSION
 
 from .dialects import BARE, REQ, Frames, envelope_size, learn
-from .external import ExternalWorker, ExternalWorkers
-from .known_workers import KnownWorker, KnownWorkers
+from .external import ExternalWorker, ExternalWorkers, KnownWorker
 from .messages import NoService
 
 if TYPE_CHECKING:
     from .actor import Broker
+
+FILE = "workers.json"
+"""Only the first line of this file counts. So a single write replaces the content, without a truncation."""
 
 IDLE_S = 0.05
 """The time between two checks for idle workers, and between two tries to reach an expected worker."""
@@ -39,6 +46,12 @@ class CheckPlainWorkers(Message[None]):
     """A timer message: plain workers may have become idle, or have reconnected."""
 
 
+class _Stored(msgspec.Struct):
+    listen: str
+    workers: list[KnownWorker]
+    zactor: str
+
+
 class ReturningWorkers:
     """Stores the plain workers of a gateway, and lets the stored workers join after a restart."""
 
@@ -46,7 +59,9 @@ class ReturningWorkers:
         self._broker = broker
         self._workers = workers
         self.is_enabled = is_enabled
-        self.file = KnownWorkers(broker)
+        self._known: dict[bytes, KnownWorker] = {}  # the workers of the file, by routing id
+        self.is_changed = False  # whether a `write` is due
+        self._has_failed = False
         self._unreached: list[KnownWorker] = []  # expected workers that were not connected at the last try
         self._expected_until_ns = 0
         self._is_checking = False
@@ -57,20 +72,42 @@ class ReturningWorkers:
         worker = external.worker
         if external.can_return and worker is not None and (external.dialect is BARE or not worker.held):
             address = external.free[-1] if external.free else external.address
-            self.file.add(KnownWorker(address, worker.credit))
+            self._add(KnownWorker(address, worker.credit))
+
+    def _add(self, worker: KnownWorker) -> None:
+        """Add or update a worker in memory. The next `write` stores the change in the file of known workers."""
+        if self._known.get(worker.routing_id) != worker:
+            self._known[worker.routing_id] = worker
+            self.is_changed = True
+
+    def remove(self, routing_id: bytes) -> None:
+        """Remove a worker in memory. The next `write` stores the change in the file of known workers."""
+        if self._known.pop(routing_id, None) is not None:
+            self.is_changed = True
 
     def forget(self, routing_id: bytes) -> None:
         """Remove a worker that is gone from the workers that the balancer remembers across restarts."""
-        self.file.remove(routing_id)
-        self.file.is_changed = True  # also for a busy worker: the file is deleted with the last worker
+        self.remove(routing_id)
+        self.is_changed = True  # also for a busy worker: the file is deleted with the last worker
 
     def write(self) -> None:
         """Write the file of the workers to remember across restarts.
 
-        Delete it if no worker is left that could return.
+        Delete it if no worker is left that could return: `up` lets only a node with an empty folder change its kind.
         """
-        has_workers = bool(self.file.all) or any(each.can_return for each in self._workers.plain.values())
-        self.file.write(has_workers=has_workers)
+        broker = self._broker
+        self.is_changed = False
+        if self._known or any(each.can_return for each in self._workers.plain.values()):
+            content = msgspec.json.encode(_Stored(broker.listen, list(self._known.values()), VERSION))
+            broker.then(broker.disk.write(FILE, 0, content + b"\n"), self._written)
+        else:
+            broker.then(broker.disk.remove(FILE), self._written)
+
+    def _written(self, _result: Any, error: Exception | None) -> None:
+        if error is not None and not self._has_failed:
+            because = f"{FILE}: {error}; after a restart, idle plain workers must send READY again"
+            self._broker.log.warning("workers_not_saved", because=because)
+        self._has_failed = error is not None
 
     def check_soon(self) -> None:
         """Set the timer for `check`, which stores idle workers and retries unreached workers, unless it is set."""
@@ -99,15 +136,24 @@ class ReturningWorkers:
 
     # --- after a restart
     async def load(self) -> None:
-        """Read the workers that the previous start has stored."""
-        if self.is_enabled:
-            await self.file.load()
+        """Read the stored workers. Ignore a file for another `listen` address, and log and ignore a damaged file."""
+        broker = self._broker
+        if not self.is_enabled or await broker.disk._peek(FILE) is None:
+            return
+        line = (await broker.disk.read(FILE)).partition(b"\n")[0]
+        try:
+            stored = msgspec.json.decode(line, type=_Stored)
+        except (msgspec.MsgspecError, UnicodeDecodeError) as problem:
+            self._written(None, problem)
+            return
+        if stored.listen == broker.listen:
+            self._known = {each.routing_id: each for each in stored.workers}
 
     def expect_all(self) -> None:
         """Let all stored workers join. Call this when the gateway listens."""
-        if self.file.all:
+        if self._known:
             self._expected_until_ns = self._broker.now_ns() + EXPECTED_NS
-        for known in list(self.file.all.values()):
+        for known in list(self._known.values()):
             self._broker.log.info("worker_expected", worker=self._expect(known))
 
     def _expect(self, known: KnownWorker) -> str:
@@ -119,7 +165,7 @@ class ReturningWorkers:
         external.expected = known
         name = self._workers.join(external, self._broker.plain, known.address, known.places)
         self._workers.plain[known.routing_id] = external
-        self.file.add(known)
+        self._add(known)
         return name
 
     def confirm(self, external: ExternalWorker, frames: Frames) -> ExternalWorker | None:

@@ -137,7 +137,7 @@ class Association:
         self.is_denied = False  # the server has sent the kiss code DENY or RSTR
         self.is_loop = False  # the server has its time from this client
 
-        # The system process and the resolver set these.
+        # The system process and the client's lookups set these.
         self.tally: Tally = "unreachable"
         self.contradicts: tuple[str, ...] = ()  # the servers whose intervals do not overlap this server's
         self.unresolved = ""  # why the server's name has no address

@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 
 from zactor.actor import Actor, NodeConfig, link, on
 from zactor.backoff import Backoff
@@ -21,6 +22,7 @@ from zactor.clocks.steps import STEP_NS_MAX, check_step_max
 from zactor.context import Later
 from zactor.errors import UserError
 from zactor.message import Envelope, Message, Refs
+from zactor.system.names import addresses_of
 from zactor.units import Duration, UdpAddress, format_duration
 
 from .association import Association
@@ -29,7 +31,6 @@ from .hosts import FORMS, NtpHost, is_remote, parse_host
 from .leaps import Leap, LeapSeconds
 from .messages import Measure, Request, Response, Skew
 from .packet import POLL_MAX, STRATUM_MAX, identity
-from .resolver import HostResolver
 from .responder import Reference
 from .skew import MeasureOn, SkewMeter
 from .system import SystemProcess
@@ -73,6 +74,12 @@ Requests from other machines are still dropped. For all other remote servers, th
 """
 
 LISTEN = "udp://127.0.0.1:*"
+
+LOOK_UP_AGAIN = Backoff(1.0, 64.0)
+"""The seconds until a name without an address is looked up again."""
+
+SILENT_MAX = 3
+"""A name is looked up again after this many unanswered polls in a row, or after one if the server never answered."""
 
 
 class Poll(Message[None]):
@@ -121,11 +128,12 @@ class NtpClient(Actor):
         self._next_plot_point_ns = self._began_ns + SETTLE_NS
         self._refs = {ref.name: ref for ref in self.servers}
         self._poll_timers: dict[str, int] = {}
-        hosts = _parse_hosts(self.hosts)
+        hosts = self._parsed_hosts = _parse_hosts(self.hosts)
+        self._lookups: set[str] = set()  # the names whose lookup runs
+        self._lookup_failures: Counter[str] = Counter()  # in a row
         self._sources = {name: self._new_association(name, "") for name in self._refs}
         self._sources |= {name: self._new_association(name, host.address) for name, host in hosts.items()}
         self._system = SystemProcess(self.agree, self.step_max)
-        self._resolver = HostResolver(self, hosts, self._sources, self._on_new_address, self._poll_after)
         self._leap_seconds = LeapSeconds(self, self._system, steers=self.steers)
         self._skew_meter = SkewMeter(self, self._system)
         self._gateway = NtpGateway(self, self._read, self.rate, self._on_datagram, self._on_left)
@@ -206,8 +214,8 @@ class NtpClient(Actor):
         source = self._sources[name]
         if source.is_denied:
             return
-        self._resolver.look_up_if_needed(source)
-        if not source.is_near and not source.udp:  # the resolver begins the next poll
+        self._look_up_if_needed(source)
+        if not source.is_near and not source.udp:  # the end of the lookup begins the next poll
             source.unresolved = source.unresolved or "the name server has not answered yet"
             return
         wait_s = 2.0**source.poll
@@ -234,10 +242,44 @@ class NtpClient(Actor):
             if source.udp == address:
                 source.left(request, t1)
 
-    def _on_new_address(self, name: str, address: str) -> None:
-        """Begin a new association: another address is another server, to which the old measurements do not apply."""
-        self._sources[name] = self._new_association(name, address)
-        self._poll_server(name)
+    # --- the names in `hosts`, which are looked up in a thread so that a slow name server delays no poll
+    def _look_up_if_needed(self, source: Association) -> None:
+        """Begin a lookup if the server is a named host that has no address, or is silent."""
+        name = source.name
+        host = self._parsed_hosts.get(name)
+        if host is None or not host.is_name or name in self._lookups:
+            return
+        is_silent = source.missed >= (1 if source.last is None else SILENT_MAX)
+        if is_silent or not source.udp:
+            self._lookups.add(name)
+            self.then(self.in_thread(addresses_of, host.host), partial(self._on_looked_up, name))
+
+    def _on_looked_up(self, name: str, found: tuple[list[str], str] | None, error: Exception | None) -> None:
+        """Switch to the next free address of a name. Without a free address, the server keeps its present address."""
+        self._lookups.discard(name)
+        ips, because = found or ([], f"{type(error).__name__}: {error}")
+        source = self._sources[name]
+        host = self._parsed_hosts[name]
+        if source.udp and not source.missed:  # the server has answered meanwhile
+            return
+        taken = {each.udp: each.name for each in self._sources.values() if each is not source}
+        address = host.next_address(ips, source.udp, taken)
+        if address:
+            del self._lookup_failures[name]
+            if address != source.udp:
+                self.log.info("host_resolved", host=name, address=address)
+                # Another address is another server, to which the old measurements do not apply.
+                self._sources[name] = self._new_association(name, address)
+                self._poll_server(name)
+            return
+        if not source.udp:
+            source.unresolved = because
+            source.same_as = taken[host.at(ips[0])] if ips else ""
+            self._poll_after(LOOK_UP_AGAIN.at(min(self._lookup_failures[name], POLL_MAX)), name)
+        if not self._lookup_failures[name]:
+            because = because or "other servers have all its addresses"
+            self.log.warning("host_unresolved", host=name, because=because)
+        self._lookup_failures[name] += 1
 
     # --- responses
     @on

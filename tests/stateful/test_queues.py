@@ -10,8 +10,8 @@ import pytest
 
 from zactor.stateful.durable.commits import CommitQueue
 from zactor.stateful.durable.entries import Entries
-from zactor.stateful.durable.inbox import Inbox
 from zactor.stateful.durable.outbox import Outbox, Outgoing
+from zactor.stateful.durable.receiving import Inbox
 
 
 def turn(queue: Any, *effects: str, has_record: bool = True) -> Any:

@@ -29,7 +29,7 @@ STORED_NAMES = {
         "zactor.durability",
         "zactor.stateful.durable",
         "attempt_hooks attempts attributes batches client_sessions commits context continuity delivery draining"
-        " durable_asks entries error_changes error_classes export idempotency idempotent_answers inbox journal_state"
+        " durable_asks entries error_changes export idempotency idempotent_answers journal_state"
         " journaled journals kept_shapes kept_values kinds large_attributes library_errors lost_steps messages"
         " migration opening operating ordered_sessions outbox outcomes parked published receiving session shell"
         " state_store step_jobs step_runner steps store stored_errors strikes timers",
@@ -358,7 +358,22 @@ MOVED = {
     "nodes.kv.saving": "nodes.kv.export",
     "nodes.kv.words": "nodes.kv.cli_text",
     **_rows("nodes.kv", "nodes.kv", "queries=store questions=store"),
-    "nodes.kv.programs": "nodes.kv.subprocesses",
+    "nodes.kv.programs": "nodes.kv.cli_lock",
+    **_rows("nodes.balancer", "nodes.balancer", "dispatch=core health=core stragglers=core known_workers=returning"),
+    **_rows("zactor.introspection", "zactor.introspection", "step_uses=source_uses"),
+    **_rows(
+        "zactor.stateful.durable",
+        "zactor.stateful.durable",
+        "step_asks=step_runner inbox=receiving error_classes=stored_errors cli_timers=cli stored_defaults=attributes",
+    ),
+    **_rows("zactor.stateful.durable", "zactor.stateful", "client_asks=client"),
+    **_rows("zactor.stateful.checks", "zactor.stateful.checks", "saves=entity_folders returns=trial"),
+    **_rows("nodes.kv", "nodes.kv", "subprocesses=cli_lock"),
+    **_rows("zactor.sim", "zactor.sim", "datagrams=network tracebacks=seen disk_queues=world"),
+    **_rows("zactor.replication", "zactor.replication", "machine_health=health"),
+    **_rows("zactor.classes", "zactor.classes", "method_names=method_messages"),
+    **_rows("nodes.ntp", "nodes.ntp", "resolver=client"),
+    **_rows("zactor.durability", "zactor.stateful.durable", "error_classes=stored_errors inbox=receiving"),
     "nodes.balancer.gate": "nodes.balancer.gateway",
     "nodes.balancer.worker": "nodes.balancer.demo_worker",
     "nodes.raft.operating": "nodes.raft.admin",
@@ -388,7 +403,7 @@ MOVED = {
     **_rows("zactor.kernel.asking", "zactor.stateful.entities.routing", "node_routes"),
     **_rows("zactor.kernel.delivery", "zactor.stateful.entities.routing", "bundles"),
     "zactor.clients.waiting_inputs": "zactor.introspection.waiting_inputs",
-    "zactor.sim.step_uses": "zactor.introspection.step_uses",
+    "zactor.sim.step_uses": "zactor.introspection.source_uses",
     "nodes.gateway.asgi.parts": "zactor.introspection.asgi_apps",
     "zactor.durability": "zactor.stateful.durable",
     "zactor.durability.feeds": "zactor.stateful.feeds",
@@ -417,7 +432,7 @@ MOVED = {
         "zactor.upgrades",
         "zactor.stateful.checks",
         "entity_folders entity_shapes kept_messages run_files run_folders runs_verdict stored_entities stored_state"
-        " trial waiting_runs orphaned_entities=unread_values renamed_attributes=unread_values rewriting=cli"
+        " trial waiting_runs orphaned_entities=stored_state renamed_attributes=stored_state rewriting=cli"
         " unfinished_steps=entity_folders",
     ),
     **_rows("zactor.workflows", "zactor.stateful.introspection", "constants=query_copies holders=query_copies"),

@@ -2,10 +2,6 @@
 
 MOVED_NAMES: dict[str, dict[str, str]] = {
     "nodes.balancer.actor": {"zactor.moved.retired": "FOREVER_S"},
-    "nodes.balancer.core": {
-        "nodes.balancer.health": "EJECTED_NS EJECTED_NS_MAX ERRORS_MAX STALLED STALLED_NS",
-        "nodes.balancer.stragglers": "SPARE_NS_MAX=HEDGE_BUDGET_NS_MAX SPARE_SHARE=HEDGE_SHARE",
-    },
     "nodes.balancer.gate": {"nodes.balancer.actor": "SERVICES_MAX"},
     "nodes.balancer.gateway": {
         "nodes.balancer.external": "BEATS_MISSED_MAX BEAT_S Beat",
@@ -94,12 +90,12 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.sim.damage": {"zactor.stateful.entities.sim_faults": "flip_blocks"},
     "zactor.cli.ps": {"zactor.clients.node_states": "ANSWER_S"},
     "zactor.clients.connection": {
-        "zactor.stateful.durable.client_asks": "SessionAskFuture Repeated=SessionAskFuture",
+        "zactor.stateful.client": "SessionAskFuture Repeated=SessionAskFuture",
         "zactor.stateful.entities.client_asks": "RoutedAskFuture",
     },
     "zactor.stateful.workflows.client": {"zactor.clients.run_calls": "RunCalls AsyncRunCalls NO_END_S"},
     "zactor.stateful.entities.client": {"zactor.clients.addresses": "node_of is_routed without_key check_keyed"},
-    "zactor.stateful.durable.inbox": {
+    "zactor.stateful.durable.receiving": {
         "zactor.stateful.durable.client_sessions": "ANSWERS_SIZE_MAX ANSWER_SIZE SESSIONS_MAX"
     },
     "zactor.stateful.durable.outbox": {"zactor.stateful.durable.journal_state": "outboxes"},
@@ -200,7 +196,13 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
 RENAMED: dict[str, dict[str, str]] = {
     "nodes.balancer": {"Load": "LoadGenerator", "Worker": "DemoWorker"},
     "nodes.balancer.actor": {"Linked": "LinkedWorker"},
-    "nodes.balancer.core": {"Note": "WorkerEvent", "Ready": "BalancerReady", "Settings": "BalancerSettings"},
+    "nodes.balancer.core": {
+        "Note": "WorkerEvent",
+        "Ready": "BalancerReady",
+        "Settings": "BalancerSettings",
+        "SPARE_NS_MAX": "HEDGE_BUDGET_NS_MAX",
+        "SPARE_SHARE": "HEDGE_SHARE",
+    },
     "nodes.balancer.demo_worker": {"Worker": "DemoWorker"},
     "nodes.balancer.dialects": {
         "Client": "ClientDialect",
@@ -500,11 +502,10 @@ RENAMED: dict[str, dict[str, str]] = {
     "zactor.replication.snapshots": {"End": "SnapshotTrailer"},
     "zactor.replication.statemachine": {"Told": "WatchAnswer"},
     "zactor.sim.clock": {"Clock": "SimClock"},
-    "zactor.sim.datagrams": {"UdpPort": "SimUdpPort"},
     "zactor.sim.disk": {"Content": "CachedFile", "Folder": "SimFolder"},
     "zactor.sim.heap": {"Chance": "IntegerRng"},
     "zactor.sim.launcher": {"ROOM_NS": "FREE_SPACE_NS", "Launcher": "SimLauncher"},
-    "zactor.sim.network": {"Connection": "SimConnection", "Way": "NetworkPath"},
+    "zactor.sim.network": {"Connection": "SimConnection", "UdpPort": "SimUdpPort", "Way": "NetworkPath"},
     "zactor.sim.runner": {"Plan": "SeedPlan", "Result": "SeedResult"},
     "zactor.sim.seen": {"Seen": "ClientHistory"},
     "zactor.storage.journal": {"Scan": "JournalScan"},

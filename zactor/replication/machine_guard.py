@@ -4,7 +4,7 @@ A method that changes the state (`apply`, `end_session`, `rewound`, `restore`) m
 *halts*: the guard calls none of its methods again. To skip the entry would make the replicas differ, and a restart
 would only meet the same entry. A bug in any other method has changed nothing, and fails only the caller.
 
-`machine_health.py` tells operators about both.
+`health.py` tells operators about both.
 """
 
 from __future__ import annotations

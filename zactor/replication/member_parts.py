@@ -18,10 +18,9 @@ from .digests import Digests
 from .diskspace import DiskSpace
 from .driver import CoreDriver
 from .fingerprints import MachineCode
-from .health import GroupHealth
+from .health import GroupHealth, MachineHealth
 from .lineage_guard import LineageGuard
 from .logfiles import LogFiles
-from .machine_health import MachineHealth
 from .protocols import Core, CoreActions
 from .roster import Roster
 from .saving import Saving

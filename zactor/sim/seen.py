@@ -5,6 +5,7 @@ This module does not depend on the simulator, so trials on real processes use it
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
@@ -15,7 +16,6 @@ from zactor.judges.judge import judge_named, model_named
 from zactor.judges.verdict import Verdict
 from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
 from zactor.plugins import registry
-from zactor.sim.tracebacks import places_in
 from zactor.values.event_names import BY_USER
 
 ENOUGH_AFTER = 3
@@ -145,3 +145,22 @@ class ClientHistory:
 def _spans_timelines(judge: str, folder: Path) -> bool:
     name = registry.judges().get(judge, judge)
     return (name != judge or registry.is_file(name)) and hasattr(registry.load(name, folder), "spans_timelines")
+
+
+# --- the lines of users' code in the text of a traceback
+_FRAME = re.compile(r'File "([^"]+)", line ([0-9]+)')
+_OWN_FOLDER = f"{Path(__file__).resolve().parents[1]}/"
+
+
+def places_in(traceback: str) -> list[str]:
+    """Return `path:line` for each frame outside of zactor, the innermost last."""
+    return [f"{file}:{line}" for file, line in _FRAME.findall(traceback) if not file.startswith(_OWN_FOLDER)]
+
+
+def repeatable(traceback: str) -> str:
+    """Reduce a traceback to `file:line` of users' frames, for the failure that an asker gets in a simulation.
+
+    The text is sent and stored, so the trace of a seed covers it. The trace must not depend on the folder of the
+    checkout, on the version of Python, or on the line numbers of zactor itself.
+    """
+    return "\n".join(place.rpartition("/")[2] for place in places_in(traceback))

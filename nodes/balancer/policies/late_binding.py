@@ -12,7 +12,7 @@ queue wait, while other workers are idle. Here a late worker attracts no request
    waiting for a fast worker (Lin and Kumar, "Optimal Control of a Queueing System with Two Heterogeneous Servers",
    1984). So slow workers are used only when the queue is long.
 
-`../health.py` takes a very late worker out of use, and `../stragglers.py` rescues the requests that it holds.
+`../core.py` takes a very late worker out of use, and rescues the requests that it holds.
 
 Parallel workers are compared by the share of their places that is taken. A single pick sends a whole batch to a worker
 that takes batches, and a run of requests to a fast serial worker.

@@ -8,15 +8,13 @@ BALANCER = "nodes/balancer/"
 CORE, ACTOR, LINKED, WORKERS, QUEUE = (
     f"{BALANCER}{each}.py" for each in ("core", "actor", "linked", "workers", "queue")
 )
-BACKLOG, DISPATCH, HEALTH, STRAGGLERS = (
-    f"{BALANCER}{each}.py" for each in ("backlog", "dispatch", "health", "stragglers")
-)
+BACKLOG = f"{BALANCER}backlog.py"
 
 MUTANTS = (
     # --- what is done twice
     Mutant(
         "a hanging worker's order is shared",
-        STRAGGLERS,
+        CORE,
         "if request.is_idempotent and request.holders == 1 and not (",
         "if request.holders == 1 and not (",
         may_survive=True,
@@ -88,14 +86,14 @@ MUTANTS = (
     Mutant(
         "the second answer counts, too",
         CORE,
-        "            self._health.on_response(worker)\n        if request.has_ended:\n            return False\n",
-        "            self._health.on_response(worker)\n",
+        "            self._on_response(worker)\n        if request.has_ended:\n            return False\n",
+        "            self._on_response(worker)\n",
         may_survive=True,
     ),
     Mutant(
         "a request that all have failed at waits for a new worker",
-        DISPATCH,
-        "elif self.have_all_failed(request):",
+        CORE,
+        "elif self._have_all_failed(request):",
         "elif False:",
         may_survive=True,
     ),
@@ -106,11 +104,11 @@ MUTANTS = (
         "if linked is not None and not linked.is_down:",
         may_survive=True,
     ),
-    Mutant("an ejection never ends", HEALTH, "worker.ejected_until_ns <= now_ns or", "worker.ejected_until_ns <= 0 or"),
+    Mutant("an ejection never ends", CORE, "worker.ejected_until_ns <= now_ns or", "worker.ejected_until_ns <= 0 or"),
     Mutant(
         "a worker that answers still hangs",
         CORE,
-        "            worker.errors_in_a_row = 0\n            self._health.on_response(worker)\n",
+        "            worker.errors_in_a_row = 0\n            self._on_response(worker)\n",
         "            worker.errors_in_a_row = 0\n            self.workers.look(worker)\n",
         may_survive=True,
     ),
@@ -132,7 +130,7 @@ MUTANTS = (
     Mutant(
         "a worker that has gone still gets requests",
         CORE,
-        "        self.policy.on_gone(worker)\n        self._health.on_changed(worker)\n",
+        "        self.policy.on_gone(worker)\n        self._on_health_changed(worker)\n",
         "        self.policy.on_gone(worker)\n        self.workers.health_changed()\n",
         may_survive=True,
     ),
@@ -152,9 +150,9 @@ MUTANTS = (
     ),
     Mutant(
         "a worker that has failed at a request gets it again",
-        DISPATCH,
-        "untried = [worker for worker in self._workers if worker.name not in request.tried]",
-        "untried = list(self._workers)",
+        CORE,
+        "untried = [worker for worker in self.workers if worker.name not in request.tried]",
+        "untried = list(self.workers)",
         may_survive=True,
     ),
     Mutant(
@@ -204,9 +202,9 @@ MUTANTS = (
     ),
     Mutant(
         "a hanging request is shared with busy workers",
-        STRAGGLERS,
-        "idle = [worker for worker in self._workers if not worker.held and worker.name not in request.tried]",
-        "idle = [worker for worker in self._workers.all.values() if worker.name not in request.tried]",
+        CORE,
+        "idle = [worker for worker in self.workers if not worker.held and worker.name not in request.tried]",
+        "idle = [worker for worker in self.workers.all.values() if worker.name not in request.tried]",
         may_survive=True,
     ),
     Mutant(
@@ -218,8 +216,8 @@ MUTANTS = (
     ),
     Mutant(
         "a hanging worker is not asked to give requests back",
-        STRAGGLERS,
-        "        self._balancer.want_back(worker, requests[1:])\n",
+        CORE,
+        "        self.want_back(worker, requests[1:])\n",
         "",
         may_survive=True,
     ),
@@ -276,9 +274,9 @@ MUTANTS = (
     ),
     Mutant(
         "pool: a retry needs no free place",
-        DISPATCH,
-        "untried = [worker for worker in self._workers if",
-        "untried = [worker for worker in self._workers.well(self._rng) if",
+        CORE,
+        "untried = [worker for worker in self.workers if",
+        "untried = [worker for worker in self.workers.well(self._rng) if",
     ),
     Mutant(
         "pool: a failed batch is sent again",

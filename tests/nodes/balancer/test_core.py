@@ -6,8 +6,7 @@ from random import Random
 
 import pytest
 
-from nodes.balancer.core import TICK_NS, Balancer, BalancerSettings
-from nodes.balancer.health import EJECTED_NS, ERRORS_MAX
+from nodes.balancer.core import EJECTED_NS, ERRORS_MAX, TICK_NS, Balancer, BalancerSettings
 from nodes.balancer.messages import DeadlineExceeded, WorkerLost
 from nodes.balancer.policies import BY_NAME
 from nodes.balancer.policies.late_binding import LateBinding

@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from nodes.balancer.core import RETRIES_MAX, TICK_NS, BalancerSettings, Places
-from nodes.balancer.health import EJECTED_NS, ERRORS_MAX, STALLED_NS
+from nodes.balancer.core import EJECTED_NS, ERRORS_MAX, RETRIES_MAX, STALLED_NS, TICK_NS, BalancerSettings, Places
 from nodes.balancer.messages import DeadlineExceeded, WorkerLost
 from nodes.balancer.workers import SECOND_NS, Request
 from tests.nodes.balancer.test_core import MS_NS, World

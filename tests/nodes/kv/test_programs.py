@@ -15,7 +15,7 @@ pytestmark = pytest.mark.costly
 
 WAIT = """\
 import os, sys
-from nodes.kv.subprocesses import LockedCommand
+from nodes.kv.cli_lock import LockedCommand
 command = LockedCommand(["sh", "-c", sys.argv[1]], dict(os.environ))
 command.all_ended(lambda pids: None)
 print(command.code(), *sorted(os.listdir()))

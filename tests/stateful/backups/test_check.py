@@ -25,7 +25,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup.archive import read_save
 from zactor.launchers.backup.forms import given_save
-from zactor.stateful.checks.returns import try_return
+from zactor.stateful.checks.trial import try_return
 from zactor.stateful.erasing.purge_list import listed_purge
 from zactor.stateful.erasing.saved_purges import purges_in_state
 from zactor.topology.read import load

@@ -6,7 +6,7 @@ import pytest
 
 from tests.nodes.gateway.serving import served
 from zactor import Actor, Table
-from zactor.stateful.checks.unread_values import warning_of_rename
+from zactor.stateful.checks.stored_state import warning_of_rename
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, Entries
 from zactor.values.stored import dumps
 

@@ -19,8 +19,8 @@ from zactor.errors import ConnectionLost
 from zactor.home.folders import Home
 from zactor.launchers.state.files import states_in
 from zactor.stateful.checks import kept_messages, returns
-from zactor.stateful.checks.returns import try_return
-from zactor.stateful.checks.saves import try_save
+from zactor.stateful.checks.entity_folders import try_save
+from zactor.stateful.checks.trial import try_return
 from zactor.stateful.durable.kept_values import FAILURE, KeptValue
 from zactor.stateful.durable.messages import KeptPage, ReadKept
 from zactor.topology.read import load

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.mutants import Mutant
 
 COMMITS, INBOX, CLIENTS, OUTBOX, DELIVERY = (
-    f"zactor/stateful/durable/{stem}.py" for stem in ("commits", "inbox", "client_sessions", "outbox", "delivery")
+    f"zactor/stateful/durable/{stem}.py" for stem in ("commits", "receiving", "client_sessions", "outbox", "delivery")
 )
 JOURNALS, BATCHES, SESSION, TIMERS = (
     f"zactor/stateful/durable/{stem}.py" for stem in ("journals", "batches", "session", "timers")

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from zactor import Actor, Message, UserError, on
-from zactor.stateful.durable import cli_timers
+from zactor.stateful.durable import cli
 from zactor.stateful.durable.messages import RemoveTimers
 
 
@@ -92,22 +92,22 @@ def addresses(request, virtual, monkeypatch):
         virtual.ask(address, Arm())
     virtual.run(1)
     client = SimpleNamespace(ask=ask, book=book, ref=str, topology=SimpleNamespace(nodes={}))
-    monkeypatch.setattr(cli_timers, "run", lambda work, *_flags: asyncio.run(work(client)))
+    monkeypatch.setattr(cli, "run", lambda work, *_flags: asyncio.run(work(client)))
     monkeypatch.setattr("sys.stdin", io.StringIO())
     return found
 
 
 def test_the_timers_of_the_code_are_listed_and_only_consent_removes_those_of_one_class(virtual, addresses, capsys):
     with pytest.raises(UserError, match="add --yes"):
-        cli_timers.timers("bell", remove="Ring")
-    cli_timers.timers("bell", as_json=True)
+        cli.timers("bell", remove="Ring")
+    cli.timers("bell", as_json=True)
     rows = map(json.loads, capsys.readouterr().out.splitlines())
     own = [("Ring", ""), ("Ring", "10s"), ("Ring", "10s"), ("RingAgain", "")]
     assert sorted((row["address"], row["message"], row.get("every", "")) for row in rows) == [
         (address, *timer) for address in addresses for timer in own
     ]
 
-    cli_timers.timers("bell", remove="Ring", yes=True, as_json=True)
+    cli.timers("bell", remove="Ring", yes=True, as_json=True)
     said = capsys.readouterr()
     virtual.run(15)
 

@@ -50,7 +50,7 @@ class _ChecksOfState:
         timeout_s: float,
         answering: Collection[str] | None,
     ) -> ReturnVerdict:
-        from zactor.stateful.checks.returns import try_return
+        from zactor.stateful.checks.trial import try_return
 
         return try_return(home, topology, names, timeout_s, answering)
 
@@ -71,7 +71,7 @@ class _ChecksOfState:
         check_stored_runs(home, topology, consent, say, only_warns_of=nodes)
 
     def try_save(self, state: Path, saved: StateSurvey, topology: Topology) -> SaveVerdict:
-        from zactor.stateful.checks.saves import try_save
+        from zactor.stateful.checks.entity_folders import try_save
 
         return try_save(state, saved, topology)
 

@@ -28,8 +28,14 @@ from zactor.stateful.checks.entity_shapes import (
     version_in,
 )
 from zactor.stateful.checks.kept_messages import KeptRows
-from zactor.stateful.checks.stored_state import SAMPLE_COUNT, NoStart, hint_for_timers, refusals_of
-from zactor.stateful.checks.unread_values import has_defaults, may_have_orphans
+from zactor.stateful.checks.stored_state import (
+    SAMPLE_COUNT,
+    NoStart,
+    has_defaults,
+    hint_for_timers,
+    may_have_orphans,
+    refusals_of,
+)
 from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.steps import has_unfinished_steps

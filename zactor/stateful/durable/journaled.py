@@ -20,7 +20,7 @@ from zactor.kernel.asking.numbered import direct_numbering
 from zactor.kernel.cell import FAILURES, Cell, Mail, Wait, sender_name
 from zactor.kernel.formats.reports import DurableReport
 from zactor.message import Message, Opaque, Ref, encode
-from zactor.stateful.durable.attributes import Attributes
+from zactor.stateful.durable.attributes import Attributes, warn_of_stored_defaults
 from zactor.stateful.durable.context import DurableContext, NoRoom, Outcome, refusal_of_an_export
 from zactor.stateful.durable.durable_asks import DurableAsk
 from zactor.stateful.durable.entries import (
@@ -46,7 +46,6 @@ from zactor.stateful.durable.shell import HELD
 from zactor.stateful.durable.state_store import DurableRequest
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.store import DurableStore, store_of
-from zactor.stateful.durable.stored_defaults import warn_of_stored_defaults
 from zactor.stateful.durable.timers import FULL_NS, Timers, must_park
 from zactor.stateful.feeds.writing import feed_of, follow_on
 from zactor.stateful.holds.of_actors import hold_warnings

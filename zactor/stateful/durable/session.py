@@ -5,7 +5,7 @@ receiver's inbox recognises. To report the error of the last attempt would misle
 happened, but an earlier attempt may have arrived. Such an ask ends with `OutcomeUnknown`.
 
 `NumberedAsks` and `NumberedAsk` decide, and are pure. `Session` sends the attempts of an actor, and
-`client_asks.py` sends the attempts of a client.
+`../client.py` sends the attempts of a client.
 """
 
 from __future__ import annotations

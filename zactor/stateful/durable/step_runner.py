@@ -24,35 +24,40 @@ import functools
 import weakref
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Cancelled, Failure, OutcomeUnknown, Refused, Unhandled, ZactorError
-from zactor.kernel.cell import NOTHING, Cell, Wait, without_ask
+from zactor.kernel.asking.numbered import ask_numbered
+from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, without_ask
 from zactor.kernel.events import StepOwner, step_owner
 from zactor.kernel.formats.wire import IsDurable
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import Tap
 from zactor.message import Message, Ref
 from zactor.stateful.durable.attempt_hooks import HookedFunction, hooks_of
-from zactor.stateful.durable.attempts import KEY_PARAMETER, Attempt, traits_of, with_attempt
+from zactor.stateful.durable.attempts import KEY_PARAMETER, Attempt, StepAsk, traits_of, with_attempt
 from zactor.stateful.durable.draining import steps_of
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.durable.lost_steps import HELD, SuspectSteps
 from zactor.stateful.durable.outcomes import stored_value
 from zactor.stateful.durable.retries import RetryAfter, fix_wait, hold_ns_of, shown_time
-from zactor.stateful.durable.step_asks import begin_ask
+from zactor.stateful.durable.session import NumberedAsk, calls_with_key
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepsInterrupted, is_final_error
 from zactor.stateful.durable.step_traces import StepTraces
 from zactor.stateful.durable.stored_errors import LostClass, stored_error
 from zactor.stateful.feeds.emitter import Emitter, RecordedBatches
+from zactor.stateful.limits.background import background_of
 from zactor.stateful.limits.gate import StepGate
 from zactor.stateful.limits.lines import Release
 from zactor.stateful.limits.link import StepLimit
 from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.limits.process import pool_size_of
+from zactor.tracing.current import caller_trace
 from zactor.world import Call, InThread, StepItems, Threads
 
 RUNNING_MAX = 256
@@ -610,3 +615,57 @@ def _has_returned(job: StepJob) -> bool:
 def _interrupt(job: StepJob, *, is_cancelled: bool = False, is_stopping: bool = False) -> None:
     if job.signals is not None and job.deadline_ns:
         job.signals._interrupt(is_cancelled=is_cancelled, is_stopping=is_stopping)
+
+
+# --- the asks of `Attempt.ask`, which the kernel of the step's own process makes
+def begin_ask(cell: Cell, cause: Mail | None, ask: StepAsk) -> None:
+    """Hand an ask to the kernel, from any thread. `cause` keeps the ask in the trace of the step.
+
+    A `Client` would need the topology's name and address book, a thread and connections of its own, and does not work
+    in a simulation. The asks come from an unrecorded cell, since a replay runs no step.
+    """
+    world = cell.kernel.world
+    assert isinstance(world, StepItems), "the world runs steps"
+    if cause is not None and (trace := caller_trace()) is not None:  # the span of the attempt, or one within it
+        cause = replace(cause, trace=trace)
+
+    def deliver(_items: list[bytes]) -> None:
+        background = background_of(cell, "steps")
+        background.soon(partial(_find_out, background.cell, cause or NOTHING, ask))
+
+    world.report(deliver, b"")
+
+
+def _find_out(sender: Cell, cause: Mail, ask: StepAsk) -> None:
+    """Make an ask. A plain actor would overlook an idempotency key, so first find out whether the target is durable."""
+    kernel = sender.kernel
+
+    def found(asked: Wait) -> None:
+        if asked.error is None or isinstance(asked.error, Unhandled):
+            _ask(sender, cause, ask, is_durable=asked.error is None)
+        else:
+            ask.settle(None, asked.error)
+
+    try:
+        if ask.idempotency_key is None or kernel.routing.owns(ask.target.name):
+            _ask(sender, cause, ask, is_durable=True)
+        else:
+            kernel.run_for(cause, kernel.ask, sender, ask.target, IsDurable(), ask.timeout_ns).notify = found
+    except Exception as error:  # the step gets it, as an actor would
+        ask.settle(None, error)
+
+
+def _ask(sender: Cell, cause: Mail, ask: StepAsk, *, is_durable: bool) -> None:
+    kernel = sender.kernel
+    key = ask.idempotency_key
+    try:
+        calls = None if key is None else calls_with_key(ask.target.name, key, ask.message, is_durable=is_durable)
+        if calls is None:
+            wait = kernel.run_for(cause, kernel.ask, sender, ask.target, ask.message, ask.timeout_ns)
+        else:
+            numbers = NumberedAsk(calls, 0).numbers()
+            wait = kernel.run_for(cause, ask_numbered, sender, ask.target, ask.message, numbers, ask.timeout_ns)
+    except Exception as error:  # the step gets it, as an actor would
+        ask.settle(None, error)
+        return
+    wait.notify = lambda asked: ask.settle(asked.value, asked.error)

@@ -18,7 +18,7 @@ from zactor.kernel.addresses import slot_of
 from zactor.kernel.cell import FAILURES, Cell
 from zactor.kernel.formats.wire import KEY_FORMAT
 from zactor.message import Message, encode
-from zactor.stateful.durable.attributes import Attributes
+from zactor.stateful.durable.attributes import Attributes, warn_of_stored_defaults
 from zactor.stateful.durable.context import DurableContext, Outcome, refusal_of_an_export
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, FEED, NUMBER, RNG, TIMER, Entries, Kept
 from zactor.stateful.durable.export import write_copy
@@ -26,7 +26,6 @@ from zactor.stateful.durable.large_attributes import WATCHED_SIZE
 from zactor.stateful.durable.step_jobs import StepJob
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.steps import STEPS, StepRow
-from zactor.stateful.durable.stored_defaults import warn_of_stored_defaults
 from zactor.stateful.durable.timers import ONCE, Timer, Timers
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.head_walk import LoweredRetention
