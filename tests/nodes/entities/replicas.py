@@ -45,6 +45,8 @@ class Scan(Message[Rows]):
 
 
 class RowRuntime:
+    is_keyed = False
+
     def __init__(self, snapshot_bytes, copies, shards):
         self.snapshot_bytes, self.sharding = snapshot_bytes, Sharding(shards=shards, copies=copies)
         self.store = None
@@ -77,8 +79,6 @@ class LinkedParts(CopyParts):
 
 class HostedReplica(ShardCopy, RaftPeer):
     """A copy without a placement: it finds its group by its links, as a plain Raft peer does."""
-
-    is_keyed = False
 
     peers: Refs[Any] = link(overflow="drop", own=True, follow=True)
     merge_bytes: int = 1 << 10
