@@ -34,7 +34,7 @@ from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.operator import SimOperator
 from zactor.sim.procedures import LEAST, Procedures
-from zactor.sim.seen import ClientHistory
+from zactor.sim.seen import LONGER_FOR_RARE, ClientHistory
 from zactor.sim.timelines import timelines
 from zactor.sim.world import Knobs, Log, ProcessWorld, Simulation
 from zactor.topology.hosts import zone_of
@@ -349,6 +349,8 @@ class _Run:
         self._nemesis.heal()
         self._seen.healed(workload_kind(self._topology).needed)
         self._go_on(trial.heal_ns, lambda: not self._seen.late(names))
+        if self._seen.lacks_only_calls(names):
+            self._go_on(LONGER_FOR_RARE * trial.heal_ns, lambda: not self._seen.late(names))
         late = self._seen.late(names)
         if late:
             raise TrialEnd("stuck", self._stuck(late), "progress")

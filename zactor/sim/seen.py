@@ -21,6 +21,9 @@ from zactor.values.event_names import BY_USER
 ENOUGH_AFTER = 3
 """The number of operations of each client that must succeed after the healing."""
 
+LONGER_FOR_RARE = 4
+"""How many further times of healing a trial waits for a function that no client has happened to call."""
+
 MISTAKES = frozenset(
     kind.__name__
     for kind in (
@@ -57,6 +60,7 @@ class ClientHistory:
         self._open: dict[tuple[str, int], tuple[int, str]] = {}
         self._answered: Counter[str] = Counter()
         self._functions: set[str] = set()  # functions that were asked and answered
+        self._called: set[str] = set()  # functions that were asked, since the healing once that has come
         self._known: set[str] = set()  # functions that were answered before the healing, and must be answered again
 
     @property
@@ -71,6 +75,7 @@ class ClientHistory:
         if event == INVOKED:
             call = self.history.invoke(node, fields["function"], *fields["arguments"], key=fields["key"])
             self._open[node, fields["operation"]] = (call, fields["function"])
+            self._called.add(fields["function"])
         elif event in (ANSWERED, FAILED, UNKNOWN):
             self._end(node, event, fields)
         elif event == FINISHED:
@@ -110,11 +115,20 @@ class ClientHistory:
         self._answered.clear()
         self._known = {*self._functions, *needed}
         self._functions = set()
+        self._called = set()
 
     def late(self, clients: Iterable[str]) -> list[str]:
         """Return the clients and the functions that have not succeeded often enough since all faults were undone."""
         found = [name for name in clients if self._answered[name] < ENOUGH_AFTER]
         return found + [f"any {function}" for function in sorted(self._known - self._functions)]
+
+    def lacks_only_calls(self, clients: Iterable[str]) -> bool:
+        """Return whether all that is `late` is functions that nobody has called since all faults were undone.
+
+        Clients choose their calls at random, so this may be chance, and says nothing against the system yet.
+        """
+        uncalled = self._known - self._functions - self._called
+        return bool(uncalled) and len(self.late(clients)) == len(uncalled)
 
     def finished(self) -> int:
         """Return how many operations of the whole run were answered. Failed and unknown operations do not count."""

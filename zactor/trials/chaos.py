@@ -34,7 +34,7 @@ from zactor.recording.recorder import Recorder
 from zactor.sim import runner, swarm
 from zactor.sim.heap import Heap
 from zactor.sim.runner import TrialEnd, Word
-from zactor.sim.seen import ClientHistory
+from zactor.sim.seen import LONGER_FOR_RARE, ClientHistory
 from zactor.topology.hosts import at_place, off_hosts
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance, Topology
@@ -312,6 +312,8 @@ class ChaosTrial:
         span_s = trial.heal_ns // 1_000_000_000
         self._say(f"healed: every client must make progress within {span_s} s")
         await self._wait(trial.heal_ns, lambda: not self._history.late(names))
+        if self._history.lacks_only_calls(names):
+            await self._wait(LONGER_FOR_RARE * trial.heal_ns, lambda: not self._history.late(names))
         self._check_logs()
         if late := self._history.late(names):
             raise TrialEnd("stuck", f"{span_s} s after the healing {', '.join(late)} did not get on", "progress")
