@@ -31,6 +31,17 @@ def test_an_open_span_is_the_parent_only_for_the_sampled_message_of_its_handler(
     assert copy_context().run(handler) == wanted
 
 
+def test_an_open_span_is_the_parent_also_for_a_second_message_of_the_same_context():
+    def handler(trace):
+        make_current(trace)
+        with api.use_span(api.NonRecordingSpan(span_context_of(OWN))):
+            return outgoing(trace)
+
+    decoded = [bytes(bytearray(SAMPLED)) for _ in range(2)]  # each frame brings an object of its own
+
+    assert [copy_context().run(handler, trace) for trace in decoded] == [OWN, OWN]
+
+
 def test_an_invalid_span_hides_no_context_and_none_ends_a_context():
     def program():
         make_current(SAMPLED, api.INVALID_SPAN)

@@ -127,6 +127,6 @@ def outgoing(trace: bytes) -> bytes:
     If the handler of that message has opened a span, that span is the parent. Code that acts for another message, as a
     balancer does, keeps `trace`. So does a trace that is not sampled, in which nobody sees parents.
     """
-    if trace[FLAGS_AT] & SAMPLED and entered.get() is trace:
+    if trace[FLAGS_AT] & SAMPLED and entered.get() == trace:  # not `is`: `bindings` may have kept an equal object
         return caller_trace() or trace
     return trace
