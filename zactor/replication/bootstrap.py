@@ -76,6 +76,9 @@ class Founding(Generic[A, R]):
 
     A subclass has the algorithm's `hello`, and defines `meet` and `take_part`. While `doubt` is set, the member does
     not run for leader, and votes only as `may_help` allows.
+
+    The methods run in interleaved handlers. `inquire` and `start_over` exclude each other by `_is_inquiring`, and
+    neither begins during `recover`. `recover` may begin during an inquiry, which then ends at its next answers.
     """
 
     hello: Message[PeerIdentity]
@@ -251,7 +254,8 @@ class Founding(Generic[A, R]):
                 actor.log.warning("state_outdated", because=doubt.because)
             self.doubt = doubt
             has_caught_up = await self._catch_up(doubt)
-            if self.doubt is doubt and (has_caught_up or not doubt.because):
+            is_unchanged = self.doubt is doubt  # `recover` sets another doubt, perhaps during that wait
+            if is_unchanged and (has_caught_up or not doubt.because):
                 await self._end_doubt()
                 return None
 
@@ -297,6 +301,7 @@ class Founding(Generic[A, R]):
         new = PeerMemory(draw_token(actor.rng), lineage=peer.lineage)
         aside = f"given-up.{old.token:08x}"
         actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
+        # From here on there is no way back: the log is forgotten in memory, so a full disk is waited out.
         self._parts.lineage_guard.forget_log()
         self._known = new
         self._joined = peer

@@ -35,7 +35,10 @@ _FIELDS = struct.Struct("<B6Q")
 _CHECKSUM_SIZE = 4
 
 READS = 3
-"""The number of reads before the file counts as damaged. A single bad read must not hide a lost end."""
+"""The number of reads before the file counts as damaged. A single bad read must not hide a lost end.
+
+Each read is an input of a recording, so another number makes the replays of damaged files differ.
+"""
 
 Facts: TypeAlias = tuple[int, int, int, int]
 """Four numbers that a journal's owner needs if the end is lost, such as the term and index of the last entry."""

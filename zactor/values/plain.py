@@ -50,6 +50,11 @@ TYPES: dict[str, type] = {
     "ref": Ref,
     "secret": Secret,
 }
+"""The types that a `TYPED` extension names. The names are stored and sent, and an older reader refuses a new one.
+
+A new type without parts also goes into `EXACT`. Unless msgspec knows it, `plain_of` and `simple_of` must convert it.
+"""
+
 EXACT = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, PurePath, Secret)
 """The classes among `TYPES` whose values have no parts."""
 

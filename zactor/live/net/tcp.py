@@ -173,7 +173,7 @@ class Tcp:
         self._monitor: TcpMonitor | None = None
         self._drains: dict[Socket, Callable[[], None]] = {}  # functions that read a socket, and run the kernel
         self._looking: set[Socket] = set()  # sockets with a scheduled read
-        self._is_behind = False  # the inbox has more frames than were read at once
+        self._is_behind = False  # the inbox has unread frames, so the monitor is more patient with strangers
         self._is_quiet = False  # the last edge of the inbox has brought a single frame
         self._sources: dict[bytes, str] = {}  # by identity of the sender: its name for the kernel
         self._identities: dict[str, bytes] = {}

@@ -114,17 +114,17 @@ def take_back_error(execution: Execution, error: BaseException, rows: list[bytes
     """Let the old error of a step count as new, if the run would have done the same without that error.
 
     A replay on `trial` decides that. In the trial's history the step is still to be made, with the other steps of the
-    line that have ended tasks which nobody has awaited.
+    line that have ended tasks which nobody has awaited. If the trial agrees, those steps go into `new_errors` of
+    `execution`, where `reopen` finds them. `rows` is a copy of the history, and is changed for the trial.
     """
     cause = execution.call_of_error(error, may_be_old=True)
     if cause is None or cause.command.sort != STEP:
         return
     unread = (execution.call_of_error(task._exception, may_be_old=True) for task in execution.unread_failures())
-    line = cause.command.place, cause.command.name
-    steps = [each for each in (cause, *unread) if each is not None and (each.command.place, each.command.name) == line]
+    steps = [each for each in (cause, *unread) if each is not None and _is_same_line(each, cause)]
     indexes = {step: execution.failed[step] for step in steps if not isinstance(step.error, Refused)}
     for index in indexes.values():
-        if index < len(rows):
+        if index < len(rows):  # else the error came in the present turn, which has no row
             if any(not each.name.startswith(WRITER_MARK) for each in read_turn(rows[index]).commands):
                 return
             rows[index] = _as_failed_attempt(execution, rows[index])
@@ -135,6 +135,10 @@ def take_back_error(execution: Execution, error: BaseException, rows: list[bytes
         return
     if not trial.calls.changed_arguments:
         execution.new_errors.update(indexes)
+
+
+def _is_same_line(call: CommandPromise, cause: CommandPromise) -> bool:
+    return (call.command.place, call.command.name) == (cause.command.place, cause.command.name)
 
 
 def _as_failed_attempt(execution: Execution, row: bytes) -> bytes:
@@ -160,30 +164,30 @@ def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[
     would need one retry for each step.
     """
     failed = execution.unseen_errors | execution.new_errors
-    line = cause.command.place, cause.command.name
-    alike = {
-        each.key for each in (*failed, *execution.keyed.values()) if (each.command.place, each.command.name) == line
-    }
+    alike = {each.key for each in (*failed, *execution.keyed.values()) if _is_same_line(each, cause)}
     reopened = set()
     for step, index in failed.items():
-        is_stored = index < execution.turns - 1
+        is_stored = index < execution.turns - 1  # the last turn parks the run, and has no row
         if is_stored and step.key in alike and step.command.sort == STEP and not isinstance(step.error, Refused):
             history[index] = _as_failed_attempt(execution, history[index])
             reopened.add(step.key)
 
-    def changed(arrival: RunArrival) -> RunArrival | None:
+    def without_failure(arrival: RunArrival) -> RunArrival | None:
+        """Replace a failure that still waits in the backlog. A step without an outcome is made again by itself."""
         if not isinstance(arrival, StepArrival | AnswerArrival) or arrival.message.key not in alike:
             return arrival
-        if isinstance(arrival, AnswerArrival):
-            if arrival.message.value is not None or arrival.message.failure[0] not in _UNDONE:
-                return arrival
-            reopened.add(arrival.message.key)
-            return AskAgainArrival(arrival.message.key)
-        ended = arrival.message
-        if cause.command.sort != STEP or not ended.has_failed or isinstance(error_from(ended.body), Refused):
+        if not _may_repeat(arrival, cause):
             return arrival
-        reopened.add(ended.key)
-        return None
+        reopened.add(arrival.message.key)
+        return AskAgainArrival(arrival.message.key) if isinstance(arrival, AnswerArrival) else None
 
-    backlog.replace(changed)
+    backlog.replace(without_failure)
     return cause.key in reopened
+
+
+def _may_repeat(arrival: StepArrival | AnswerArrival, cause: CommandPromise) -> bool:
+    """Return whether an arrival is the failure of an ask without effect, or of a step that was not refused."""
+    if isinstance(arrival, AnswerArrival):
+        return arrival.message.value is None and arrival.message.failure[0] in _UNDONE
+    ended = arrival.message
+    return cause.command.sort == STEP and ended.has_failed and not isinstance(error_from(ended.body), Refused)
