@@ -28,9 +28,9 @@ STORED_NAMES = {
     **_rows(
         "zactor.durability",
         "zactor.stateful.durable",
-        "attempt_hooks attempts attributes batches client_sessions commits context continuity delivery draining"
-        " durable_asks entries error_changes export idempotency idempotent_answers journal_state"
-        " journaled journals kept_shapes kept_values kinds large_attributes library_errors lost_steps messages"
+        "attempt_hooks attempts attributes client_sessions commits context continuity delivery draining"
+        " durable_asks entries export idempotency idempotent_answers journal_state"
+        " journaled journals kept_shapes kept_values kinds library_errors lost_steps messages"
         " migration opening operating ordered_sessions outbox outcomes parked published receiving session shell"
         " state_store step_jobs step_runner steps store stored_errors strikes timers",
     ),
@@ -364,7 +364,8 @@ MOVED = {
     **_rows(
         "zactor.stateful.durable",
         "zactor.stateful.durable",
-        "step_asks=step_runner inbox=receiving error_classes=stored_errors cli_timers=cli stored_defaults=attributes",
+        "step_asks=step_runner inbox=receiving error_classes=stored_errors cli_timers=cli stored_defaults=attributes"
+        " batches=journals error_changes=stored_errors large_attributes=attributes",
     ),
     **_rows("zactor.stateful.durable", "zactor.stateful", "client_asks=client"),
     **_rows("zactor.stateful.checks", "zactor.stateful.checks", "saves=entity_folders returns=trial"),
@@ -373,7 +374,10 @@ MOVED = {
     **_rows("zactor.replication", "zactor.replication", "machine_health=health"),
     **_rows("zactor.classes", "zactor.classes", "method_names=method_messages"),
     **_rows("nodes.ntp", "nodes.ntp", "resolver=client"),
-    **_rows("zactor.durability", "zactor.stateful.durable", "error_classes=stored_errors inbox=receiving"),
+    **_rows(
+        "zactor.durability", "zactor.stateful.durable", "error_classes=stored_errors inbox=receiving batches=journals"
+    ),
+    **_rows("zactor.durability", "zactor.stateful.durable", "error_changes=stored_errors large_attributes=attributes"),
     "nodes.balancer.gate": "nodes.balancer.gateway",
     "nodes.balancer.worker": "nodes.balancer.demo_worker",
     "nodes.raft.operating": "nodes.raft.admin",

@@ -18,7 +18,8 @@ from tests.support.user_modules import forgotten_afterwards
 from zactor.errors import ConnectionLost
 from zactor.home.folders import Home
 from zactor.launchers.state.files import states_in
-from zactor.stateful.checks import kept_messages, returns
+from zactor.stateful.checks import kept_messages
+from zactor.stateful.checks import trial as checks
 from zactor.stateful.checks.entity_folders import try_save
 from zactor.stateful.checks.trial import try_return
 from zactor.stateful.durable.kept_values import FAILURE, KeptValue
@@ -105,13 +106,13 @@ def test_a_return_asks_a_node_that_runs_and_reads_the_journal_of_one_that_does_n
     trial = SimpleNamespace(
         run=lambda _names: asyncio.sleep(0, "refused"), untried=["untried"], notes=["note"], losses=["3 runs"]
     )
-    monkeypatch.setattr(returns, "apart", lambda work, *given: work(*given))
-    monkeypatch.setattr(returns, "kinds_in", lambda *_given: {})
-    monkeypatch.setattr(returns, "TopologyClient", lambda _home: contextlib.nullcontext(client))
-    monkeypatch.setattr(returns, "states", lambda _client: asyncio.sleep(0, (rows, [])))
-    monkeypatch.setattr(returns, "StateTrial", lambda *_given: trial)
-    monkeypatch.setattr(returns, "homefiles", SimpleNamespace(listed=lambda _state: ["n"]))
-    monkeypatch.setattr(returns, "objection_to_journal", lambda *_given: "in the journal")
+    monkeypatch.setattr(checks, "apart", lambda work, *given: work(*given))
+    monkeypatch.setattr(checks, "kinds_in", lambda *_given: {})
+    monkeypatch.setattr(checks, "TopologyClient", lambda _home: contextlib.nullcontext(client))
+    monkeypatch.setattr(checks, "states", lambda _client: asyncio.sleep(0, (rows, [])))
+    monkeypatch.setattr(checks, "StateTrial", lambda *_given: trial)
+    monkeypatch.setattr(checks, "homefiles", SimpleNamespace(listed=lambda _state: ["n"]))
+    monkeypatch.setattr(checks, "objection_to_journal", lambda *_given: "in the journal")
 
     verdict = try_return(Home(tmp_path, "t"), built(node("n", **facts)), ["n"], 1, ["n"] * is_answering)
 

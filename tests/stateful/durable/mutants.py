@@ -7,9 +7,7 @@ from tests.support.mutants import Mutant
 COMMITS, INBOX, CLIENTS, OUTBOX, DELIVERY = (
     f"zactor/stateful/durable/{stem}.py" for stem in ("commits", "receiving", "client_sessions", "outbox", "delivery")
 )
-JOURNALS, BATCHES, SESSION, TIMERS = (
-    f"zactor/stateful/durable/{stem}.py" for stem in ("journals", "batches", "session", "timers")
-)
+JOURNALS, SESSION, TIMERS = (f"zactor/stateful/durable/{stem}.py" for stem in ("journals", "session", "timers"))
 
 MUTANTS = (
     Mutant("a write is as good as a sync", JOURNALS, "        await synced\n", ""),
@@ -57,7 +55,7 @@ MUTANTS = (
     ),
     Mutant(
         "the parts of a batch always end",
-        BATCHES,
+        JOURNALS,
         "if flags & IS_FIRST:",
         "if flags & IS_FIRST and (not begun or parts[parts.index(part) - 1][0] & IS_LAST):",
     ),

@@ -13,10 +13,9 @@ from tests.stateful.durable import harness
 from tests.stateful.durable.harness import Doer, Ground, SharedDisk
 from zactor.errors import Corrupt
 from zactor.stateful.durable import homefiles
-from zactor.stateful.durable.batches import Batch, States, parts_of, read_parts, whole
 from zactor.stateful.durable.entries import NODE, Entries
 from zactor.stateful.durable.export import attributes_of
-from zactor.stateful.durable.journals import journals_in, read_journals
+from zactor.stateful.durable.journals import Batch, States, journals_in, parts_of, read_journals, read_parts, whole
 from zactor.storage.journal import OURS, LostEnd, origin_of, record
 from zactor.storage.length import LENGTH, JournalLength, length_in
 from zactor.world import Sync, Truncate, Write

@@ -16,8 +16,8 @@ from crc32c import crc32c
 
 from tests.stateful.durable.harness import Do, Ground
 from zactor import Corrupt, Ref, Refused, Table
-from zactor.stateful.durable.batches import parts_of, read_parts
 from zactor.stateful.durable.export import FIRST_LINE, attributes_of, read_copy, write_copy
+from zactor.stateful.durable.journals import parts_of, read_parts
 from zactor.table import changed_rows, rows_of, settle, table_of, undo
 from zactor.values.stored import Unkeepable, dumps, loads
 

@@ -32,10 +32,9 @@ from zactor.kernel.topics.publishing import check_topic
 from zactor.kernel.tracing import enter, switch_trace
 from zactor.kernel.versions import read_message
 from zactor.message import Envelope, Message, Ref, detached
-from zactor.stateful.durable.attributes import Attributes
+from zactor.stateful.durable.attributes import WATCHED_SIZE, Attributes, LargeAttributes
 from zactor.stateful.durable.durable_asks import DurableAsk, serve_ask
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, KeptAnswer, name_of
-from zactor.stateful.durable.large_attributes import WATCHED_SIZE, LargeAttributes
 from zactor.stateful.durable.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
 from zactor.stateful.durable.step_jobs import step_options
 from zactor.stateful.durable.step_runner import StepRunner

@@ -18,9 +18,8 @@ from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.versions import read_answer, read_body, read_message
 from zactor.message import BUILT_IN, Message, Opaque
 from zactor.stateful.durable.entries import Entries, Kept
-from zactor.stateful.durable.error_changes import classes_of_failure
 from zactor.stateful.durable.kept_shapes import SHAPES_MARK, Form, KeptType, kept_type, type_of_kept
-from zactor.stateful.durable.stored_errors import error_from, stored_error
+from zactor.stateful.durable.stored_errors import classes_of_failure, error_from, stored_error
 from zactor.values.classes import attributes_in, without_imports
 from zactor.values.text import readable
 

@@ -19,9 +19,8 @@ import msgspec
 
 from zactor.errors import Corrupt
 from zactor.message import encode
-from zactor.stateful.durable.batches import Batch, States, parts_of
 from zactor.stateful.durable.entries import NODE, NUMBER, OUTGOING, PARKED, RECEIVED
-from zactor.stateful.durable.journals import JOURNAL, PART_SIZE_MAX, journals_in, read_journals
+from zactor.stateful.durable.journals import JOURNAL, PART_SIZE_MAX, Batch, States, journals_in, parts_of, read_journals
 from zactor.stateful.durable.migration import ATTEMPTS, NODES, generations_in
 from zactor.stateful.durable.parked import ParkedEntry
 from zactor.storage.atomic import make_folders, sync, write_whole

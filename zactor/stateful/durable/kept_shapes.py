@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, layout_of
 from zactor.message import Message
-from zactor.stateful.durable.error_changes import migrated_error, migrated_wire
+from zactor.stateful.durable.stored_errors import migrated_error, migrated_wire
 from zactor.system.checksum import crc32c
 from zactor.values.changes import Migration, Shapes, are_current, classes_named_in, shape_of, shapes_of
 from zactor.values.classes import class_named, is_shipped, with_subclasses

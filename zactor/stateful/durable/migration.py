@@ -19,9 +19,8 @@ from zactor.actor import Actor
 from zactor.errors import Corrupt
 from zactor.kernel.cell import Wait
 from zactor.message import UNDECODABLE, encode
-from zactor.stateful.durable.batches import Batch, States
 from zactor.stateful.durable.entries import NODE
-from zactor.stateful.durable.journals import Journals, journals_in, read_journals
+from zactor.stateful.durable.journals import Batch, Journals, States, journals_in, read_journals
 from zactor.storage.journal import Journal
 from zactor.storage.length import LENGTH, length_in
 from zactor.storage.statefolder import DURABLE

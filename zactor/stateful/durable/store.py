@@ -17,9 +17,8 @@ from zactor.errors import Corrupt, DiskFull
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.scheduler import Kernel
 from zactor.message import encode
-from zactor.stateful.durable.batches import Batch
 from zactor.stateful.durable.entries import STRIKES, Changes
-from zactor.stateful.durable.journals import Journals
+from zactor.stateful.durable.journals import Batch, Journals
 from zactor.stateful.durable.migration import Ownership
 from zactor.stateful.durable.parked import SUSPECTS_MAX
 from zactor.stateful.durable.strikes import CRASH_MARKER

@@ -12,8 +12,8 @@ import msgspec
 
 from zactor.message import Message, encode
 from zactor.stateful.durable import homefiles
-from zactor.stateful.durable.batches import States
 from zactor.stateful.durable.entries import CLASS
+from zactor.stateful.durable.journals import States
 from zactor.stateful.durable.messages import AdoptState
 from zactor.storage.durable_states import DURABLE_STATES, DurableHome, FolderAside
 

@@ -18,11 +18,10 @@ from zactor.kernel.addresses import slot_of
 from zactor.kernel.cell import FAILURES, Cell
 from zactor.kernel.formats.wire import KEY_FORMAT
 from zactor.message import Message, encode
-from zactor.stateful.durable.attributes import Attributes, warn_of_stored_defaults
+from zactor.stateful.durable.attributes import WATCHED_SIZE, Attributes, warn_of_stored_defaults
 from zactor.stateful.durable.context import DurableContext, Outcome, refusal_of_an_export
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, FEED, NUMBER, RNG, TIMER, Entries, Kept
 from zactor.stateful.durable.export import write_copy
-from zactor.stateful.durable.large_attributes import WATCHED_SIZE
 from zactor.stateful.durable.step_jobs import StepJob
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.steps import STEPS, StepRow

@@ -39,11 +39,11 @@ from zactor.kernel.queries import inspection
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, Ref, decoder
 from zactor.plugins import registry
+from zactor.stateful.durable.attributes import LargeAttributes
 from zactor.stateful.durable.context import OUTSIDE_OF_A_TRANSACTION, kept_failure
 from zactor.stateful.durable.continuity import ACKNOWLEDGED
 from zactor.stateful.durable.draining import GetStepsState, steps_of
 from zactor.stateful.durable.entries import CLASS, Entries
-from zactor.stateful.durable.large_attributes import LargeAttributes
 from zactor.stateful.durable.shell import HELD
 from zactor.stateful.durable.state_store import DurableRequest
 from zactor.stateful.durable.steps import may_have_steps

@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.moved.main_names import MAIN
 from zactor.stateful.durable.entries import RUN_SHAPES, with_shapes
-from zactor.stateful.durable.error_changes import classes_of_error, classes_of_failure, migrated_error, migrated_wire
+from zactor.stateful.durable.stored_errors import classes_of_error, classes_of_failure, migrated_error, migrated_wire
 from zactor.stateful.workflows.arrivals import (
     AnswerArrival,
     BeginArrival,
