@@ -9,27 +9,37 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
+from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from fnmatch import fnmatchcase
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
 from zactor.contracts.model import FailureContract, GetContract, MessageContract, NodeContract
-from zactor.errors import Failure, Refused, UserError
+from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, Refused, UserError
+from zactor.message import Message
 from zactor.servers.sidecar import GatewayClient, Layout
 from zactor.servers.stateful_routes import OWN_PREFIX
-from zactor.topology.model import GET_RESULT
+from zactor.topology.model import GET_RESULT, node_name
 
 from .exposure import FEED, Exposure, is_about
 from .mirror import mirror_of
-from .replicas import ReplicaQueries
 
 DESCRIBE_S = 5.0
 """Seconds for a process to give a contract. A process that is blocked by a handler is asked again later."""
 
 AGAIN_S = 1.0
 """Seconds after which the nodes are asked again, after a change or a missing answer."""
+
+A = TypeVar("A")
+
+NEXT_S = 0.25
+"""Seconds without an answer after which the next replica is asked, too."""
+
+AVOID_S = 10.0
+"""Seconds for which a replica that was slow or gone is asked last."""
 
 
 class MessageRoute:
@@ -77,6 +87,67 @@ class MessageRoute:
         return route
 
 
+class ReplicaQueries:
+    """Asks the kernel of any replica. One may be silent for long, so the next is asked, too: the first answer wins."""
+
+    def __init__(self, client: GatewayClient) -> None:
+        self._client = client
+        self._turns = itertools.count()
+        self._avoided_until_s: dict[str, float] = {}
+
+    async def ask(self, nodes: Collection[str], query: Message[A], timeout_s: float) -> A:
+        """Ask any replica of these nodes. Raises `Failure`."""
+        loop = asyncio.get_running_loop()
+        waiting = self._in_order(nodes, loop.time())
+        deadline_s = loop.time() + timeout_s
+        if len(waiting) == 1:
+            return await self._ask_one(waiting[0], query, timeout_s)
+        failure: Failure = ActorStopped(f"{', '.join(nodes)} has no replica")
+        asked: set[asyncio.Task[A]] = set()
+        try:
+            while waiting or asked:
+                if waiting:
+                    name = waiting.popleft()
+                    asked.add(loop.create_task(self._ask_one(name, query, deadline_s - loop.time())))
+                    if deadline_s - loop.time() <= NEXT_S:
+                        waiting.clear()
+                pause_s = NEXT_S if waiting else None
+                done, _ = await asyncio.wait(asked, timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
+                if not done:
+                    self._avoided_until_s[name] = loop.time() + AVOID_S
+                for task in done:
+                    asked.remove(task)
+                    try:
+                        return task.result()
+                    except (ActorStopped, AskTimeout, ConnectionLost) as problem:
+                        failure = problem
+            raise failure
+        finally:
+            for task in asked:
+                if not task.cancel() and not task.cancelled():
+                    task.exception()  # else asyncio logs the exception
+
+    async def _ask_one(self, name: str, query: Message[A], timeout_s: float) -> A:
+        addressed: Any = msgspec.structs.replace(query, node=name)  # type: ignore[type-var]
+        try:
+            answer: A = await self._client.ask_kernel(name, addressed, max(timeout_s, 0.001))
+        except (ActorStopped, ConnectionLost):
+            self._avoided_until_s[name] = asyncio.get_running_loop().time() + AVOID_S
+            raise
+        return answer
+
+    def _in_order(self, nodes: Collection[str], now_s: float) -> deque[str]:
+        """Return the running replicas, or all if none runs. The first place rotates, and slow replicas come last."""
+        book = self._client.book
+        replicas = [name for name in book.nodes if name.partition("/")[0] in nodes]
+        running = [name for name in replicas if name not in book.stopped and book.processes[book.nodes[name]].endpoint]
+        avoided = self._avoided_until_s = {name: end for name, end in self._avoided_until_s.items() if end > now_s}
+        order = deque(name for name in running or replicas if name not in avoided)
+        order.rotate(-next(self._turns))
+        order += (name for name in running or replicas if name in avoided)
+        return order
+
+
 class Catalog:
     """The routes to the `linked` actors, by actor and message: `routes` for asks, and `topics` for subscriptions."""
 
@@ -111,7 +182,7 @@ class Catalog:
         while True:
             was_stale = self._is_stale.is_set()
             self._is_stale.clear()
-            seen = set(map(_node_of, self.linked))
+            seen = set(map(node_name, self.linked))
             is_whole = all(await asyncio.gather(*(self._describe(node, seen) for node in list(seen))))
             self._build()
             if not self._is_stale.is_set():
@@ -125,36 +196,36 @@ class Catalog:
         """Return the linked actors and the workers behind them. A sharded node is replaced by its instances."""
         book = self._client.book
         sharded = book.sharded.keys() & self.linked
-        whole = sharded | {node for each in self.linked for node in self._reached(_node_of(each))[1:]}
+        whole = sharded | {node for each in self.linked for node in self._reached(node_name(each))[1:]}
         plain = [each for each in self.linked if each not in sharded]
-        return plain + [name for name in book.nodes if _node_of(name) in whole]
+        return plain + [name for name in book.nodes if node_name(name) in whole]
 
     def not_ready(self, up: Collection[str]) -> list[str]:
         """Return the linked nodes that cannot serve while only the instances `up` run. A pool needs a worker."""
-        nodes = set(map(_node_of, up))
+        nodes = set(map(node_name, up))
 
         def serves(node: str, within: tuple[str, ...]) -> bool:
             behind = [each for each in self._behind.get(node, ()) if each not in within]
             is_up = node in nodes and node in self._contracts
             return is_up and (not behind or any(serves(each, (*within, each)) for each in behind))
 
-        linked = sorted(set(map(_node_of, self.linked)))
+        linked = sorted(set(map(node_name, self.linked)))
         return [each for each in linked if not serves(each, (each,))]
 
     def is_described(self, actor: str) -> bool:
         """Return whether the contracts of a node, and of all nodes behind it, are known."""
-        return all(node in self._contracts for node in self._reached(_node_of(actor)))
+        return all(node in self._contracts for node in self._reached(node_name(actor)))
 
     def why_not_described(self, actor: str) -> str:
         """Return why the contract of a node, or of a node behind it, is not known."""
-        refusals = (self._refusals.get(node) for node in self._reached(_node_of(actor)) if node not in self._contracts)
+        refusals = (self._refusals.get(node) for node in self._reached(node_name(actor)) if node not in self._contracts)
         return next(filter(None, refusals), f"{actor} has not yet described its messages")
 
     def left_out(self, actor: str, message: str) -> str:
         """Return why no gateway can serve a message of a node, or "" if no such reason is known."""
         if message == FEED and not self.has_feed(actor):
             return "only durable actors, entities and workflows have feeds"
-        contracts = (self._contracts.get(node) for node in self._reached(_node_of(actor)))
+        contracts = (self._contracts.get(node) for node in self._reached(node_name(actor)))
         return next((each.left_out[message] for each in contracts if each and message in each.left_out), "")
 
     def starts_run(self, route: MessageRoute) -> bool:
@@ -179,7 +250,7 @@ class Catalog:
 
     def is_pooled(self, route: MessageRoute) -> bool:
         """Return whether a message goes through a balancer."""
-        node = _node_of(route.node)
+        node = node_name(route.node)
         contract = self._contracts.get(node)
         if contract is None or route.kind_at == node:
             return False
@@ -187,7 +258,7 @@ class Catalog:
 
     def nodes_with_class(self, route: MessageRoute) -> list[str]:
         """Return the nodes that can check the message of a route: behind a balancer, all with the same contract."""
-        reached = self._reached(_node_of(route.node))
+        reached = self._reached(node_name(route.node))
         if route.is_published or len(reached) <= 2:
             return [route.kind_at]
         contracts = {node: self._contracts[node].handled.get(route.name) for node in reached if node in self._contracts}
@@ -205,7 +276,7 @@ class Catalog:
 
     def names_at(self, actor: str) -> list[str]:
         """Return the names of all messages that a node, or a node behind it, handles or publishes, exposed or not."""
-        contracts = filter(None, map(self._contracts.get, self._reached(_node_of(actor))))
+        contracts = filter(None, map(self._contracts.get, self._reached(node_name(actor))))
         return sorted({name for each in contracts for name in (*each.handled, *each.published)})
 
     async def _describe(self, node: str, seen: set[str]) -> bool:
@@ -219,7 +290,7 @@ class Catalog:
             self._refusals[node] = str(problem) if isinstance(problem, Refused) else ""
             return False
         if contract.behind:  # a pool without workers keeps its messages
-            self._behind[node] = tuple(dict.fromkeys(map(_node_of, contract.behind)))
+            self._behind[node] = tuple(dict.fromkeys(map(node_name, contract.behind)))
         if contract != self._contracts.get(node):
             self._contracts[node] = contract
             self.failures |= contract.failures
@@ -242,7 +313,7 @@ class Catalog:
         self.routes = {}
         self.topics = {}
         for actor in self.linked:
-            own = _node_of(actor)
+            own = node_name(actor)
             for node in reversed(self._reached(own)):  # the nearest node comes last, and wins
                 contract = self._contracts.get(node)
                 if contract is None:
@@ -253,7 +324,7 @@ class Catalog:
                         self.routes[actor, name] = MessageRoute(actor, node, message, mirror, is_published=False)
                 self._add_former_names(actor, node, contract, known)
             published = self._contracts[own].published if own in self._contracts else {}
-            is_whole = all(each in self.linked for each in self._client.book.nodes if _node_of(each) == own)
+            is_whole = all(each in self.linked for each in self._client.book.nodes if node_name(each) == own)
             for name, message in published.items():
                 for place in {actor, own if is_whole else actor}:  # the node's name means all its replicas
                     if self.exposure.covers(place, name):
@@ -282,7 +353,3 @@ class Catalog:
         if key not in self._mirrors:
             self._mirrors[key] = known[key] if key in known else mirror_of(message.fields)
         return self._mirrors[key]
-
-
-def _node_of(actor: str) -> str:
-    return actor.partition("/")[0]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
+from typing import Any
 
 from zactor.contracts.model import FailureContract
 from zactor.errors import (
@@ -20,12 +22,16 @@ from zactor.errors import (
     TooLarge,
     UserError,
 )
+from zactor.servers import sidecar
 from zactor.servers.sidecar import NoLeader, Right, Rights
 from zactor.values.converting import FieldPath
 from zactor.values.secret import hidden
 from zactor.values.text import join, readable
 
 _PERHAPS = "it may have been handled"
+
+EVENTS_MAX = 20
+"""The most refused requests that are logged in a second, against a flood of events. The gateway's counter has all."""
 
 
 class GatewayError(Exception):
@@ -102,3 +108,25 @@ def _outcome(failure: Exception) -> tuple[int, str]:
     if isinstance(failure, ActorFailed) and f": {TooLarge.__name__}: " in str(failure):
         return 500, "a state or a message would be larger than its limit; the log of the topology names it"
     return 500, "the request has failed; the log of the topology has the reason"
+
+
+class RefusalLog:
+    """Writes the event `request_refused`, at most `EVENTS_MAX` times in a second."""
+
+    def __init__(self) -> None:
+        self._second = 0
+        self._events_count = 0
+
+    def count_refusal(self) -> bool:
+        """Count a refusal, and return whether this second still has room for its event."""
+        second = int(asyncio.get_running_loop().time())
+        if second != self._second:
+            self._second = second
+            self._events_count = 0
+        self._events_count += 1
+        return self._events_count <= EVENTS_MAX
+
+    def write(self, error: GatewayError, about: dict[str, Any], message_id: int = 0) -> None:
+        """Log a refusal with the fields `about` its request. With a field `traceback`, the level is error."""
+        fields = {"status": error.status, "error": error.name, "because": (error.cause or str(error))[:300], **about}
+        sidecar.log("error" if "traceback" in fields else "warning", "request_refused", fields, message_id)

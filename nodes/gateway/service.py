@@ -31,9 +31,8 @@ from zactor.values.text import did_you_mean
 
 from .bodies import bounded_json, check_json, too_large, unpacked
 from .catalog import Catalog, MessageRoute
-from .errors import GatewayError, error_of, forbidden, invalid, unavailable
+from .errors import GatewayError, RefusalLog, error_of, forbidden, invalid, unavailable
 from .exposure import FEED, Exposure
-from .refusals import RefusalLog
 
 EXACT_BYTES = 64 << 10
 """Up to this size a wrong body is read a second time, in Python, which gives a more helpful error."""

@@ -24,7 +24,7 @@ from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Failure, Message, Stream, on
 from zactor.actor import NodeConfig, describe
 from zactor.testing import Stage
-from zactor.topology.idle_settings import idle_settings
+from zactor.topology.facts import idle_settings
 
 
 class Quote(Message[int]):

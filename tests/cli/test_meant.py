@@ -12,7 +12,7 @@ import typer
 
 from nodes.kv import saving
 from tests.cli.transcript import Outcome, Place
-from zactor.cli import effects
+from zactor.cli import invocation
 from zactor.cli.invocation import read_invocation
 from zactor.cli.main import app
 from zactor.errors import UserError
@@ -66,9 +66,9 @@ def called_in(place: Place, folder: str, line: str) -> Outcome:
 
 @pytest.mark.platform
 def test_each_command_declares_whether_it_destroys() -> None:
-    declared = [*effects.DESTRUCTIVE, *effects.HARMLESS, *effects.WITHOUT_CHOICE]
+    declared = [*invocation.DESTRUCTIVE, *invocation.HARMLESS, *invocation.WITHOUT_CHOICE]
 
-    assert sorted(dict(commands_below(ROOT))) == sorted(declared), "add the command to zactor/cli/effects.py"
+    assert sorted(dict(commands_below(ROOT))) == sorted(declared), "add the command to zactor/cli/invocation.py"
 
 
 @pytest.mark.parametrize("text", ["name: a\ninclude: [b.yml]\nservices: {}", "kind: Cluster\nname: a\nnodes: []"])
@@ -100,9 +100,9 @@ def test_a_python_file_names_its_running_topology_also_with_a_class(place: Place
 @pytest.mark.platform
 def test_the_tables_name_only_flags_that_are_there() -> None:
     commands = dict(commands_below(ROOT))
-    named = {path: " ".join(" ".join(rule[:3]) for rule in rules) for path, rules in effects.IDLE_FLAGS.items()}
+    named = {path: " ".join(" ".join(rule[:3]) for rule in rules) for path, rules in invocation.IDLE_FLAGS.items()}
 
-    for path, terms in (named | effects.DESTRUCTIVE_WITH).items():
+    for path, terms in (named | invocation.DESTRUCTIVE_WITH).items():
         known = {name for each in commands[path].params for name in (each.name, *each.opts)}
         assert {term.partition("=")[0] for term in terms.split()} <= known, path
 
@@ -129,7 +129,7 @@ WORDS = {
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("command", sorted({*effects.DESTRUCTIVE, *effects.DESTRUCTIVE_WITH}))
+@pytest.mark.parametrize("command", sorted({*invocation.DESTRUCTIVE, *invocation.DESTRUCTIVE_WITH}))
 @pytest.mark.platform
 def test_a_command_that_destroys_asks_which_topology_is_meant(
     place: Place, monkeypatch: pytest.MonkeyPatch, command: str

@@ -10,10 +10,11 @@ from typing import Any
 import pytest
 
 from tests.launchers.virtual_runs import built, node
-from zactor.cli import apply, checks
+from zactor.cli import apply
 from zactor.cli.commands import key, lifecycle
 from zactor.cli.common import DEADLINE, FAILED, OK, USAGE
 from zactor.cli.deploys import plain
+from zactor.cli.deploys import plan as deploy_plan
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.exportfiles import IGNORE, ManifestFiles, write_all
 from zactor.cli.main import run
@@ -198,7 +199,7 @@ class Running:
         patch.setattr(code_check, "new_code_of", lambda *_given: code_check.NewCode({}, {}))
         patch.setattr(plain, "survey_code", lambda *_given: CodeSurvey({}, {}, set()))
         patch.setattr(plain, "new_code", lambda *_given: (self.reloads, ""))
-        patch.setattr(checks, "state_checks", lambda: self)
+        patch.setattr(deploy_plan, "state_checks", lambda: self)
 
     def _ask(self, _home: Any, request: Any, on_plan: Callable[[ChangePlan], None]) -> RequestOutcome:
         on_plan(self.plan)

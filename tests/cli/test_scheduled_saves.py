@@ -20,7 +20,7 @@ from tests.kubernetes.exported import Project
 from tests.launchers.virtual_runs import built, node, settled, virtual
 from zactor.errors import UserError
 from zactor.home.folders import Home
-from zactor.kubernetes import image, saves
+from zactor.kubernetes import checks, saves
 from zactor.launchers.backup.schedule import schedule_of
 from zactor.launchers.releases.store import ReleaseStore
 from zactor.live.http import listening, serving
@@ -165,7 +165,7 @@ def test_the_export_of_a_unit_names_the_extra_that_its_python_lacks(project: Pro
 
 
 def test_the_advice_knows_the_extras_of_the_image() -> None:
-    assert f'"/source[{",".join(image.EXTRAS)}]"' in (Path(__file__).parents[2] / "configs/Containerfile").read_text()
+    assert f'"/source[{",".join(checks.EXTRAS)}]"' in (Path(__file__).parents[2] / "configs/Containerfile").read_text()
 
 
 @pytest.mark.extra

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.launchers.virtual_runs import built, node
-from zactor.cli import apply, checks
+from zactor.cli import apply
 from zactor.cli.deploys import deploying, partial, plan, returning
 from zactor.cli.deploys.deploying import Deploy
 from zactor.cli.deploys.releasing import ReleaseCommand
@@ -20,7 +20,7 @@ from zactor.launchers.control import ChangePlan
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.gathering import PresentCode
 from zactor.launchers.releases.store import DONE, ReleaseStore
-from zactor.topology.interfaces import KindInterface
+from zactor.topology.facts import KindInterface
 from zactor.topology.model import with_code
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import NewCode
@@ -49,7 +49,7 @@ class Played:
         patch.setattr(deploying, "hide_overrides", lambda: None)
         patch.setattr(deploying, "survey_code", lambda *_given: self.survey)
         patch.setattr(code_check, "new_code_of", lambda _, names: NewCode(dict.fromkeys(names, KindInterface(())), {}))
-        for module in (checks, returning, plan):
+        for module in (returning, plan):
             patch.setattr(module, "state_checks", lambda: self)
         self.store.end(self.store.begin(OLD, "up", []), DONE)
 

@@ -16,7 +16,7 @@ from tests.launchers.virtual_runs import built, node
 from zactor.cli.commands import lifecycle
 from zactor.cli.common import DEADLINE, FAILED, OK
 from zactor.cli.deploys import partial, plain, plan, releasing
-from zactor.cli.deploys.changing import change
+from zactor.cli.deploys.deploying import change
 from zactor.cli.deploys.starting import UpFlags, prepare_launch
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.errors import Refused, UserError
@@ -31,7 +31,7 @@ from zactor.launchers.releases.gathering import PresentCode
 from zactor.launchers.releases.store import DONE
 from zactor.launchers.state.memory import Consent
 from zactor.plugins.kept_code import KeptCode, archive_of
-from zactor.topology.interfaces import KindInterface
+from zactor.topology.facts import KindInterface
 from zactor.topology.model import Env, Topology, keeps_code, with_code
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import LayoutVerdict, NewCode

@@ -8,10 +8,9 @@ from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import HOSTS, built, node
 from zactor.launchers.changes import differences
-from zactor.topology.interfaces import KindInterface
+from zactor.topology.facts import KindInterface
 from zactor.topology.model import Reload, Topics, Topology
-from zactor.upgrades.deploy_steps import DeploySteps, steps_of
-from zactor.upgrades.unknown_messages import UnknownMessage
+from zactor.upgrades.deploy_steps import DeploySteps, UnknownMessage, steps_of
 
 IDLE = KindInterface(())
 SENDS = KindInterface((), {"to": ("M",)})

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.launchers.virtual_runs import built, node, virtual
-from zactor.kubernetes import switchboard
+from zactor.kubernetes import launcher
 from zactor.kubernetes.checks import of_nodes, of_quorums, of_volumes
 from zactor.kubernetes.inside import Card, Inside, Keys, Speaks
 from zactor.kubernetes.kubectl import is_ready
@@ -31,9 +31,9 @@ async def test_of_two_pods_of_one_name_the_later_counts_and_a_foreign_one_never(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     calls: list[Any] = []
-    monkeypatch.setattr(switchboard, "TunnelExchange", lambda _address, _key, *given: calls.extend(given))
+    monkeypatch.setattr(launcher, "TunnelExchange", lambda _address, _key, *given: calls.extend(given))
     given = Inside("", "127.0.0.1", "", tmp_path, Keys("", "", ""), in_pods(built(node("n", 2)), "space"))
-    board = switchboard.Switchboard(given, lambda _text: None, lambda: calls.append("gave up"))
+    board = launcher.Switchboard(given, lambda _text: None, lambda: calls.append("gave up"))
     old, new, other, foreign = (Tunnel() for _ in range(4))
 
     def greet(tunnel: Tunnel, pod: str, process: str, began_ns: int = 1, runs: bool = True, **speaks: Any) -> bytes:

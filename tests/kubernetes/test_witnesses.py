@@ -15,8 +15,8 @@ from tests.launchers.virtual_hosts import Computer, computers
 from tests.launchers.virtual_runs import EVENTS, SCRIPT, built, node, now_s, settled, virtual
 from zactor.home.folders import Home
 from zactor.kernel.connections.rights import Rights
-from zactor.kubernetes.draining import drain
 from zactor.kubernetes.launcher import GATHER_S, PodRun
+from zactor.kubernetes.pod import drain
 from zactor.kubernetes.witnesses import WITNESS_S, WitnessedPods, released
 from zactor.launchers.remote.protocol import AgentMemory, ProcessRecord
 from zactor.live.book import Book, BookEntry

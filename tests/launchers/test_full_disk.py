@@ -12,7 +12,7 @@ import pytest
 from tests.launchers.story import Story
 from zactor.home import runfiles
 from zactor.home.folders import Home
-from zactor.launchers import restarter
+from zactor.launchers import processes
 from zactor.storage import atomic
 
 
@@ -24,7 +24,7 @@ class Full:
         self._write_whole = atomic.write_whole
         patch.setattr(runfiles, "write_whole", self._write)
         patch.setattr(runfiles, "RETRY_S", 0.001)
-        patch.setattr(restarter, "FREE_SPACE_S", 0.001)
+        patch.setattr(processes, "FREE_SPACE_S", 0.001)
         patch.setattr(Home, "has_free_space", lambda _home: not self.is_full)
 
     def _write(self, *given: Any, **named: Any) -> None:

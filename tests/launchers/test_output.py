@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from zactor.debug.runlog import RunLog
-from zactor.launchers.output import PART_BYTES, Output
+from zactor.launchers.local import PART_BYTES, Output
 from zactor.live.logs import OUTPUT_BYTES
 
 

@@ -14,13 +14,13 @@ import typer
 
 from tests.launchers.test_saves import OLD, home_with, kept
 from tests.launchers.virtual_runs import built, node
-from zactor.cli.backups import hosts, losses, restoring, saving
+from zactor.cli import takeover
+from zactor.cli.backups import losses, restoring, saving
 from zactor.errors import UserError
 from zactor.home.folders import CLUSTER
 from zactor.launchers.backup import places
-from zactor.launchers.backup.ages import note_save, save_age_s
-from zactor.launchers.backup.archive import STATE, read_save
-from zactor.launchers.backup.restoring import check_kinds
+from zactor.launchers.backup.archive import STATE, note_save, read_save, save_age_s
+from zactor.launchers.backup.forms import check_kinds
 from zactor.launchers.remote.engine import HostSurvey
 from zactor.launchers.state.files import StateFiles
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, read_memory, write_memory
@@ -162,13 +162,13 @@ def test_only_a_save_does_without_hosts_and_only_if_no_needed_state_is_there(
         return HostSurvey(met, dict.fromkeys(away, "no route"))
 
     ended = []
-    monkeypatch.setattr(hosts, "survey", survey)
-    monkeypatch.setattr(hosts, "end_all", lambda *given: ended.append(given))
+    monkeypatch.setattr(takeover, "survey", survey)
+    monkeypatch.setattr(takeover, "end_all", lambda *given: ended.append(given))
 
     with (
         pytest.raises(UserError, match="runs already" if running else "no route") if left_out is None else nullcontext()
     ):
-        assert list(hosts.free_hosts(SPREAD, home_with(Path(), {}), with_state)) == left_out
+        assert list(takeover.free_hosts(SPREAD, home_with(Path(), {}), with_state)) == left_out
 
     assert len(ended) == (left_out is not None)
 

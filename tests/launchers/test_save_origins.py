@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from tests.kubernetes.exported import Project
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.backups import losses, restoring, saving
+from zactor.cli.backups.losses import uncovered
 from zactor.errors import UserError
 from zactor.home.folders import CLUSTER, Home
 from zactor.launchers.backup import archive
-from zactor.launchers.backup.coverage import uncovered
 from zactor.launchers.releases.store import DONE, ReleaseStore
 from zactor.launchers.state.files import FoundState, StateFiles, StateSurvey
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, write_memory

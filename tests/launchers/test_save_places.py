@@ -26,7 +26,7 @@ from zactor.errors import Refused, UserError
 from zactor.home.folders import Home
 from zactor.home.scratch import SCRATCH, scratch_folder
 from zactor.launchers.backup import archive, places, transfer
-from zactor.launchers.backup.ages import save_age_s
+from zactor.launchers.backup.archive import save_age_s
 from zactor.launchers.backup.tarstream import unpack
 from zactor.live.cow_snapshot import SizedPieces
 from zactor.storage import atomic

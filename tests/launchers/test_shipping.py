@@ -19,8 +19,7 @@ from zactor.errors import UserError
 from zactor.home.folders import AgentHome
 from zactor.launchers.remote.agent import Agent
 from zactor.launchers.remote.protocol import AgentCommand
-from zactor.launchers.remote.scan import scan
-from zactor.launchers.remote.shipping import check_hosts, for_host
+from zactor.launchers.remote.shipping import check_hosts, for_host, scan
 from zactor.launchers.remote.sources import Shipment, checksum
 from zactor.live.process import Assignment
 from zactor.topology.loading import GivenTopology

@@ -12,14 +12,13 @@ import pytest
 from tests.launchers.virtual_runs import HOSTS, built, node
 from zactor.errors import UserError
 from zactor.home.folders import Home
-from zactor.launchers.backup import restoring, transfer
+from zactor.launchers.backup import forms, transfer
 from zactor.launchers.backup.archive import SaveHead
-from zactor.launchers.backup.restoring import check_kinds, memory_of
+from zactor.launchers.backup.forms import check_kinds, memory_of
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace
-from zactor.launchers.state.plan import StatePlan, StateRefused, Wish, plan_state
-from zactor.launchers.state.sorts import misfits
+from zactor.launchers.state.plan import StatePlan, StateRefused, Wish, misfits, plan_state
 from zactor.topology.model import NodeSpec, Resources
 
 KIND = "hello.greeter"
@@ -254,8 +253,8 @@ def test_an_export_does_not_give_copies_to_a_durable_node(export: Any) -> None:
 def test_a_saved_durable_state_goes_only_to_its_class_or_to_a_later_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, version: int | None, fits: bool
 ) -> None:
-    monkeypatch.setattr(restoring, "homes_in", lambda _state: {"n": None})
-    monkeypatch.setattr(restoring, "durable_states", lambda: SimpleNamespace(stored_class=lambda *_given: ("Cart", 2)))
+    monkeypatch.setattr(forms, "homes_in", lambda _state: {"n": None})
+    monkeypatch.setattr(forms, "durable_states", lambda: SimpleNamespace(stored_class=lambda *_given: ("Cart", 2)))
     wanted = built(node("first"), node("n", kind=f"./b.py:{name}", durable=version))
 
     with nullcontext() if fits else pytest.raises(UserError, match="version=3 takes that state"):

@@ -8,9 +8,8 @@ from typing import Any
 import pytest
 
 from zactor.launchers.state.files import FoundState, StateSurvey
-from zactor.launchers.state.founders import founders_of
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace
-from zactor.launchers.state.plan import StatePlan, StateRefused, Wish, plan_state
+from zactor.launchers.state.plan import StatePlan, StateRefused, Wish, founders_of, plan_state
 from zactor.topology.model import Host, Instance, NodeSpec, Process, Topology
 
 HOSTS = {"a": Host("127.0.0.1"), "b": Host("127.0.0.2")}

@@ -18,8 +18,8 @@ from hypothesis import strategies as st
 from nodes.hello import Greeter
 from tests.live.running import eventually
 from zactor import Actor
-from zactor.launchers.terminal import node_output, tails, writer
-from zactor.launchers.terminal.tails import BURST_LINES, LineAllowance, LogTail
+from zactor.launchers.terminal import node_output, writer
+from zactor.launchers.terminal.node_output import BURST_LINES, LineAllowance, LogTail
 from zactor.launchers.terminal.writer import TerminalWriter
 from zactor.live.logs import USER_MARK, Lines
 from zactor.live.world import BOTH, SHIPPED, USER, author_of, is_called_by_user
@@ -71,12 +71,12 @@ def test_the_users_lines_and_failures_are_chosen_and_routine_events_are_not(log)
 
 def test_text_without_a_newline_is_shown_after_a_while_and_only_once(log, monkeypatch):
     lines, tail = log
-    monkeypatch.setattr(tails, "UNFINISHED_S", 3600)
+    monkeypatch.setattr(node_output, "UNFINISHED_S", 3600)
     lines.say(PRINT, "wait")
     assert names(tail) == []
     assert names(tail, is_last=True) == ["wait"]
 
-    monkeypatch.setattr(tails, "UNFINISHED_S", 0)
+    monkeypatch.setattr(node_output, "UNFINISHED_S", 0)
     lines.say(PRINT, "ing")
     assert names(tail) == ["ing"]
     lines.say(PRINT, "\nnext\n")

@@ -6,8 +6,8 @@ import pytest
 
 from tests.docs.pages import ROOT
 from zactor.launchers.rolling import holding_back, to_empty
+from zactor.topology.placement import staying
 from zactor.topology.read import read
-from zactor.topology.staying import staying
 
 pytestmark = pytest.mark.platform
 

@@ -16,7 +16,7 @@ from zactor.cli.commands import lifecycle
 from zactor.errors import Refused
 from zactor.kernel.formats.layouts import layout_of
 from zactor.plugins.loaded_code import checksum_of
-from zactor.topology.interfaces import KindInterface
+from zactor.topology.facts import KindInterface
 from zactor.upgrades import code_check, new_code
 from zactor.upgrades.code_check import compare_layouts
 from zactor.upgrades.new_code import CodeSurvey, changed_paths, changed_processes

@@ -6,10 +6,9 @@ from msgspec.structs import replace
 
 from zactor.kernel.addresses import Sharding
 from zactor.launchers.changes import NodeChange
-from zactor.topology.interfaces import ANY_MESSAGE, KindInterface
+from zactor.topology.facts import ANY_MESSAGE, KindInterface
 from zactor.topology.model import Instance, NodeSpec, Process, Topology
-from zactor.upgrades.deploy_steps import steps_of, waves_of
-from zactor.upgrades.unknown_messages import UnknownMessage
+from zactor.upgrades.deploy_steps import UnknownMessage, steps_of, waves_of
 
 
 def topology_of(links, rolling=()):

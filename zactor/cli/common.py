@@ -177,8 +177,8 @@ def loaded(given: GivenTopology, *, inline: bool = False, limit_s: float | None 
 
 def given_file(file: Path, overrides: Sequence[str] = (), http_port: int | None = None) -> GivenTopology:
     """Read the text of a topology's file, and the overrides. Raises `UserError`."""
+    from zactor.topology.compose import notice_of_move, present_path
     from zactor.topology.loading import GivenTopology  # reading YAML takes a while to import, and most commands do not
-    from zactor.topology.moved_trials import notice_of_move, present_path
 
     if file == DEFAULT_FILE and not file.exists():
         raise UserError(f"there is no {DEFAULT_FILE} in this folder; say which file is meant")

@@ -7,6 +7,7 @@ its own, which writes to the terminal until all nodes are ready.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import json
 import os
@@ -14,7 +15,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,7 +23,6 @@ from typing import TYPE_CHECKING
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
 from zactor.cli.deploys.returning import with_advice_on_consent
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
-from zactor.cli.shared_terminal import announce, terminal_of
 from zactor.cli.takeover import OrphanedRun
 from zactor.cli.time_limit import SPARE_S
 from zactor.errors import UserError
@@ -36,12 +36,15 @@ from zactor.launchers.remote.engine import ALONE_S
 from zactor.launchers.run import Run
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
+from zactor.launchers.terminal.node_output import showing_output
+from zactor.launchers.terminal.writer import TerminalWriter
 from zactor.live import stdout
 from zactor.live.arguments import taken_arguments
 from zactor.live.commandline import hide_overrides
 from zactor.live.loop import NodeLoop
 from zactor.live.process import calm_allocator
 from zactor.system.support import CAN_FORK
+from zactor.system.terminal import is_terminal
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.values.phrases import plural
@@ -61,6 +64,8 @@ launch.DetachedLauncher.spawned = launch.DetachedLauncher(waiting)
 main.command()
 """
 """The program of a spawned launcher. It runs the command from the start, and `part` then starts no further process."""
+
+_writer: TerminalWriter | None = None
 
 
 class DetachedLauncher:
@@ -307,3 +312,35 @@ async def _serve(
     if launcher.run.killed and code == OK:
         code = FAILED
     return INTERRUPTED if caught[:1] == [signal.SIGINT] else code
+
+
+@contextlib.contextmanager
+def terminal_of(topology: Topology, home: Home, run: str, *, is_quiet: bool) -> Iterator[None]:
+    """Show the output of a run's nodes during the block, through one queue with the lines of `announce`.
+
+    Else the launcher would wait for a terminal that the nodes have filled, and restart nothing meanwhile.
+    """
+    global _writer
+    with showing_output(topology, home, run, is_quiet=is_quiet) as writer:
+        _writer = writer if is_terminal(sys.stdout) and is_terminal(sys.stderr) else None
+        try:
+            yield
+        finally:
+            _writer = None
+
+
+def announce(line: str) -> None:
+    """Print a line of the launcher on standard output. A failed write is ignored, because the topology must go on."""
+    text = harmless(line) + "\n"
+    if (writer := _writer) is not None:  # the nodes write to the same terminal
+        writer.put(text, is_urgent=True, stream="stdout")
+        return
+    try:
+        sys.stdout.write(text)
+        sys.stdout.flush()
+    except BrokenPipeError:
+        # The reader is gone, as with `up | head`. The launcher's log has the rest.
+        with open(os.devnull, "w") as nothing:
+            os.dup2(nothing.fileno(), sys.stdout.fileno())
+    except OSError:
+        pass  # the disk is full; the launcher's log has the important lines, too

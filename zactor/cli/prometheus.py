@@ -21,7 +21,7 @@ from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home
 from zactor.kernel.formats.reports import ActorReport, HistogramReport, LimitCounts, ProcessInspection
 from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
-from zactor.launchers.backup.ages import save_age_s
+from zactor.launchers.backup.archive import save_age_s
 from zactor.live import http as status
 
 LOOPBACK = "127.0.0.1"

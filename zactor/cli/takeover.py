@@ -1,9 +1,10 @@
-"""Takes over a topology on hosts whose launcher is gone: `up --take` continues it, and `down` stops it."""
+"""A topology on hosts without its launcher: `up --take` continues it, `down` stops it, and saves free its hosts."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Collection
 from typing import NamedTuple
 
 import msgspec
@@ -12,11 +13,12 @@ from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.home.runfiles import RunFiles
+from zactor.launchers.backup.minorities import needed
 from zactor.launchers.changes import NodeChange, differences
 from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
-from zactor.launchers.remote.engine import Hosts, survey
+from zactor.launchers.remote.engine import Hosts, check_free, survey
 from zactor.topology.model import Topology
-from zactor.topology.staying import staying
+from zactor.topology.placement import staying
 
 
 class OrphanedRun(NamedTuple):
@@ -68,3 +70,25 @@ def end_all(topology: Topology, home: Home, *, forget: bool = False) -> dict[str
         return away
 
     return asyncio.run(end())
+
+
+def free_hosts(topology: Topology, home: Home, with_state: Collection[str] = ()) -> dict[str, str]:
+    """End the idle agents of a topology. Raises `UserError` if the topology runs, or if a host does not answer.
+
+    With `with_state`, the nodes that have state, hosts may be away if each group keeps a majority. Returns the reason
+    for each process on such a host.
+    """
+    if not topology.hosts:
+        return {}
+    found = asyncio.run(survey(topology, home.folder.parent))
+    away = {each.name: f"host {each.host} does not answer" for each in topology.processes if each.host in found.away}
+    if with_state and not needed(topology, [name for name in instances_in(topology, away) if name in with_state]):
+        found = msgspec.structs.replace(found, away={})
+    check_free(topology.name, found)
+    end_all(topology, home)
+    return away
+
+
+def instances_in(topology: Topology, processes: Collection[str]) -> list[str]:
+    """Return the names of the instances that these processes run."""
+    return [name for name, process in topology.homes().items() if process in processes]

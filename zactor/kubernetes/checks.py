@@ -1,9 +1,11 @@
-"""Checks manifests against a cluster before anything is created. Each check yields a text for each problem."""
+"""Checks manifests against a cluster and the image before anything is created. Each problem gets a text."""
 
 from __future__ import annotations
 
+import importlib.metadata
 import math
 import re
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
@@ -13,7 +15,11 @@ from zactor.kubernetes.inside import Speaks
 from zactor.kubernetes.kubectl import Declined, Kubectl, is_ready
 from zactor.kubernetes.layout import LAUNCHER, name_of, sets_of
 from zactor.kubernetes.manifests import SPEAKS, Manifests, Object
+from zactor.launchers.backup.places import packages_for
+from zactor.launchers.remote.sources import gathered_in
+from zactor.plugins.libraries import LIBRARIES
 from zactor.topology.model import Topology, node_name
+from zactor.tracing.variables import asking_variable
 from zactor.units import format_size
 from zactor.values.phrases import plural
 
@@ -25,6 +31,9 @@ _FACTORS = {"": 1, "m": 1e-3, "k": 1e3} | {
     for power, letter in enumerate("KMGTPE", 1)
     for suffix, base in (("", 1000), ("i", 1024))
 }
+
+EXTRAS = ("http", "s3")
+"""The extras of zactor that the image of `configs/Containerfile` has. It gets other packages only by `PACKAGES`."""
 
 
 def problems(made: Manifests, text: str, kubectl: Kubectl, say: Callable[[str], None]) -> Iterator[str]:
@@ -208,3 +217,25 @@ def why_not_drained(topology: Topology, kubectl: Kubectl, names: list[str], name
             f"{command_name()} state drain {' '.join(names)} -t {target}"
         )
     return ""
+
+
+def advice_on_image(topology: Topology, save_url: str) -> list[str]:
+    """Return a line that names the packages which the image needs; none if it needs none. `save_url` may be ""."""
+    needs: dict[str, list[str]] = {}
+    if variable := next(filter(None, (asking_variable(each.environment) for each in topology.processes)), ""):
+        needs[f"the extra otel for {variable}"] = [each.name for each in LIBRARIES if "otel" in each.extras]
+    if imported := _imported_packages(topology):
+        needs["what your code imports"] = imported
+    if save_url:
+        needs["the file system of --save-to"] = packages_for(save_url)
+    if not needs:
+        return []
+    packages = " ".join(dict.fromkeys(each for some in needs.values() for each in some))
+    return [f"the image needs {', and '.join(needs)}: build it with --build-arg PACKAGES={shlex.quote(packages)}"]
+
+
+def _imported_packages(topology: Topology) -> list[str]:
+    given = {each.module.partition(".")[0] for each in LIBRARIES if not each.extras or set(EXTRAS) & set(each.extras)}
+    modules = gathered_in(topology).installed - given
+    known = importlib.metadata.packages_distributions() if modules else {}
+    return sorted({name for module in modules for name in known.get(module, ())})

@@ -8,26 +8,33 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shutil
+import socket
 from collections.abc import Callable, Collection, Iterable
+from typing import NamedTuple
 
 import msgspec
 
 from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.folders import Busy, Home
-from zactor.kubernetes.inside import Inside
-from zactor.kubernetes.switchboard import Switchboard
+from zactor.kubernetes.inside import Card, Inside, Speaks
+from zactor.kubernetes.layout import HANDS_PORT
 from zactor.kubernetes.witnesses import WITNESS_S, WitnessedPods, key_of
 from zactor.launchers.changes import renumbered
 from zactor.launchers.control import Control
 from zactor.launchers.process_state import LaunchedProcess
 from zactor.launchers.processes import LAUNCHER, Tell
+from zactor.launchers.remote.connection import PODS, socket_of
 from zactor.launchers.remote.engine import TAKE_BITS
-from zactor.launchers.remote.protocol import AgentMemory
+from zactor.launchers.remote.protocol import FILES, STATE_MODE, AgentMemory
 from zactor.launchers.run import Run
 from zactor.live.book import Book
+from zactor.live.net import addresses
+from zactor.live.net.tunnel import Tunnel, TunnelExchange
 from zactor.live.process import ProcessReport
 from zactor.live.stamps import Expected
+from zactor.system.sockets import reachable
 from zactor.topology.model import Instance, Topology
 from zactor.topology.resizes import placed
 
@@ -39,6 +46,8 @@ RESUME_S = 2.0
 
 CHECK_S = 0.5
 """Seconds between two checks whether the removed pods have ended."""
+
+PURPOSES = ("", FILES, STATE_MODE)
 
 
 class PodRun(Run):
@@ -98,6 +107,91 @@ class PodRun(Run):
         if (stamped := report.stamped) is not None:
             self._pods.remember({f"{member.process.name} {stamped.folder}": stamped.stamp})
         super()._on_report(member, incarnation, report)
+
+
+class _ConnectedPod(NamedTuple):
+    tunnel: Tunnel
+    card: Card
+    sockets: contextlib.ExitStack  # closes and removes the pod's socket files
+
+
+class Switchboard:
+    """Accepts the connections of the pods' agents for the launcher, and offers socket files that lead to each pod.
+
+    If this launcher cannot take over, `misfit` says why, and `give_up` is called.
+
+    The launcher, `logs` and `save` connect to these files where they would run ssh for a host.
+    """
+
+    def __init__(self, given: Inside, warn: Callable[[str], None], give_up: Callable[[], None]) -> None:
+        self.misfit = ""
+        self.complete = asyncio.Event()
+        self._home = given.folder
+        self._processes = {process.host: process.name for process in given.topology.processes}
+        self._pods: dict[str, _ConnectedPod] = {}
+        self.others: dict[Tunnel, str] = {}
+        """The processes that still run in pods which are not in the topology any more."""
+        self._give_up = give_up
+        shutil.rmtree(self._home / PODS, ignore_errors=True)
+        (self._home / PODS).mkdir(mode=0o700)
+        address = addresses.join(given.address, HANDS_PORT)
+        self._exchange = TunnelExchange(
+            address, given.keys.key, self._greet, self._part, lambda who: warn(f"{who} called with another key")
+        )
+
+    def _greet(self, tunnel: Tunnel, content: bytes) -> bytes:
+        """Answer a pod's `Card`: open the socket files that lead to the pod and return b"", or return a refusal.
+
+        A newer pod replaces one of the same name. If a running pod's version does not fit, the launcher gives up.
+        """
+        try:
+            card = msgspec.json.decode(content, type=Card)
+        except msgspec.MsgspecError as problem:
+            return f"the launcher cannot read the greeting of this version: {problem}".encode()
+        if misfit := card.speaks.misfit(Speaks()):
+            if card.runs:
+                self.misfit = Speaks().misfit(card.speaks)
+                self._give_up()
+            return misfit.encode()
+        if self._processes.get(card.pod) != card.process:
+            self.others[tunnel] = card.process if card.runs else ""
+            return f"the launcher's topology has no process {card.process} in {card.pod}".encode()
+        if card.pod in self._pods:
+            known, older, _ = self._pods[card.pod]
+            if known is tunnel:
+                return b""
+            if card.began_ns < older.began_ns:
+                return b"a newer pod has the same name"
+            known.close()
+            self._part(known)
+        self._connect(tunnel, card)
+        return b""
+
+    def _connect(self, tunnel: Tunnel, card: Card) -> None:
+        loop = asyncio.get_running_loop()
+        opened = contextlib.ExitStack()
+        self._pods[card.pod] = _ConnectedPod(tunnel, card, opened)
+        for purpose in PURPOSES:
+            path = socket_of(self._home, card.pod, purpose)
+            listener = opened.enter_context(socket.create_server(reachable(path), family=socket.AF_UNIX))
+            opened.callback(path.unlink)
+            loop.add_reader(listener, _accept, listener, tunnel, purpose)
+            opened.callback(loop.remove_reader, listener)
+        if len(self._pods) == len(self._processes):
+            self.complete.set()
+
+    def _part(self, tunnel: Tunnel) -> None:
+        self.others.pop(tunnel, None)
+        for name in [name for name, pod in self._pods.items() if pod.tunnel is tunnel]:
+            self._pods.pop(name).sockets.close()
+
+    def close(self) -> None:
+        """Disconnect all pods. The processes go on."""
+        self._exchange.close()
+
+
+def _accept(listener: socket.socket, tunnel: Tunnel, purpose: str) -> None:
+    tunnel.open(purpose.encode(), listener.accept()[0])
 
 
 async def launch(given: Inside, home: Home, tell: Tell, asked: asyncio.Event) -> None:

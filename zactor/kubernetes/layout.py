@@ -5,11 +5,14 @@ The export, the launcher and every pod compute the layout from the same file. To
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from zactor.errors import UserError
+from zactor.launchers.remote.shipping import Gap, nodes_of
 from zactor.topology.costs import needs_of
 from zactor.topology.hosts import in_zone
 from zactor.topology.model import Host, Process, Topology
@@ -26,6 +29,9 @@ GATEWAY = "-gateway"
 
 NAME_LENGTH_MAX = 52
 """The most characters of a StatefulSet's name. Kubernetes adds 11 for a label, which may have 63."""
+
+_ADDRESS = re.compile(r"(?:(\w+)://)?\[?([\w.:*-]*?)\]?:0*([1-9][0-9]{0,4})/?")
+_ANYWHERE = ("", "*", "0.0.0.0", "::")  # noqa: S104 - compared, not bound
 
 
 class PodSet(NamedTuple):
@@ -148,3 +154,60 @@ def _with_sharded(quorums: list[Quorum], sets: list[PodSet]) -> list[Quorum]:
             pods = len(each.processes)
             quorums.append(Quorum((each.component,), pods, 1, "processes", "stops some of its shards", sharding.copies))
     return quorums
+
+
+class GatewayPort(NamedTuple):
+    """A node that serves clients at a fixed port: any node with the setting `listen`."""
+
+    node: str
+    protocol: str
+    host: str
+    port: int
+
+    @property
+    def name(self) -> str:
+        """The name of the port in a Service."""
+        return f"{self.protocol.lower()}-{self.port}"
+
+    @property
+    def is_open(self) -> bool:
+        """Whether other pods reach the gateway, which must listen on all addresses for that."""
+        return self.host in _ANYWHERE
+
+    @property
+    def is_possible(self) -> bool:
+        """Whether a pod can use the port: it is UDP, or none of zactor's own TCP ports in each pod."""
+        return self.protocol == "UDP" or self.port not in (MAIL_PORT, BULK_PORT, STATUS_PORT)
+
+
+def gateways_of(process: Process, topology: Topology) -> list[GatewayPort]:
+    """Return the gateways in the pod of a process."""
+    found = {node.name: _ADDRESS.fullmatch(node.listen.strip()) for node in nodes_of(process.instances, topology)}
+    return [
+        GatewayPort(node, "UDP" if address[1] == "udp" else "TCP", address[2], int(address[3]))
+        for node, address in found.items()
+        if address is not None
+    ]
+
+
+def unreachable(pods: PodSet, topology: Topology) -> Iterator[Gap]:
+    """Yield a `Gap` for each gateway of a StatefulSet whose `listen` a pod cannot use, or no other pod would reach."""
+    for each in gateways_of(pods.processes[0], topology):
+        place = f"nodes.{each.node}.settings.listen"
+        if each.is_open and not each.is_possible:
+            yield Gap(f"{place}: each pod has the port {each.port} for itself; choose another")
+        elif re.fullmatch(r"localhost|::1|127\.[0-9.]+", each.host):
+            forward = f"kubectl port-forward service/{pods.name} {each.port}"
+            yield Gap(f"{place}: no other pod reaches {each.host}; from outside: {forward}", is_certain=False)
+        elif not each.is_open:
+            yield Gap(f"{place}: no pod has the address {each.host}; write 0.0.0.0:{each.port}")
+
+
+def drainers_of(process: Process, topology: Topology) -> dict[str, tuple[str, ...]]:
+    """Return the balancers in other processes that send work to this process, each with its workers here."""
+    found = {}
+    for instance in topology.instances:
+        node = topology.nodes.get(instance.node)
+        if node is not None and node.only_drains and instance.name not in process.instance_names:
+            found[instance.name] = tuple(name for name in process.instance_names if name in instance.targets)
+    return {name: going for name, going in found.items() if going}

@@ -17,10 +17,17 @@ from ruamel.yaml.scalarstring import DoubleQuotedScalarString, LiteralScalarStri
 from zactor.errors import UserError
 from zactor.kernel.connections.rights import Rights
 from zactor.kubernetes import layout
-from zactor.kubernetes.draining import drainers_of
-from zactor.kubernetes.gateways import GatewayPort, gateways_of, unreachable
 from zactor.kubernetes.inside import CODE, FILE, KEYS, RELEASED, SECRETS, TOKENS, Keys, Speaks
-from zactor.kubernetes.layout import LAUNCHER, PodSet, Quorum, name_of
+from zactor.kubernetes.layout import (
+    LAUNCHER,
+    GatewayPort,
+    PodSet,
+    Quorum,
+    drainers_of,
+    gateways_of,
+    name_of,
+    unreachable,
+)
 from zactor.kubernetes.mounts import Mounts
 from zactor.launchers.remote.agent import seconds_to_stop
 from zactor.launchers.remote.shipping import Gap, nodes_of, warnings_of

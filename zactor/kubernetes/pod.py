@@ -4,6 +4,10 @@
 
 The launcher decides when the process starts, and sends the book. Settings and code come from the pod itself, so that
 only Kubernetes decides when they change. On SIGTERM the nodes are drained, and the process stops in order.
+
+Kubernetes asks nobody before it ends a pod, and does not say whether the pod comes back. So a pod asks only the kinds
+with `only_drains`, such as the balancer: their `LetGo` waits for work in flight, and has no lasting effect. A process
+of a sharded node hands over the shards that it leads.
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from http import HTTPStatus
 from pathlib import Path
 
@@ -24,22 +29,24 @@ import msgspec
 from zactor.debug.runlog import OLDER
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome
-from zactor.kubernetes.draining import drain
-from zactor.kubernetes.gateways import gateways_of
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
-from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT
+from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT, drainers_of, gateways_of
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote.agent import Agent
 from zactor.launchers.remote.protocol import FILES, STATE_MODE, AgentMemory, ProcessRecord, agent_program
+from zactor.launchers.resizer import Resizer
 from zactor.live import http as status
+from zactor.live.book import Book
 from zactor.live.exit import end_after
 from zactor.live.health import LOOK_S
 from zactor.live.net import addresses
 from zactor.live.net.tunnel import TunnelCaller
 from zactor.live.process import Assignment
+from zactor.message import Message
+from zactor.replication.resizing import LetGo, ResizeVerdict, StepAside
 from zactor.storage.atomic import write_whole
-from zactor.topology.model import Instance
+from zactor.topology.model import Instance, Process, Topology
 
 INCARNATION = "incarnation"
 """The file with the number of the last incarnation. A launcher has no disk, and must not give a number twice."""
@@ -215,6 +222,20 @@ def _following(own: Instance, given: Instance) -> Instance:
 def _log(level: str, event: str, because: str = "") -> None:
     line = {"level": level, "event": event} | ({"because": because} if because else {})
     sys.stdout.buffer.write(msgspec.json.encode(line) + b"\n")
+
+
+async def drain(process: Process, topology: Topology, book: Callable[[], Book]) -> str:
+    """Have balancers stop sending work to a process, and have the process hand over the shards that it leads.
+
+    Wait at most for its `stop_timeout`. Return a text about the work that is left, or "".
+    """
+    messages: dict[str, Message[ResizeVerdict]] = {
+        name: LetGo(going=going) for name, going in drainers_of(process, topology).items()
+    }
+    messages |= {each.name: StepAside() for each in process.instances if each.sharding}
+    async with Resizer(book) as resizer:
+        left = await resizer.drain(messages, process.stop_timeout_ns / 1e9)
+    return "; ".join(f"{name}: {text}" for name, text in left.items())
 
 
 def main() -> None:

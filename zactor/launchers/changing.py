@@ -19,8 +19,8 @@ from zactor.launchers.rolling import Turns, balancers_of, drain_s, holding_back,
 from zactor.launchers.state.memory import Consent
 from zactor.launchers.state.plan import StatePlan, Wish
 from zactor.topology.model import Topology, node_name
+from zactor.topology.placement import staying
 from zactor.topology.resizes import Resize, placed, predecessors, resizes, widened
-from zactor.topology.staying import staying
 
 if TYPE_CHECKING:
     from zactor.launchers.run import Run

@@ -29,9 +29,8 @@ from zactor.launchers.state.custodian import Launch, StateCustodian, StateUnread
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.live.book import Book
 from zactor.topology.model import Topology
-from zactor.topology.placement import is_inline
+from zactor.topology.placement import is_inline, staying
 from zactor.topology.resizes import placed
-from zactor.topology.staying import staying
 
 ANNOUNCE_S = 60.0
 """Seconds between two renewals of the launcher's note, since systems remove old files from temporary folders."""

@@ -9,6 +9,7 @@ import os
 import secrets
 import signal
 import threading
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -17,18 +18,20 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from zactor.clocks import hlc
 from zactor.launchers.forkserver import ForkServer, Gone, Variables, end_child, read_at_start, spawn
-from zactor.launchers.output import Output
 from zactor.live.assignment import CodePlace
 from zactor.live.book import Book
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.listeners import Listeners
+from zactor.live.logs import OUTPUT_BYTES, PRINTED, Lines
 from zactor.live.net.openfiles import first_limit, raise_limit
 from zactor.live.orphans import MARK, end_leftovers
 from zactor.live.prepared import SHARDS
 from zactor.live.process import Assignment, Command, ProcessReport, encode_line
 from zactor.live.stamps import Expected
+from zactor.system.files import punch_hole
 from zactor.system.processes import ChildProcess, Pidfd
 from zactor.system.support import CAN_FORK
 from zactor.topology.model import Instance, Topology
@@ -48,6 +51,9 @@ QUIET_LOOK_S = 1.0
 OnReport = Callable[[ProcessReport], None]
 OnExit = Callable[[int], None]
 """Callbacks of an engine: for each report of a process, and for its exit code."""
+
+PART_BYTES = 1 << 20
+"""Bytes that are read at a time. As many may stay in the file after they were moved."""
 
 
 class Handle(Protocol):
@@ -383,3 +389,84 @@ class Child(SignalledProcess):
     def signal(self, number: int) -> None:
         if not self._has_ended:
             self._process.signal(number)
+
+
+class Output:
+    """The output file of one process: what C libraries, crashes and subprocesses write past Python's logging.
+
+    The process writes to a file. Unlike a pipe, a file never blocks and outlives the process, so nobody waits for the
+    launcher. The launcher moves each line into the log, as an event with the name of the process, and cuts the moved
+    lines out of the file.
+    """
+
+    def __init__(self, path: Path, process: str) -> None:
+        self._path = path
+        self._process = process
+        self._handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+        os.ftruncate(self._handle, 0)
+        self._moved = 0  # bytes that are in the log
+        self._cut = 0  # bytes that were cut out of the file
+        self._lines: Lines | None = None  # created late: most processes write nothing
+        self.is_open = True
+
+    @property
+    def is_used(self) -> bool:
+        """Whether the process has written anything so far."""
+        return self._lines is not None
+
+    def fileno(self) -> int:
+        """The file descriptor that the process writes to."""
+        return self._handle
+
+    def move(self) -> None:
+        """Move new lines into the log. Of a flood only the end is moved, since the log would keep no more."""
+        try:
+            self._move()
+        except OSError:
+            pass  # The disk accepts no file now. The output stays in its place until the next check.
+
+    def _move(self) -> None:
+        status = os.fstat(self._handle)
+        if status.st_size == self._moved:
+            return
+        if self._lines is None:
+            self._lines = Lines(self._path.with_name(f"{self._path.name}.jsonl"), OUTPUT_BYTES)
+        self._lines.check_file()
+        event = {
+            "level": "warning",
+            "hlc": hlc.from_wall(min(status.st_mtime_ns, time.time_ns())),
+            "node": "",
+            "process": self._process,
+            "event": PRINTED,
+        }
+        if (left_out := status.st_size - self._moved - OUTPUT_BYTES) > 0:
+            self._lines.add(event | {"event": "output_left_out", "size": left_out})
+            self._moved += left_out
+        while self._moved < status.st_size:
+            part = os.pread(self._handle, min(PART_BYTES, status.st_size - self._moved), self._moved)
+            whole = part[: part.rfind(b"\n") + 1] or part  # a character of several bytes stays whole
+            self._lines.say(event, whole.decode("utf-8", "backslashreplace"))
+            self._moved += len(whole)
+        self._lines.flush()
+        if self._moved - self._cut >= PART_BYTES:
+            self._forget()
+
+    def _forget(self) -> None:
+        if not punch_hole(self._handle, self._moved):
+            # Without holes the file must be emptied, which loses a write at that moment. So wait for a pause in the
+            # output.
+            if os.fstat(self._handle).st_size > self._moved and self._moved < OUTPUT_BYTES:
+                return
+            os.ftruncate(self._handle, 0)
+            self._moved = 0
+        self._cut = self._moved
+
+    def close(self) -> None:
+        """Move the remaining lines after the process has ended, and close the file."""
+        self.move()
+        if os.fstat(self._handle).st_size == self._moved:
+            os.ftruncate(self._handle, 0)
+        os.close(self._handle)
+        self.is_open = False
+        if self._lines is not None:
+            self._lines.close()

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import random
 import secrets
 import time
 from collections import Counter
@@ -34,8 +35,6 @@ from zactor.launchers.local import HOST_LOST, Engine
 from zactor.launchers.process_state import STOP_S as STOP_S
 from zactor.launchers.process_state import STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome, how
 from zactor.launchers.releases.running import RunningCode
-from zactor.launchers.restarter import FREE_SPACE_S as FREE_SPACE_S
-from zactor.launchers.restarter import Restarter
 from zactor.launchers.run_log import LAUNCHER as LAUNCHER
 from zactor.launchers.run_log import LOG as LOG
 from zactor.launchers.run_log import RunLog
@@ -53,6 +52,9 @@ STARTUP_S = 30.0
 
 HEARD_S = 2.0
 """Seconds for hosts to confirm a change that concerns all hosts. A slower host still gets the change later."""
+
+FREE_SPACE_S = 1.0
+"""Seconds between two checks of a full disk, while a process waits for free space."""
 
 SLOW_LOOK_S = 0.001
 """If a check of all nodes takes longer than this, the launcher pauses, so that checks take a tenth of its time."""
@@ -102,7 +104,8 @@ class Processes:
         self._changed = asyncio.Event()
         self._turn = asyncio.Lock()
         self._members = {process.name: LaunchedProcess(process) for process in topology.processes}
-        self._restarter = Restarter(home, self._log, self._launch, self._start_again)
+        self._is_up = False  # nothing is restarted until the first start of the run has succeeded
+        self._rng = random.Random()  # noqa: S311 - jitter
         self._faults = RunFaults(self._until, self._log.tell, self._log.say)
         self._stops = Stops(self._until, self._is_away, self._kill)
         self.code = RunningCode(home, self.warn_of_code)
@@ -142,7 +145,7 @@ class Processes:
                 raise StartFailed(f"not ready after {startup_s:g} s: {missing}") from None
             if broken := self._broken():
                 raise StartFailed("\n".join(f"{name}: {because}" for name, because in broken.items()))
-            self._restarter.is_run_up = True
+            self._is_up = True
 
     async def resume(self, book: Book, startup_s: float) -> None:
         """Take over the processes of another launcher, and start each process that has ended but is not finished.
@@ -154,7 +157,7 @@ class Processes:
         if book.version:  # the last launcher may have run on another computer
             self.is_on_hold = book.is_on_hold
             note_hold(self._home, is_on=book.is_on_hold)
-        self._restarter.is_run_up = True
+        self._is_up = True
         self._dead_letters = Counter(book.dead_letters)
         self._lost = Counter(book.lost)
         for name, state in self.nodes.items():
@@ -497,7 +500,7 @@ class Processes:
         if report.state == "stopped":
             member.progress_s = asyncio.get_running_loop().time()
             if node.wanted and not self._stopping and report.because.startswith(OWN_ENDS):
-                self._restarter.on_node_end(member, node)
+                self._on_node_end(member, node)
         if not self._version or self._stopping or member.ending is not None:
             return
         if (before, report.state) != ("created", "ready"):
@@ -575,7 +578,7 @@ class Processes:
                 member.crash(because)
             # A crash after the end of the last node leaves nothing to restart.
             error = None if clean or not member.wanted() else StartFailed(because)
-            self._restarter.on_process_end(member, because, error)
+            self._apply_policy(member, because, error)
             if not clean:
                 self._report_crash()
         elif not member.returns and any(node.is_returning and node.wanted for node in member.nodes.values()):
@@ -585,6 +588,54 @@ class Processes:
             self.say("process", member.process.name, "stopped", ending)
         if self._version:
             self._publish()
+
+    def _apply_policy(self, member: LaunchedProcess, because: str, error: Exception | None) -> None:
+        """Schedule the restart of an ended process by its policy, or give the process up.
+
+        `error` is None if the end was no failure. Two rules override the policy. A process that never became ready
+        is not retried, so that the user sees the error at once. On a full disk, a process that would be given up waits
+        for free space.
+        """
+        loop = asyncio.get_running_loop()
+        name = member.process.name
+        policy = member.policy_after_its_nodes() if error is None else member.policy()
+        decision = member.restarts.decide(policy, error, int(loop.time() * 1e9), self._rng)
+        was_ready = self._is_up and member.proven
+        if decision.directive == "restart" and was_ready:
+            self.say("process", name, "restarting", because, delay_ns=decision.delay_ns)
+            member.timer = loop.call_later(decision.delay_ns / 1e9, self._launch, member)
+        elif decision.directive == "escalate" and was_ready and not self._home.has_free_space():
+            self.say("process", name, "waiting", f"{because}; {decision.because}, and the disk is full")
+            self._wait_for_free_space(member)
+        else:
+            member.gone = f"{because}; {decision.because}" if was_ready else because
+            self.say("process", name, "gone", member.gone)
+
+    def _on_node_end(self, member: LaunchedProcess, node: NodeState) -> None:
+        """Schedule the restart of a node that has ended by itself, if it has `when: always`; else mark it finished."""
+        restart = node.instance.restart
+        if restart is None or restart.when != "always":
+            node.is_finished = True
+            return
+        if not (self._is_up and member.proven and member.at_rest()):  # the end of the process decides
+            return
+        loop = asyncio.get_running_loop()
+        decision = node.restarts.decide(restart.supervision(), None, int(loop.time() * 1e9), self._rng)
+        if decision.directive == "restart":
+            node.is_returning = True
+            loop.call_later(decision.delay_ns / 1e9, self._start_again, member, node)
+        else:
+            node.is_finished = True
+            node.because = f"{node.because}; {decision.because}"
+            self.say("node", node.instance.name, "gone", node.because)
+
+    def _wait_for_free_space(self, member: LaunchedProcess) -> None:
+        """Restart a process as soon as the disk has free space, and count its failures from 0 again."""
+        if self._home.has_free_space():
+            member.restarts = Restarts()
+            self._launch(member)
+        else:
+            member.timer = asyncio.get_running_loop().call_later(FREE_SPACE_S, self._wait_for_free_space, member)
 
     def _publish(self) -> None:
         self._version += 1

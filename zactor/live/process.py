@@ -52,8 +52,8 @@ from zactor.recording.firstfailure import put_aside, sibling
 from zactor.recording.recorder import Recorder
 from zactor.recording.removal import remove_recordings
 from zactor.system.own_process import keep_freed_memory
+from zactor.topology.facts import interface_of
 from zactor.topology.instances import add_instance
-from zactor.topology.interfaces import interface_of
 from zactor.topology.model import Instance
 
 STOP_S = 0.8

@@ -1,7 +1,7 @@
 """Sends the text that nodes write to standard output and standard error into the log of the run.
 
 Each line is an event with its time, its node and its message (`speakers.py`). Output without a known node has only the
-name of the process. `zactor.launchers.output` handles output that does not pass through Python: of C libraries, of
+name of the process. `zactor.launchers.local` handles output that does not pass through Python: of C libraries, of
 subprocesses, and of a crash.
 """
 

@@ -67,7 +67,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     },
     "zactor.cli.commands.save": {"zactor.cli.backups.saving": "LOST_S"},
     "zactor.cli.apply": {"zactor.cli.deploys.plain": "change_running show_changes"},
-    "zactor.cli.checks": {"zactor.cli.retired": "warn"},
+    "zactor.cli.deploys.plan": {"zactor.cli.retired": "warn"},
     "zactor.cli.common": {"zactor.units": "AMOUNT_MAX UNITS=_FORMATS"},
     "zactor.cli.screen": {"zactor.system.terminal": "CYAN DIM"},
     "zactor.cli.doctor": {"zactor.system.sockets": "SOCKET_PATH_MAX"},
@@ -76,11 +76,11 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.cli.metrics": {"zactor.live.http": "TEXT REQUEST_SIZE_MAX REQUEST_S"},
     "zactor.cli.nodes": {"zactor.cli.commands.ps": "CELL_LENGTH_MAX"},
     "zactor.cli.upgrades": {
-        "zactor.cli.checks": "try_upgrades=check_states",
+        "zactor.cli.deploys.plan": "try_upgrades=check_states",
         "zactor.stateful.checks.retired": "objection",
     },
     "zactor.cli.check_state": {
-        "zactor.cli.checks": "try_upgrades=check_states",
+        "zactor.cli.deploys.plan": "try_upgrades=check_states",
         "zactor.stateful.checks.retired": "objection",
     },
     "zactor.stateful.entities.store": {"zactor.storage.statefolder": "PLACEMENT_NAME"},

@@ -6,7 +6,7 @@ collects the other tokens, and writes down the same list, the *genesis*. A peer 
 newcomer, whatever the node is called, and gets the identity `node~token`.
 
 A majority of empty peers must not simply begin a group: they may have lost their disks, and the absent peer may have
-the only log. Only the launcher knows that a group never had a state (`zactor.launchers.state.founders`). The launcher
+the only log. Only the launcher knows that a group never had a state (`zactor.launchers.state.plan`). The launcher
 then names a majority as founders, and the other peers join later.
 
 A token belongs to one set of founders from the moment at which it is drawn, and a group is formed only from tokens of

@@ -11,8 +11,8 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.topology.compose import present_path
 from zactor.topology.model import Topology
-from zactor.topology.moved_trials import present_path
 from zactor.topology.read import read
 from zactor.values.text import read_text
 

@@ -24,7 +24,6 @@ from zactor.plugins.registry import did_you_mean, is_file, names_class
 from zactor.topology import source
 from zactor.topology.blanking import LINE_END, WrittenValue
 from zactor.topology.diagnostics import Diagnostics, Position, join, word
-from zactor.topology.moved_trials import notice_of_move, present_path
 from zactor.topology.source import SourceTree
 from zactor.units import format_size
 from zactor.values.secret import BLANK
@@ -53,6 +52,11 @@ _OWN = ("include", "vars")
 _AFTER_TARGET = re.compile(r"[:\s]+(.+)")
 
 _REFERENCE = re.compile(r"\$(\$)?\{([^}]*)\}")
+
+TRIALS = "trials"
+"""The folder in `configs/` to which trials have moved. Older commands, includes and bundles name them without it."""
+
+TRIAL_SUFFIX = "-trial.yaml"
 
 
 class Composer:
@@ -316,3 +320,17 @@ def _with_texts(tree: SourceTree, change: Callable[[str], str]) -> SourceTree:
     if isinstance(tree.value, list):
         return msgspec.structs.replace(tree, value=[_with_texts(item, change) for item in tree.value])
     return msgspec.structs.replace(tree, value=change(tree.value)) if isinstance(tree.value, str) else tree
+
+
+def present_path(path: Path) -> Path:
+    """Return the path in `trials/` for a trial that is no longer at `path`. Any other path is returned unchanged."""
+    if not path.name.endswith(TRIAL_SUFFIX) or path.exists():
+        return path
+    moved = path.parent / TRIALS / path.name
+    return moved if moved.is_file() else path
+
+
+def notice_of_move(written: Path | str) -> str:
+    """Return the sentence that tells the user where the trial is now."""
+    old = Path(written)
+    return f"{written} has moved to {old.parent / TRIALS / old.name}, which is read instead"

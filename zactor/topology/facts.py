@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import PurePath
 from typing import Any, TypeVar
 
 import msgspec
 
 from zactor.actor import HOST_ZONE, Actor, NodeConfig, describe
+from zactor.classes.callables import WARNINGS_BY_CLASS
 from zactor.errors import UserError
+from zactor.kernel.runtime import HOOK_NAMES, class_of
+from zactor.message import Opaque
 from zactor.plugins import registry
-from zactor.topology.idle_settings import idle_settings
 from zactor.topology.model import NodeSpec
 from zactor.values.secret import holds_secret
 
 T = TypeVar("T")
+
+_POOL = "thread_pool_size"
+
+ANY_MESSAGE = "*"
+"""Stands for `Opaque`: a handler that takes every message, or a link that forwards every message."""
 
 
 def with_facts(
@@ -70,6 +77,27 @@ def _of_kind(kind: type[Actor]) -> dict[str, Any]:
     }
 
 
+def idle_settings(kind: type[Actor], node: NodeConfig) -> Iterator[str]:
+    """Yield a sentence for each setting, link or hook of a node that has no effect, for `zactor check`."""
+    about = describe(kind)
+    yield from sorted(WARNINGS_BY_CLASS.get(kind, ()))
+    is_durable = kind._durability is not None
+    size = node.settings.get(_POOL, getattr(kind, _POOL, None))
+    if size is not None and (not isinstance(size, int) or size < 0):
+        yield f"its {_POOL} is {size!r:.40}, which has no effect; expected a whole number from 1 on"
+    for name in HOOK_NAMES:
+        hook = getattr(kind, name, None)
+        if not callable(hook) or name in kind.__zactor_handler_names__:  # a setting or a handler
+            continue
+        fix = class_of(kind).hook_objection(name) if is_durable else "only durable actors and workflows have steps"
+        if fix:
+            yield f"zactor does not call its {name} around steps; {fix}"
+    for link in about.links.values():
+        if link.is_limit and not is_durable:
+            yield f"its link {link.name} has no effect: a limit is for the steps of durable actors and workflows"
+    yield from kind._idle_settings(node)
+
+
 def _idle_hooks(kind: type[Actor]) -> tuple[str, ...]:
     """Return the hooks that a keyed class defines but zactor never calls. Handlers and settings are no hooks."""
     if kind._durability is None or not kind._durability.is_keyed:
@@ -104,3 +132,22 @@ def _holds_path(annotation: Any) -> bool:
     if isinstance(annotation, type) and issubclass(annotation, PurePath):
         return True
     return any(map(_holds_path, typing.get_args(annotation)))
+
+
+class KindInterface(msgspec.Struct, frozen=True):
+    """The wire names that a kind `handles`, aliases included, and the wire names that it `sends` by each link."""
+
+    handles: tuple[str, ...]
+    sends: dict[str, tuple[str, ...]] = {}
+
+
+def interface_of(kind: type[Actor]) -> KindInterface:
+    """Return the wire names of the messages that a kind handles and sends, which upgrades compare."""
+    handles = list(kind._wires)
+    if Opaque in kind._handlers:
+        handles.append(ANY_MESSAGE)
+    sends = {
+        role: tuple(ANY_MESSAGE if message is Opaque else message.wire for message in link.messages)
+        for role, link in describe(kind).links.items()
+    }
+    return KindInterface(tuple(handles), sends)

@@ -20,7 +20,7 @@ from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
 from zactor.plugins import main_file, registry
 from zactor.topology import check, placement
-from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, read_text
+from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, present_path, read_text
 from zactor.topology.diagnostics import Diagnostics, Position, TopologyError, join, word
 from zactor.topology.environment import Environments, EnvReader, check_alone, shared, with_environments
 from zactor.topology.facts import with_facts
@@ -49,7 +49,6 @@ from zactor.topology.model import (
     file_and_class,
     node_name,
 )
-from zactor.topology.moved_trials import present_path
 from zactor.topology.placement import Group
 from zactor.topology.python_file import PythonTopology
 from zactor.topology.resources import read_resources

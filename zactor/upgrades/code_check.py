@@ -14,12 +14,10 @@ from zactor.home.folders import Home, command_name
 from zactor.kernel.formats.layouts import Layout, misfit
 from zactor.kernel.versions import layouts_of
 from zactor.plugins.apart import apart
-from zactor.topology.interfaces import KindInterface, interface_of
+from zactor.topology.facts import KindInterface, interface_of
 from zactor.topology.model import Topology, node_name
-from zactor.upgrades.deploy_steps import Interfaces, rolling_nodes
-from zactor.upgrades.imports import check_fit, import_code
-from zactor.upgrades.new_code import CodeSurvey
-from zactor.upgrades.unknown_messages import UnknownMessage
+from zactor.upgrades.deploy_steps import Interfaces, UnknownMessage, rolling_nodes
+from zactor.upgrades.new_code import CodeSurvey, check_fit, import_code
 
 SIDE_BY_SIDE = "old and new code run side by side in this restart"
 

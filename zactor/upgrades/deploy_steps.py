@@ -9,15 +9,15 @@ Nodes whose processes, replicas or names change are one group, since the launche
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from zactor.launchers.changes import NodeChange
-from zactor.topology.interfaces import KindInterface
+from zactor.topology.facts import ANY_MESSAGE, KindInterface
 from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology, node_name
-from zactor.upgrades.unknown_messages import NodeVersion, UnknownMessage, unknown_among
 
 Interfaces = Mapping[str, KindInterface]
 """The interfaces of instances, by name."""
@@ -269,3 +269,46 @@ def _reached_from(topology: Topology, node: str) -> set[str]:
             waiting += spec.linked_nodes - found
             found |= spec.linked_nodes
     return found
+
+
+class UnknownMessage(msgspec.Struct, frozen=True):
+    """A message, by its wire name, for which a node has no handler."""
+
+    sender: str
+    receiver: str
+    message: str
+
+
+class NodeVersion(msgspec.Struct, frozen=True):
+    """The code of a node's processes, and the targets of their links."""
+
+    interface: KindInterface
+    links: Mapping[str, tuple[str, ...]]
+
+
+def unknown_among(versions: Mapping[str, Sequence[NodeVersion]]) -> Iterator[UnknownMessage]:
+    """Yield the messages that a version of one node sends, and a version of another node does not know."""
+
+    def linked(version: NodeVersion, role: str) -> list[str]:
+        return list(dict.fromkeys(target.partition("/")[0] for target in version.links.get(role, ())))
+
+    def refusing(node: str, message: str, seen: frozenset[str]) -> Iterator[str]:
+        """Yield the nodes that do not know a message: this node, or the nodes to which this node forwards messages."""
+        for version in versions.get(node, ()) if node not in seen else ():
+            interface = version.interface
+            if message in interface.handles:
+                continue
+            if ANY_MESSAGE not in interface.handles:
+                yield node
+                continue
+            for role, messages in interface.sends.items():
+                for further in linked(version, role) if ANY_MESSAGE in messages else ():
+                    yield from refusing(further, message, seen | {node})
+
+    for sender, known in versions.items():
+        for version in known:
+            sent = [(role, message) for role, messages in version.interface.sends.items() for message in messages]
+            for role, message in sent:
+                for target in linked(version, role) if message != ANY_MESSAGE else ():
+                    for receiver in refusing(target, message, frozenset()):
+                        yield UnknownMessage(sender, receiver, message)

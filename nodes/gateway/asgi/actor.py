@@ -14,8 +14,7 @@ from zactor.plugins.libraries import require_libraries
 
 from ..actor import ServerActor
 from ..http.settings import WebSettings
-from .interfaces import interface_of
-from .proxies import ProxySettings, proxy_errors, trusted_proxies
+from .settings import ProxySettings, interface_of, proxy_errors, trusted_proxies
 
 if TYPE_CHECKING:
     from zactor.clients.aio import AsyncClient

@@ -1,4 +1,7 @@
-"""Runs the ASGI protocol `lifespan` as uvicorn does: an app that raises before its first reply is served without it."""
+"""Gives an app its client and its handlers for errors, and runs its `lifespan`, live and on the stage of a test.
+
+The protocol `lifespan` runs as in uvicorn: an app that raises before its first reply is served without it.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,12 @@ import traceback
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
+from zactor.clients.aio import AsyncClient
 from zactor.errors import UserError
+from zactor.introspection.asgi_apps import apps_in
 from zactor.servers import sidecar
+
+from .failures import add_handlers, listen_to_django
 
 _FRAME = re.compile(r'(?P<margin>[ |]*)File "(?P<file>.*)", line (?P<line>\d+)')
 _FRAMING = re.compile(r"[ |+]*(.*Traceback \(most recent call last\):|\[Previous line repeated .*|[-+ \d]*-{8,})?")
@@ -101,3 +108,38 @@ def errors_in(report: str) -> str:
             frame_margin = None
             errors[-1].append(line[margin:])
     return ("; after ".join(" ".join(each) for each in reversed(errors) if each) or "it gave no reason") + place
+
+
+@contextlib.asynccontextmanager
+async def equipped_lifespan(application: Any, state: dict[str, Any], client: AsyncClient) -> AsyncIterator[None]:
+    """Give an ASGI app zactor's client and error handlers, and run its lifespan around the `with`.
+
+    Raises `UserError` if the app's start fails.
+    """
+    equipment = AppEquipment(client)
+    equipment.equip(application)
+    async with lifespan(application, state, equipment.equip):
+        equipment.equip(application)  # its start may have mounted further apps
+        yield
+
+
+class AppEquipment:
+    """Gives the client and the error handlers to each app once, also to apps that are mounted later."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._equipped: dict[int, Any] = {}
+
+    def equip(self, application: Any) -> None:
+        """Give an app and its inner apps the client as `state.zactor`, and handlers for the errors of asks."""
+        listen_to_django()
+        if id(application) not in self._equipped:
+            with contextlib.suppress(AttributeError):  # other frameworks have a state, too
+                application.state.zactor = self._client
+        for app in apps_in(application):
+            if id(app) not in self._equipped:
+                self._equipped[id(app)] = app
+                add_handlers(app)
+                with contextlib.suppress(AttributeError):
+                    app.state.zactor = self._client
+        self._equipped[id(application)] = application

@@ -33,18 +33,15 @@ from zactor.servers.request_spans import beginning_for, end_http
 from zactor.servers.running import Ready, ServerReport
 from zactor.servers.sidecar import GatewayClient
 
-from ..errors import GatewayError, stopped
+from ..errors import GatewayError, RefusalLog, stopped
 from ..http.admission import WebAdmission, is_preflight, query_of, token_in
 from ..http.listener import serve_at
 from ..http.problems import PROBLEM_JSON, problem_json, problem_lines
 from ..http.settings import WebSettings
-from ..refusals import RefusalLog
 from .cors import AppCors
-from .equipment import equipped_lifespan
 from .failures import HeldFailure, error_for, log_failure, problem_headers, send_error
-from .interfaces import interface_of
-from .lifespan import failed_start
-from .proxies import ProxySettings
+from .lifespan import equipped_lifespan, failed_start
+from .settings import ProxySettings, interface_of
 
 BLOCKED_S = 2.0
 """An event loop that was blocked for so many seconds gives the warning `app_blocked`."""

@@ -12,10 +12,10 @@ from zactor.clients.aio import AsyncClient
 from zactor.servers import sidecar
 from zactor.servers.http.connection import Send
 
-from .equipment import equipped_lifespan
 from .failures import HeldFailure, error_for, log_failure, send_error
-from .proxies import ProxySettings
+from .lifespan import equipped_lifespan
 from .server import as_asgi3, behind_proxies
+from .settings import ProxySettings
 
 
 @contextlib.asynccontextmanager

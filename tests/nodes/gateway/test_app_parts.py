@@ -17,10 +17,9 @@ from starlette.routing import Host, Mount, Router
 from websockets.asyncio.client import connect
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 
-from nodes.gateway.asgi.interfaces import interface_of
 from nodes.gateway.asgi.lifespan import errors_in
-from nodes.gateway.asgi.proxies import ProxySettings, proxy_errors
 from nodes.gateway.asgi.server import serve_application
+from nodes.gateway.asgi.settings import ProxySettings, interface_of, proxy_errors
 from nodes.gateway.http.settings import WebSettings
 from tests.live.running import PATIENCE_S
 from zactor import ActorFailed, Overloaded, Refused

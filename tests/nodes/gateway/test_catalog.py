@@ -13,9 +13,8 @@ import pytest
 from msgspec.structs import replace
 
 from nodes.gateway.catalog import AGAIN_S, DESCRIBE_S
-from nodes.gateway.errors import GatewayError
+from nodes.gateway.errors import EVENTS_MAX, GatewayError, RefusalLog
 from nodes.gateway.exposure import Exposure
-from nodes.gateway.refusals import EVENTS_MAX, RefusalLog
 from nodes.gateway.service import GatewayService
 from tests.launchers.virtual_runs import virtual
 from tests.nodes.gateway.test_former_names import handling

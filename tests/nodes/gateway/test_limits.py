@@ -9,9 +9,9 @@ from typing import Any
 import msgpack
 import pytest
 
+from nodes.gateway.catalog import ReplicaQueries
 from nodes.gateway.errors import GatewayError
 from nodes.gateway.http.requests import HELD_BYTES_MAX, SLOW_BYTES_MAX, SLOW_MAX, SMALL_BYTES, MemoryBudget, WebRequest
-from nodes.gateway.replicas import ReplicaQueries
 from nodes.gateway.zeromq.protocol import ZeroMQRequest, parse
 from zactor import Message
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Refused

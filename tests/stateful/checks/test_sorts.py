@@ -8,7 +8,7 @@ from tests.nodes.gateway.serving import served
 from zactor import UserError
 from zactor.plugins import registry
 from zactor.topology.read import load
-from zactor.upgrades.imports import check_fit
+from zactor.upgrades.new_code import check_fit
 
 HEAD = "from zactor import Actor, Message, Workflow, on\nclass Go(Message[str]): pass\n"
 HANDLER = "\n    @on\n    def go(self, message: Go) -> str:\n        self.seen = True\n        return "

@@ -7,15 +7,13 @@ from pathlib import Path
 
 import typer
 
-from zactor.cli.backups.losses import doubt_of_older_save, say_origin
+from zactor.cli.backups.losses import doubt_of_older_save, say_origin, uncovered, with_known_state
 from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.common import DEFAULT_FILE, FAILED, say
 from zactor.cli.deploys.returning import with_advice_on_consent
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, counted, read_save
-from zactor.launchers.backup.coverage import uncovered, with_known_state
-from zactor.launchers.backup.forms import given_save, has_shards, sharded_saves
-from zactor.launchers.backup.restoring import check_kinds
+from zactor.launchers.backup.forms import check_kinds, given_save, has_shards, sharded_saves
 from zactor.launchers.changes import listing
 from zactor.launchers.releases.dropped import with_consents
 from zactor.launchers.state.files import StateSurvey, states_in

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import deque
 from pathlib import Path
 
+from zactor.cli.backups.losses import are_unrelated
 from zactor.cli.common import say
 from zactor.errors import Corrupt, UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, read_save
-from zactor.launchers.backup.coverage import are_unrelated
 from zactor.launchers.backup.forms import PurgeLists, has_shards, sharded_saves
 from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateSurvey, states_in

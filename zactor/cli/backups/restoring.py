@@ -12,16 +12,15 @@ from pathlib import Path
 import msgspec
 import typer
 
-from zactor.cli.backups.hosts import free_hosts
 from zactor.cli.backups.losses import check_losses
 from zactor.cli.backups.purges import all_purges, purges_in_later_save
 from zactor.cli.commands.topology import confirm_removal
 from zactor.cli.common import DEFAULT_FILE, say, shown
+from zactor.cli.takeover import free_hosts
 from zactor.home.folders import CLUSTER, Home, command_name, home_of, make_folder
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, counted, kinds_of, moment_of, read_save
-from zactor.launchers.backup.forms import GivenSave, given_save
+from zactor.launchers.backup.forms import GivenSave, check_kinds, given_save, memory_of
 from zactor.launchers.backup.hold import can_be_held, is_held
-from zactor.launchers.backup.restoring import check_kinds, memory_of
 from zactor.launchers.backup.transfer import ReplaceableState, places_of, targets
 from zactor.launchers.releases.dropped import consents_of
 from zactor.launchers.releases.store import FAILED, ReleaseStore, is_same, release_before

@@ -13,13 +13,12 @@ from typing import NamedTuple
 import typer
 from msgspec.structs import replace
 
-from zactor.cli.backups.hosts import free_hosts, instances_in
 from zactor.cli.common import FAILED, say
+from zactor.cli.takeover import free_hosts, instances_in
 from zactor.errors import UserError
 from zactor.home.folders import CLUSTER, Home, command_name
 from zactor.launchers.backup import places
-from zactor.launchers.backup.ages import note_save
-from zactor.launchers.backup.archive import STATE, SaveWriter, counted, head_of, new_save
+from zactor.launchers.backup.archive import STATE, SaveWriter, counted, head_of, new_save, note_save
 from zactor.launchers.backup.forms import has_shards, sharded_saves
 from zactor.launchers.backup.minorities import needed
 from zactor.launchers.backup.tarstream import TarSaveWriter

@@ -39,8 +39,7 @@ from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.folders import make_folder, run_id_after
 from zactor.kubernetes import leftovers
-from zactor.kubernetes.checks import going_instances, of_quorums, problems, why_not_drained
-from zactor.kubernetes.image import advice_on_image
+from zactor.kubernetes.checks import advice_on_image, going_instances, of_quorums, problems, why_not_drained
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.layout import LAUNCHER, name_of
@@ -49,8 +48,7 @@ from zactor.kubernetes.saves import add_cron_job
 from zactor.kubernetes.witnesses import released
 from zactor.launchers import systemd as units
 from zactor.launchers.backup.places import check_packages
-from zactor.launchers.backup.schedule import schedule_of
-from zactor.launchers.backup.timer_units import SaveUnits
+from zactor.launchers.backup.schedule import SaveUnits, schedule_of
 from zactor.launchers.changes import is_named
 from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export

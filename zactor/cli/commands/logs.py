@@ -24,15 +24,15 @@ from zactor.cli.common import (
     TopologyOption,
     UntilOption,
     is_like,
+    print_json,
     say,
 )
 from zactor.cli.gaps import say_holes, say_starts
-from zactor.cli.loglines import show_event as show_event
 from zactor.cli.selection import RunTimes, TimeSpan, warn_of_unknown_node
 from zactor.cli.terminal import has_colours
 from zactor.debug.coverage import log_starts
 from zactor.debug.event_text import HIDDEN, node_of, text_of
-from zactor.debug.runlog import Event, RunLog
+from zactor.debug.runlog import Event, RunLog, time_ns
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
@@ -284,3 +284,11 @@ def _explain_nothing(where: Path, conditions: Sequence[WhereCondition], names: S
         if name not in known_names and not fnmatch.filter(known_names, name):
             hint = did_you_mean(name, sorted(known_names)[:NAMES_COMPARED])
             say(f"there is no event {name!r} in {where.name}.{hint}")
+
+
+def show_event(event: Event, as_json: bool) -> None:
+    """Write one event of a log, as a line for people or as JSON."""
+    if as_json:
+        print_json({"at_ns": time_ns(event)} | event)
+    else:
+        sys.stdout.write(text_of(event, has_colours()))

@@ -11,9 +11,9 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zactor.cli.commands.logs import show_event
 from zactor.cli.commands.runs import recordings_of, run_folder
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, RunOption, TopologyOption, say
-from zactor.cli.loglines import show_event
 from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.replaying import (
     ENTITY_REPLAYS,

@@ -225,7 +225,7 @@ def up(
 
 def _take_over(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[..., int]) -> int:
     """Carry out `up --take`, and return the exit code."""
-    from zactor.cli.checks import warn_of_runs
+    from zactor.cli.deploys.plan import warn_of_runs
     from zactor.cli.deploys.starting import after_takeover, prepare_launch
     from zactor.cli.takeover import find_left
 
@@ -266,7 +266,7 @@ def _start(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[.
 
 def _change(wanted: WantedRelease, home: Home, lock: LockFile, flags: UpFlags, watcher: ProjectWatcher | None) -> int:
     """Carry out `up` for a running topology, and return the exit code."""
-    from zactor.cli.deploys.changing import change
+    from zactor.cli.deploys.deploying import change
 
     topology = wanted.topology
     require_files(home, lock)

@@ -14,11 +14,11 @@ import msgspec
 import typer
 
 from zactor.cli.client import TopologyClient
+from zactor.cli.commands.logs import show_event
 from zactor.cli.commands.ps import show_troubles
 from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of, running_home
 from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
 from zactor.cli.gaps import LogGaps
-from zactor.cli.loglines import show_event
 from zactor.cli.node_reports import SHARD_REPORTS, ShardSummary
 from zactor.clients.addresses import is_routed, node_of
 from zactor.clients.node_states import NodeRow, states

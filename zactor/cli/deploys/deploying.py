@@ -1,4 +1,4 @@
-"""`up --code` and `up --back` on a running topology: all nodes get the topology and the code of one release.
+"""`up` on a running topology. With `--code` and `--back`, all nodes get the topology and the code of one release.
 
 The checks import the very archive that the processes will run. The steps are computed from what runs, so the same
 command finishes a deploy that has stopped halfway.
@@ -10,32 +10,52 @@ import secrets
 import time
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from msgspec.structs import replace
 
 from zactor.cli import apply
-from zactor.cli.common import OK, say
+from zactor.cli.common import OK, say, shown
+from zactor.cli.deploys.plain import change_running, show_changes
 from zactor.cli.deploys.plan import DEPLOY, PlannedChange
 from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
-from zactor.cli.deploys.returning import check_leftovers
+from zactor.cli.deploys.returning import check_leftovers, misplaced_drop
+from zactor.cli.deploys.starting import UpFlags
 from zactor.cli.deploys.wanted import WantedRelease
+from zactor.cli.environment import check_launcher, warn_of_launcher
 from zactor.errors import Refused, UserError
-from zactor.home.folders import command_name
+from zactor.home.folders import Home, LockFile, command_name, file_of
 from zactor.launchers.changes import NodeChange, listing
 from zactor.launchers.control import ChangePlan
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.dropped import with_dropped
-from zactor.launchers.releases.store import release_before, way_on
+from zactor.launchers.releases.store import ReleaseStore, release_before, way_on
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.commandline import hide_overrides
 from zactor.topology.model import Process, Reload, Topology
-from zactor.topology.placement import is_inline
-from zactor.topology.staying import staying
+from zactor.topology.placement import is_inline, staying
 from zactor.upgrades.deploy_steps import DeployStep
 from zactor.upgrades.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, survey_code
 from zactor.values.text import harmless
 
 _WORDS = {"+": "started", "-": "stopped", "~": "restarted"}
+
+
+def change(wanted: WantedRelease, home: Home, lock: LockFile, timeout_s: float, flags: UpFlags) -> int:
+    """Change a running topology by the file alone or by a whole release, or show how. Return the exit code."""
+    topology = wanted.topology
+    check_launcher(home, lock, topology)
+    if not flags.is_dry:
+        if lock.file != file_of(topology) and wanted.present is not None:
+            say(f"{topology.name} was launched from {shown(Path(lock.file))}; it is changed to what {flags.file} says")
+        warn_of_launcher(home, lock, topology)
+    if not (flags.is_whole or wanted.is_kept):
+        if flags.dropped:
+            raise misplaced_drop(ReleaseStore(home, say))
+        plain = show_changes if flags.is_dry else change_running
+        return plain(wanted, home, lock, timeout_s, consent=flags.consent, may_erase=flags.yes)
+    command = ReleaseCommand(home, lock, wanted.command, timeout_s)
+    return Deploy(command, wanted, flags.consent, flags.dropped, may_erase=flags.yes).run(is_dry=flags.is_dry)
 
 
 @dataclass

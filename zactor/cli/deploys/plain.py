@@ -24,7 +24,7 @@ from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.commandline import hide_overrides
 from zactor.plugins import kept_code
 from zactor.topology.model import Topology, with_code
-from zactor.topology.staying import staying
+from zactor.topology.placement import staying
 from zactor.upgrades.new_code import CodeSurvey, new_code, survey_code
 from zactor.values.text import harmless
 

@@ -8,12 +8,11 @@ others are warnings. A command that names nodes refuses less, because people als
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypeAlias
 
 from zactor.cli.apply import print_outcome
-from zactor.cli.checks import check_states, checked_at_a_start
 from zactor.cli.common import say
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.returning import as_stored, check_return, is_return
@@ -23,15 +22,15 @@ from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import NodeChange, chosen, is_named, listing
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
-from zactor.topology.interfaces import KindInterface
+from zactor.topology.facts import KindInterface
+from zactor.topology.instances import workflows_in
 from zactor.topology.model import Topology, node_name
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import NewCode
-from zactor.upgrades.deploy_steps import DeployStep, steps_of
+from zactor.upgrades.deploy_steps import DeployStep, UnknownMessage, steps_of
 from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
 from zactor.upgrades.new_code import CodeSurvey, changed_paths, remove_bytecode, syntax_errors
 from zactor.upgrades.state_checks import state_checks
-from zactor.upgrades.unknown_messages import UnknownMessage
 
 Finding: TypeAlias = Literal["import", "handler", "parking", "doubt"]
 """The sorts of what is wrong with code, the gravest first.
@@ -238,3 +237,47 @@ def with_state(
         with contextlib.suppress(UserError):  # the word names a node that is not restarted
             restarted -= set(chosen([word], restarted))
     return restarted
+
+
+def checked_at_a_start(home: Home, topology: Topology, names: Collection[str]) -> list[str]:
+    """Return the instances whose stored state is checked before a start: those with shards or unfinished steps."""
+    instances = [each for each in topology.instances if each.name in names]
+    checked = [each.name for each in instances if each.sharding]
+    if plain := [each.name for each in instances if each.durable]:
+        checked += state_checks().with_unfinished_steps(home, topology, plain)
+    return checked
+
+
+def check_states(
+    home: Home,
+    topology: Topology,
+    nodes: Collection[str],
+    timeout_s: float,
+    *,
+    is_strict: bool = False,
+    may_erase: bool = False,
+    command: str = "up",
+) -> None:
+    """Raise `Refused` if the present source of any of these nodes cannot load its state. See `StateChecks`."""
+    found = {each.name for each in topology.instances if each.has_durable_state} & set(nodes)
+    if not found:
+        return
+    notes, refusal = state_checks().try_states(
+        home, topology, found, timeout_s, is_strict=is_strict, may_erase=may_erase, command=command
+    )
+    for note in notes:
+        say(note)
+    if refusal:
+        raise Refused(refusal)
+
+
+def warn_of_runs(home: Home, topology: Topology, changes: Iterable[NodeChange] | None, consent: Consent) -> None:
+    """Say which runs `up --take --yes` parks or erases by these changes, or by a start if there are None.
+
+    Nothing is refused, since systemd starts a launcher this way.
+    """
+    nodes = set(workflows_in(topology))
+    if changes is not None:
+        nodes &= {node_name(change.node) for change in changes}
+    if nodes:
+        state_checks().warn_of_runs(home, topology, nodes, consent, say)

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.cli.common import FAILED, OK, shown
-from zactor.cli.shared_terminal import announce, terminal_of
+from zactor.cli.launch import announce, terminal_of
 from zactor.cli.watch.files import ProjectFiles
 from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
 from zactor.errors import UserError

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import io
 import json
+import math
 import os
 import shutil
 import time
@@ -24,7 +25,7 @@ from zactor.errors import UserError
 from zactor.home.folders import UNFINISHED, Home, make_folder
 from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.live.statenote import read_note
-from zactor.storage.atomic import sync
+from zactor.storage.atomic import sync, write_whole
 from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, STATE_NOTE
 from zactor.system.checksum import crc32c
 from zactor.system.files import FINDER_FILE, sync_file, sync_tree
@@ -40,6 +41,9 @@ ABOUT = "save.jsonl"
 STATE = "state"
 
 _TIME = "%Y-%m-%d %H:%M:%S UTC"
+
+LAST_SAVE = "last-save"
+"""The file in a topology's folder with the moment of the last whole save, in seconds since 1970, for `up --metrics`."""
 
 
 class SaveHead(msgspec.Struct, frozen=True, kw_only=True):
@@ -325,3 +329,16 @@ class Replacement:
 
 
 Head = SaveHead  # the former name, which programs may import
+
+
+def note_save(home: Home, moment_s: float) -> None:
+    """Note that a save with the state of this moment is complete. Raises OSError."""
+    write_whole(home.folder / LAST_SAVE, f"{moment_s:.3f}\n".encode())
+
+
+def save_age_s(home: Home) -> float:
+    """Return the age of the last whole save; infinity if none is known, so that an alert fires."""
+    try:
+        return max(0.0, round(time.time() - float((home.folder / LAST_SAVE).read_text()), 3))
+    except (OSError, ValueError):
+        return math.inf

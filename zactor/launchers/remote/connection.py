@@ -92,7 +92,7 @@ def is_this_computer(host: Host) -> bool:
 
 
 def socket_of(home: Path, pod: str, purpose: str = "") -> Path:
-    """Return the socket file that leads to a pod; see `zactor.kubernetes.switchboard`."""
+    """Return the socket file that leads to a pod; see `zactor.kubernetes.launcher`."""
     return home / PODS / f"{pod}{purpose}"
 
 

@@ -26,7 +26,6 @@ from zactor.home.folders import Home, command_name, file_of
 from zactor.launchers.backup.transfer import files_at
 from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateJob, StateJobResult, StateSurvey, note_for
-from zactor.launchers.state.founders import founders_of
 from zactor.launchers.state.memory import (
     MEMORY,
     Consent,
@@ -38,7 +37,7 @@ from zactor.launchers.state.memory import (
     read_memory,
     write_memory,
 )
-from zactor.launchers.state.plan import Look, StatePlan, Wish, group_of, named, plan_state
+from zactor.launchers.state.plan import Look, StatePlan, Wish, founders_of, group_of, named, plan_state
 from zactor.live.stamps import Expected, Stamped
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import durable_folder

@@ -8,7 +8,7 @@ once. Read `_Planner.plan` first.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Literal, NamedTuple, TypeAlias
 
 import msgspec
@@ -17,12 +17,11 @@ from zactor.errors import UserError
 from zactor.launchers.changes import NAMES_MAX, chosen, listing
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace, place_of
-from zactor.launchers.state.sorts import is_free_to_rename, misfits, stored_kind
 from zactor.live.stamps import hint_text, trouble_text
-from zactor.storage.statefolder import durable_folder, is_same_kind
+from zactor.storage.statefolder import DURABLE, durable_folder, is_same_kind
 from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
-from zactor.topology.statekinds import is_import, state_kind
+from zactor.topology.statekinds import is_import, misfit, state_kind, stored_shards
 
 Look: TypeAlias = Callable[[StatePlace], StateSurvey | str]
 """A function that returns the survey of a place, or the reason why there is no survey."""
@@ -393,3 +392,94 @@ class _Planner:
             free = [name for name in whole if is_free_to_rename(self._records[name], self._wanted)]
             was = f"; `was: {node_name(free[0])}` gives it to another node" if free else ""
             self._plan.notes.append(f"{listing(kept)}: not in the file, and the state is kept{was}")
+
+
+def stored_kind(record: Record) -> str:
+    """Return the kind that wrote a state, or `DURABLE` for the state of any durable actor."""
+    return DURABLE if record.is_durable else record.kind
+
+
+def misfits(records: Mapping[str, Record], wanted: Topology) -> Iterator[tuple[str, str]]:
+    """Yield the name of each state that its node cannot take, with a text that has the cause and the fix."""
+    heirs = {node.was: node for node in wanted.nodes.values() if node.was} | wanted.nodes
+    for name, record in records.items():
+        node = heirs.get(node_name(name))
+        if node is not None and (because := _misfit(name, record, node, wanted)):
+            yield name, because
+
+
+def is_free_to_rename(record: Record, wanted: Topology) -> bool:
+    """Return whether any node of the same sort could take a state by `was`, unhindered by keys or copies."""
+    if not record.is_durable:
+        return not stored_shards(record.kind)
+    heirs = (node for node in wanted.nodes.values() if node.durable and not node.sharding)
+    return not any(_sharded_partner(node, wanted) for node in heirs)
+
+
+def _misfit(name: str, record: Record, node: NodeSpec, wanted: Topology) -> str:
+    stem = node_name(name)
+    stored = stored_kind(record)
+    if record.is_released and name not in node.instances():
+        return ""
+    if stem != node.name and (node.sharding or stored_shards(stored)):
+        return f"{stem} cannot become {node.name}: with keys or copies, stored messages have its name; keep that name"
+    if stem != node.name and record.is_durable and (other := _sharded_partner(node, wanted)):
+        return f"{stem} cannot become {node.name}: the shards of {other} have its name in their rows; keep that name"
+    if not is_import(stored, node):
+        return misfit(stem, stored, node)
+    if name != stem:
+        return f"{stem} has replicas, and `copies` are of one actor; first call `up` without `replicas`"
+    return ""
+
+
+def _sharded_partner(node: NodeSpec, wanted: Topology) -> str:
+    """Return a node with keys or copies that is linked with this node in either direction, or ""."""
+    for instance in wanted.instances:
+        linked = set(map(node_name, instance.targets))
+        if instance.sharding and node.name in linked:
+            return instance.node
+        for name in sorted(linked) if instance.node == node.name else ():
+            if name in wanted.nodes and wanted.nodes[name].sharding:
+                return name
+    return ""
+
+
+def founders_of(topology: Topology, remembered: Collection[str], away: Collection[str]) -> Iterator[dict[str, Record]]:
+    """For each new group of Raft or Paxos with a peer on a host that is away, yield the peers that may begin it.
+
+    `remembered` are the actors that ever had a state, and `away` the keys of the places that do not answer.
+
+    Peers cannot know that their group is new, since an empty folder looks the same after a loss. So peers wait for all
+    other peers, unless the launcher names the *founders*: the peers that it can reach (`zactor.replication.identity`).
+
+    Invariant: the memory has a record of each founder before any founder starts, and a group with a record gets no
+    founders. So the launcher vouches for a group at most once.
+    """
+    stems = set(map(node_name, remembered))
+    there = placed(topology)
+    for nodes in _groups(topology):
+        if any(not stems.isdisjoint((name, topology.nodes[name].was)) for name in nodes):
+            continue
+        peers = {
+            name: Record(place_of(process, topology), name, instance.kind)
+            for name, (process, instance) in there.items()
+            if instance.node in nodes
+        }
+        founders = {name: record for name, record in peers.items() if record.place.key not in away}
+        if 0 < len(founders) < len(peers):
+            yield founders
+
+
+def _groups(topology: Topology) -> list[set[str]]:
+    """Return the nodes of each group: linked nodes that are asked about their peers, and repair each other.
+
+    A node with keys or copies is no such group, since its shards begin with all its processes.
+    """
+    repairing = (node for node in topology.nodes.values() if node.asked and node.repairs)
+    groups = {node.name: {node.name} for node in repairing if not node.sharding}
+    for instance in topology.instances:
+        if instance.node in groups:
+            linked = map(node_name, instance.targets)
+            joined = groups[instance.node].union(*(groups[name] for name in linked if name in groups))
+            groups |= dict.fromkeys(joined, joined)
+    return [nodes for name, nodes in groups.items() if name == min(nodes)]

@@ -1,14 +1,17 @@
-"""The settings of an app that stands behind a proxy. They have the names and the defaults of uvicorn's options."""
+"""The settings of an app, as uvicorn has them: the app's form, and the names and defaults of options for a proxy."""
 
 from __future__ import annotations
 
+import inspect
 import ipaddress
 import os
 import re
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Any, Literal, NamedTuple
 
+from zactor.errors import UserError
 from zactor.servers.http.access import listed
+from zactor.values.hints import signature_of
 
 LOOPBACK = "127.0.0.1,::1"
 
@@ -42,3 +45,25 @@ def proxy_errors(root_path: str, allowed: str | tuple[str, ...] | None) -> Itera
                 "forwarded_allow_ips",
                 f"expected addresses such as 10.0.0.7 or 10.0.0.0/8, or only *; found {entry!r}",
             )
+
+
+def interface_of(application: Any) -> Literal["asgi3", "asgi2", "factory"]:
+    """Return "asgi3", "asgi2" or "factory" for an app, judged by the arguments that it takes. Raises `UserError`."""
+    if _takes(application, 3) and not (inspect.isclass(application) and not hasattr(application, "__await__")):
+        return "asgi3"
+    if _takes(application, 0):
+        return "factory"
+    if _takes(application, 1):
+        return "asgi2"
+    hint = "for a WSGI app, as of Flask, name WsgiToAsgi(app) of asgiref.wsgi; Django has its ASGI app in asgi.py"
+    raise UserError(f"expected an ASGI app, which takes scope, receive and send, or a function that makes one; {hint}")
+
+
+def _takes(application: Any, arguments_count: int) -> bool:
+    try:
+        signature_of(application).bind(*[None] * arguments_count)
+    except TypeError:
+        return False
+    except ValueError:  # a function in C may have no signature
+        pass
+    return True
