@@ -1,21 +1,33 @@
-"""Writes the files of an export: all or none. Files with secrets get mode 600 and a line in `.gitignore`."""
+"""Writes the files of an export: all or none. Files with secrets get mode 600 and a line in `.gitignore`.
+
+Since `kubectl apply` removes nothing, this also finds the objects that an earlier export had and a new one lacks.
+"""
 
 from __future__ import annotations
 
 import io
 import os
+import re
 import sys
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from zactor.home.folders import make_folder
-from zactor.kubernetes import leftovers
-from zactor.kubernetes.manifests import SECRET_FILE, SECRET_FILES
+from zactor.kubernetes.kubectl import Kubectl
+from zactor.kubernetes.manifests import COMPONENT, INSTANCE, SECRET_FILE, SECRET_FILES, Manifests, Object
 from zactor.storage.atomic import put_in_place
 
 IGNORE = ".gitignore"
+
+OBJECT_KINDS = "statefulsets,services,poddisruptionbudgets,configmaps,secrets,cronjobs"
+"""The kinds of objects that an export may have or lack."""
+
+_HEAD = re.compile(
+    r"^kind: (\w+)\nmetadata:\n  name: '?([\w-]+)'?\n(?:  .*\n)*?    " + COMPONENT + r": '?([\w-]+)", re.M
+)
 
 
 def write_all(folder: Path, texts: Mapping[str, str], secret: Collection[str]) -> None:
@@ -56,12 +68,12 @@ class ManifestFiles:
         texts = {path.name: path.read_text(errors="replace") for path in paths}
         self._earlier = {name: text for name, text in texts.items() if self._head in text}
 
-    def objects(self) -> set[leftovers.Named]:
+    def objects(self) -> set[Named]:
         """Return the kinds and names of the Kubernetes objects that the last export wrote."""
         if self._output is not None:
-            return leftovers.names_in("".join(self._earlier.values()))
+            return names_in("".join(self._earlier.values()))
         try:
-            return msgspec.json.decode(self._listed.read_bytes(), type=set[leftovers.Named])
+            return msgspec.json.decode(self._listed.read_bytes(), type=set[Named])
         except (FileNotFoundError, msgspec.MsgspecError):
             return set()
 
@@ -74,7 +86,7 @@ class ManifestFiles:
     def write(self, texts: dict[str, str]) -> None:
         """Write the manifests to the folder, and remove outdated ones. Without a folder, print them."""
         if self._output is None:
-            names = msgspec.json.encode(sorted(leftovers.names_in("".join(texts.values())))).decode()
+            names = msgspec.json.encode(sorted(names_in("".join(texts.values())))).decode()
             make_folder(self._kept.parent)
             write_all(
                 self._kept.parent, {self._kept.name: texts[SECRET_FILE], self._listed.name: names}, [self._kept.name]
@@ -86,3 +98,39 @@ class ManifestFiles:
         write_all(self._output, {name: self._head + text for name, text in texts.items()}, SECRET_FILES)
         for name in self._earlier.keys() - texts.keys():
             (self._output / name).unlink()
+
+
+class Named(NamedTuple):
+    """The kind, the name and the component label of a Kubernetes object."""
+
+    kind: str
+    name: str
+    component: str
+
+
+def names_of(objects: Iterable[Object]) -> set[Named]:
+    return {
+        Named(each["kind"], each["metadata"]["name"], each["metadata"].get("labels", {}).get(COMPONENT, ""))
+        for each in objects
+    }
+
+
+def names_in(text: str) -> set[Named]:
+    """Return the names of the objects in a file of an export."""
+    return {Named(*found) for found in _HEAD.findall(text)}
+
+
+def advice_on_leftovers(made: Manifests, before: set[Named], now: set[Named]) -> Iterator[str]:
+    """Yield the kubectl commands that delete removed objects: a line for each StatefulSet, and one for the rest."""
+    kubectl = " ".join(Kubectl(made.options.namespace).words)
+    kept = {(each.kind, each.name) for each in now}
+    gone = sorted(each for each in before if (each.kind, each.name) not in kept)
+    sets = [each.component for each in gone if each.kind == "StatefulSet"]
+    for component in sets:
+        chosen = f"{INSTANCE}={made.name()},{COMPONENT}={component}"
+        yield f"5-{component}.yaml is removed; end its pods with: {kubectl} delete statefulset,service,pdb -l {chosen}"
+    if others := [each for each in gone if each.component not in sets or each.kind in ("ConfigMap", "Secret")]:
+        has_budget = any(each.kind == "PodDisruptionBudget" for each in others)
+        why = ", and a pod with two budgets cannot be drained" if has_budget else ""
+        names = " ".join(f"{each.kind.lower()}/{each.name}" for each in others)
+        yield f"this export no longer has some objects{why}; after the apply: {kubectl} delete {names}"

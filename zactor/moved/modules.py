@@ -199,6 +199,8 @@ MOVED = {
     **_rows("zactor.upgrades", "zactor.upgrades", "imports=new_code unknown_messages=deploy_steps"),
     **_rows("nodes.gateway", "nodes.gateway", "refusals=errors replicas=catalog asgi.equipment=asgi.lifespan"),
     **_rows("nodes.gateway", "nodes.gateway", "asgi.proxies=asgi.settings asgi.interfaces=asgi.settings"),
+    "nodes.gateway.asgi.cors": "nodes.gateway.asgi.server",
+    "zactor.kubernetes.leftovers": "zactor.cli.exportfiles",
     "zactor.launchers.relay": "zactor.launchers.remote.relay",
     "zactor.launchers.fetch": "zactor.launchers.remote.fetch",
     "zactor.launchers.ssh": "zactor.launchers.remote.ssh",

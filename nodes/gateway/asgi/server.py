@@ -16,10 +16,10 @@ from uvicorn.middleware.proxy_headers import ProxyHeadersMiddleware
 
 from zactor.servers import sidecar
 from zactor.servers.http.access import AllowedOrigins
-from zactor.servers.http.connection import HttpConnection
+from zactor.servers.http.connection import HttpConnection, Send
 from zactor.servers.http.exchange import HttpExchange
 from zactor.servers.http.readers import Fullness
-from zactor.servers.http.rules import HttpFault
+from zactor.servers.http.rules import HeaderPairs, HttpFault
 from zactor.servers.http.server import ServerOptions
 from zactor.servers.http.websocket import (
     INTERNAL_ERROR,
@@ -34,11 +34,10 @@ from zactor.servers.running import Ready, ServerReport
 from zactor.servers.sidecar import GatewayClient
 
 from ..errors import GatewayError, RefusalLog, stopped
-from ..http.admission import WebAdmission, is_preflight, query_of, token_in
+from ..http.admission import KEEP_S, Headers, WebAdmission, is_preflight, query_of, token_in
 from ..http.listener import serve_at
 from ..http.problems import PROBLEM_JSON, problem_json, problem_lines
 from ..http.settings import WebSettings
-from .cors import AppCors
 from .failures import HeldFailure, error_for, log_failure, problem_headers, send_error
 from .lifespan import equipped_lifespan, failed_start
 from .settings import ProxySettings, interface_of
@@ -52,6 +51,9 @@ _FORWARDED = frozenset((b"x-forwarded-for", b"x-forwarded-proto"))
 
 _WEBSOCKET_STATUS = {"websocket.accept": 101, "websocket.close": 403}
 """The HTTP status of a handshake, by the first event that the app sends."""
+
+VARY_ORIGIN = (b"vary", b"Origin")
+"""A cache must not give one page the answer to another."""
 
 
 async def serve_application(
@@ -98,6 +100,75 @@ class _Call(msgspec.Struct):
     connection: HttpConnection | WebSocketConnection
     key: str
     cycle: Any = None  # uvicorn's state of a request
+
+
+class AppCors:
+    """The headers with which the pages of `origins` call an app that needs tokens (Fetch, "CORS protocol").
+
+    They may use any method, and credentials.
+
+    A browser sends its preflight without a token, and any program can send a request that looks the same. A view of
+    Django runs for every method, so a preflight must never reach the app. The gateway answers it from the setting
+    `origins`, and gives the app's answers to those pages the headers that the app has not set itself.
+    """
+
+    def __init__(self, origins: AllowedOrigins) -> None:
+        self._origins = origins
+
+    def preflight(self, headers: Headers) -> HeaderPairs:
+        """Return the headers that allow the request of a preflight. Raises `GatewayError` for a foreign page."""
+        allowing = self._allowing(headers)
+        if not allowing:
+            origin = headers[b"origin"].decode("latin-1")[:100]
+            text = (
+                f"CORS is not enabled for {origin}: add it to the setting `origins` of the gateway. "
+                "With tokens the gateway answers preflights itself, and the app's own middleware does not see them"
+            )
+            raise GatewayError(403, "Forbidden", text)
+        pairs = [
+            *allowing,
+            (b"access-control-allow-methods", headers[b"access-control-request-method"]),
+            (b"access-control-max-age", b"%d" % KEEP_S),
+            (b"vary", b"Origin, Access-Control-Request-Method, Access-Control-Request-Headers"),
+        ]
+        if b"access-control-request-headers" in headers:
+            pairs.append((b"access-control-allow-headers", headers[b"access-control-request-headers"]))
+        if b"access-control-request-private-network" in headers:
+            pairs.append((b"access-control-allow-private-network", b"true"))
+        return pairs
+
+    def completed(self, answer: HeaderPairs, request: Headers) -> HeaderPairs:
+        """Return an answer's headers with the CORS headers that are missing. A browser refuses a repeated one."""
+        if not self._origins:
+            return answer
+        names = {name.lower() for name, _ in answer}
+        missing = [(name, value) for name, value in self._allowing(request) if name not in names]
+        if not _varies_by_origin(answer):
+            missing.append(VARY_ORIGIN)
+        return [*answer, *missing]
+
+    def completing(self, send: Send, request: Headers) -> Send:
+        """Return an ASGI `send` that adds the missing CORS headers to the app's answer."""
+        if not self._origins:
+            return send
+
+        async def send_completed(event: Any) -> None:
+            if event["type"] == "http.response.start":
+                event = {**event, "headers": self.completed(list(event.get("headers", ())), request)}
+            await send(event)
+
+        return send_completed
+
+    def _allowing(self, request: Headers) -> HeaderPairs:
+        origin = request.get(b"origin", b"")
+        if not self._origins.allows(origin.decode("latin-1")):
+            return []
+        return [(b"access-control-allow-origin", origin), (b"access-control-allow-credentials", b"true")]
+
+
+def _varies_by_origin(answer: HeaderPairs) -> bool:
+    varying = b",".join(value for name, value in answer if name.lower() == b"vary")
+    return any(each.strip().lower() in (b"origin", b"*") for each in varying.split(b","))
 
 
 class AppServer:

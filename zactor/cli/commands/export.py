@@ -33,12 +33,11 @@ from zactor.cli.common import (
     seconds,
     shown,
 )
-from zactor.cli.exportfiles import ManifestFiles, write_all
+from zactor.cli.exportfiles import OBJECT_KINDS, ManifestFiles, advice_on_leftovers, names_of, write_all
 from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.folders import make_folder, run_id_after
-from zactor.kubernetes import leftovers
 from zactor.kubernetes.checks import advice_on_image, going_instances, of_quorums, problems, why_not_drained
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
@@ -164,8 +163,8 @@ def kubernetes(
     if kubectl is not None:
         found += problems(made, "".join(texts.values()), kubectl, say)
         with contextlib.suppress(*([Declined] if found else [])):  # the cause is named already
-            applied = kubectl.get(leftovers.KINDS, made.selector)
-            before = leftovers.names_of(applied)
+            applied = kubectl.get(OBJECT_KINDS, made.selector)
+            before = names_of(applied)
             found += () if yes else of_quorums(made, objects, applied, kubectl.get("pods", made.selector))
             if applied:
                 found += _stranded(topology, kubectl, [*(discard_state or ()), *(adopt_state or ())], notes, yes=yes)
@@ -185,7 +184,7 @@ def kubernetes(
         notes.append(f"the hosts of {topology.name} are not used: Kubernetes places its pods")
     if offline:
         say(NOT_ASKED)
-    for line in (*notes, *made.warnings, *leftovers.advice(made, before, leftovers.names_of(objects))):
+    for line in (*notes, *made.warnings, *advice_on_leftovers(made, before, names_of(objects))):
         say(line)
 
 

@@ -57,7 +57,8 @@ class Images:
         self._members = members
         self._until = until
         self._away = away
-        self._is_busy = False
+        self.is_busy = False
+        """Whether a snapshot is being taken or read."""
         self._last = 0
         self._steps: dict[str, str] = {}  # by process: the last step that the process has done
         self._lost: dict[str, str] = {}  # by process: why the process could not keep the data for the snapshot
@@ -65,11 +66,6 @@ class Images:
         """The number of the present snapshot, or 0. A process that starts meanwhile must get this number."""
         self.left_out: dict[str, str] = {}
         """The processes that the present snapshot lacks, each with the reason."""
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether a snapshot is being taken or read."""
-        return self._is_busy
 
     def hear(self, member: LaunchedProcess, report: ProcessReport) -> None:
         """Handle a process's report that it has done a step of a state snapshot (`ImageStep`), or has lost its data."""
@@ -87,9 +83,9 @@ class Images:
         With the `topology`, a minority of each group may be left out. Raises `UserError` during another snapshot, and
         `Late` when a needed process does not answer.
         """
-        if self._is_busy:
+        if self.is_busy:
             raise UserError("its state is being saved already")
-        self._is_busy = True
+        self.is_busy = True
         try:
             for patience_s in PATIENCE_S:
                 if not (late := await self._try(patience_s, topology)):
@@ -179,7 +175,7 @@ class Images:
         try:
             await asyncio.to_thread(forget_all_images, self._state)
         finally:
-            self._is_busy = False
+            self.is_busy = False
 
     def _silent(self, members: Iterable[LaunchedProcess]) -> dict[str, str]:
         """Return why these processes do not answer, as far as is known."""

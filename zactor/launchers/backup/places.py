@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import IO, Any, TypeAlias, cast
 
 from zactor.errors import Refused, UserError, ZactorError
@@ -262,13 +263,6 @@ def _remove_if_empty(folder: Path) -> None:
         folder.rmdir()
 
 
-class _RemoteFile:
-    """Reads a file of fsspec. Its errors become `Refused`, so that they differ from those of the local disk."""
-
-    def __init__(self, file: IO[bytes], reaching: Callable[[], Any]) -> None:
-        self.read: Callable[[int], bytes] = reaching()(file.read)
-
-
 def _download(url: str, folder: Path, warn: Warn) -> Path:
     """Fetch a tar, or the files of a save's folder that another program has uploaded. Return the save's folder."""
     reaching = partial(_reaching, f"{masked(url)} cannot be read", url)
@@ -279,8 +273,8 @@ def _download(url: str, folder: Path, warn: Warn) -> Path:
         with reaching():
             # Without blocks, a web server gets one request, and need not know ranges.
             file = system.open(name, "rb", block_size=0 if _is_http(system) else PART_SIZE)
-        with file:
-            yield cast("IO[bytes]", _RemoteFile(file, reaching))
+        with file:  # errors of reading become `Refused`, so that they differ from those of the local disk
+            yield cast("IO[bytes]", SimpleNamespace(read=reaching()(file.read)))
 
     def fetch(name: str) -> None:
         with opened(f"{path.rstrip('/')}/{name}") as file:
