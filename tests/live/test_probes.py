@@ -54,7 +54,7 @@ def test_a_pod_answers_its_two_probes_with_a_word_and_keeps_the_reason_to_itself
         _agent=SimpleNamespace(processes={}),
         _process=SimpleNamespace(name="a"),
         _has_tried=False,
-        _waits_for=lambda: "a reason",
+        _watch_readiness=lambda: "a reason",
     )
 
     found = replies(Pod._probe.__get__(pod), *(f"GET {path} HTTP/1.1" for path in ("/health", "/ready", "/metrics")))
