@@ -59,8 +59,8 @@ class Comparison:
         self.others: dict[str, DigestReport] = {}
         self.difference: Difference | None = None
         self.is_unstable = False
-        self._agreed_index = 0
-        self._judged: tuple[DigestReport, list[DigestReport]] = self.own, []
+        self._agreed_index = 0  # the last index at which a majority had this peer's digest
+        self._judged: tuple[DigestReport, list[DigestReport]] = self.own, []  # the input of the last `judge`
         self._tied_ns: dict[int, int] = {}  # by count of commands: since when there is a tie
 
     def add(self, digest: StateDigest) -> None:
@@ -84,7 +84,7 @@ class Comparison:
         if not alike:
             self.difference = None
         if (self.own, alike) == self._judged and not self._tied_ns:
-            return
+            return  # with the same reports, only the time of a tie can change the verdict
         self._judged = self.own, alike
         tied_ns = self._tied_ns
         self._tied_ns = {}

@@ -79,7 +79,7 @@ class CoreTimer:
             return
         now_ns = member.now_ns()
         was_late = self._is_late
-        self._is_late = not was_late and now_ns > self._due_ns + member.heartbeat
+        self._is_late = not was_late and now_ns > self._due_ns + member.heartbeat  # only once in a row
         if self._is_late:
             self._timer = member.after(0.0, Tick())
             return
@@ -105,7 +105,7 @@ class CoreTimer:
             return
         member = self._member
         self._resting = None
-        self._parts.group_health.led_ns = member.now_ns()
+        self._parts.group_health.led_ns = member.now_ns()  # a rest must not count as time without a leader
         if member.core.leadership is not None:
             member.core.tick(member.now_ns())
         if self._is_beat_paused:

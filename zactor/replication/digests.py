@@ -82,7 +82,7 @@ class Digests:
         if self._is_on:
             self._time_empty_machine()
             self._guard.on_restored = self._check_restored
-            self._service.digest_due_ns = 0
+            self._service.digest_due_ns = 0  # so `LogService` calls `on_period` at the next entry
 
     # --- taking digests
     def _time_empty_machine(self) -> None:

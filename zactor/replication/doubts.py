@@ -75,7 +75,7 @@ def doubt_of(
     end: EndDoubt = EndDoubt.NONE,
 ) -> ElectionDoubt:
     """Return the doubt of a member after these answers. `voters` are the nodes that count in quorums, by its log."""
-    flaw = _FLAWS[EndDoubt.NONE if me.is_older and end is EndDoubt.TORN else end]
+    flaw = _FLAWS[EndDoubt.NONE if me.is_older and end is EndDoubt.TORN else end]  # an older folder outweighs a tear
     formed = {name: peer for name, peer in heard.items() if peer is not None and peer.genesis}
     unrelated = [name for name, peer in formed.items() if name in voters and not is_related(me, peer)]
     if unrelated:

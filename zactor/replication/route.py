@@ -136,6 +136,6 @@ class Route:
 
     def _next(self, target: Ref[Any]) -> Ref[Any]:
         following = self._targets[(self._targets.index(target) + 1) % len(self._targets)]
-        if following == self._suspected and len(self._targets) > 2:
+        if following == self._suspected and len(self._targets) > 2:  # of two, the suspect is the only other
             return self._next(following)
         return following

@@ -181,7 +181,7 @@ class RouterServer:
 
     # --- connections
     def _on_event(self, event: int, descriptor: int, _address: bytes) -> None:
-        self._forget(descriptor)
+        self._forget(descriptor)  # also at an accept, since descriptors are reused
         if event != zmq.EVENT_ACCEPTED:
             return
         self._connections[descriptor] = _Connection()
@@ -207,7 +207,7 @@ class RouterServer:
             del self._clients[client.identity]
             self._blocked.pop(client, None)
             self._replies.count(client, -client.backlog_bytes)
-            self._read_soon()
+            self._read_soon()  # `_read` may have stopped at `HELD_BYTES_MAX`
             client.backlog.clear()
             self.on_end(client)
 
@@ -235,7 +235,7 @@ class RouterServer:
             self._resident_bytes = min(self._resident_bytes, resident_bytes)
             return
         self._resident_bytes = resident_bytes
-        self._read()
+        self._read()  # whole messages must not count as incomplete
         held = {}
         for descriptor, connection in self._connections.items():
             received = tcp_counters(descriptor).received_bytes
@@ -283,13 +283,14 @@ class RouterServer:
                 frames = [Bare.recv(router)]
             while Bare.get(router, _MORE):
                 frame = Bare.recv(router)
-                if len(frames) <= FRAMES_MAX:
+                if len(frames) <= FRAMES_MAX:  # one frame beyond the limit is kept, for the check below
                     frames.append(frame)
             if client is None:
                 continue
             if len(frames) > FRAMES_MAX:
                 self._shut(client.descriptor, "too many frames")
                 continue
+            # Inserting the connection again moves it to the end, so the longest idle one stays first.
             connection = self._connections[client.descriptor] = self._connections.pop(client.descriptor)
             connection.has_message = True
             self.on_message(client, frames)
@@ -302,7 +303,7 @@ class RouterServer:
         client = self._clients.get(identity)
         if client is not None and (client.descriptor, client.key) == (descriptor, key):
             return client
-        self._monitor.drain()
+        self._monitor.drain()  # the event of this connection's accept or end may still wait
         if client is not None:
             self._end(client)
         connection = self._connections.get(descriptor)

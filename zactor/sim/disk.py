@@ -59,8 +59,8 @@ class MemoryDisk:
 
     def perform(self, operation: Operation) -> Any:
         """Perform a disk operation at once. Return its result, or raise an error of `zactor.errors`."""
-        method = getattr(self, f"_{type(operation).__name__.lower()}", None)
-        return None if method is None else method(operation)
+        method = getattr(self, f"_{type(operation).__name__.lower()}", None)  # such as `_append` for `Append`
+        return None if method is None else method(operation)  # syncs have no method: `Machine.settle` does them
 
     def _file(self, operation: Any) -> bytearray:
         key = (operation.folder, operation.file)
@@ -128,7 +128,7 @@ class MemoryDisk:
             for folder, file in self.files
             if folder == operation.folder and file.startswith(prefix)
         )
-        return tuple(sorted({name for name in names if name[0] != "@"}))
+        return tuple(sorted({name for name in names if name[0] != "@"}))  # names with "@" belong to zactor itself
 
     def _map(self, operation: Map) -> bytearray:
         file = self._file(operation)
@@ -332,7 +332,7 @@ class Machine(MemoryDisk):
         """Simulate a power failure: lose the unsynced names and contents, except a random number of the oldest."""
         names = 0
         survivors: dict[Key, bytearray] = {}
-        for folder in self._folders.values():
+        for folder in self._folders.values():  # a loop of its own, since a move also settles another folder
             folder.settle(folder.settled + self.rng.below(len(folder.changes) + 1))
         for folder in self._folders.values():
             names += len(folder.changes)

@@ -298,6 +298,7 @@ def _date_replacements() -> Iterator[_Replacement]:
 
 _FUNCTIONS = list(_replacements())
 _DATE_METHODS = list(_date_replacements())
+# In reverse, so the first entry wins for a function with two names, such as `open` and `io.open`.
 _BY_IDENTITY = {id(function): each for each in reversed(_FUNCTIONS) for function in (each.original, each.guard)}
 
 _plain_libraries: dict[str, object] = {}
@@ -315,7 +316,7 @@ def _install(*, is_guarded: bool) -> None:
     for each in _DATE_METHODS:
         attributes = mapping_behind(vars(each.owner))  # a class of C refuses `setattr`
         attributes[each.name] = each.guard if is_guarded else each.original
-        ctypes.pythonapi.PyType_Modified(ctypes.py_object(each.owner))
+        ctypes.pythonapi.PyType_Modified(ctypes.py_object(each.owner))  # clears Python's cache of methods
     if is_guarded:
         _plain_others.clear()
     plain = _plain_libraries | _plain_others

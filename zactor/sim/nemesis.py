@@ -69,7 +69,7 @@ class Nemesis:
 
     def calm(self) -> None:
         """End the passing faults, as `heal` does, and skip new faults until `spare_data` or `spare_nothing`."""
-        if self._spared_kinds is not FAULTS:
+        if self._spared_kinds is not FAULTS:  # this very object means "calm"
             self._spared_kinds = FAULTS
             self._sim.forget(lambda event, _values: event == self._undo)
             self.disarm()
@@ -94,7 +94,7 @@ class Nemesis:
         for clock in list(self._wrong_ns):
             self._set_back(clock)
         for world in sim.processes.values():
-            if world.missed is not None:
+            if world.missed is not None:  # it is paused
                 world.resume()
         for process, fault in list(self._stopped.items()):
             if fault.for_ns:
@@ -203,7 +203,7 @@ class Nemesis:
             return
         for world in worlds:
             if fault.writing:
-                world.disk_queues.strike = partial(self._strike, fault, worlds)
+                world.disk_queues.strike = partial(self._strike, fault, worlds)  # `disarm` looks for this partial
                 continue
             if fault.do == "busy":
                 world.block()
@@ -287,13 +287,14 @@ class Nemesis:
                 machine.lose_power()
 
     def _later(self, fault: Fault, event: Callable[..., object], *values: object) -> None:
+        # The detour through `_undo` lets `calm` find and cancel these events.
         self._sim.push(self._sim.now_ns + fault.for_ns, self._undo, event, values)
 
     def _undo(self, event: Callable[..., object], values: tuple[object, ...]) -> None:
         event(*values)
 
     def _silenced(self, world: ProcessWorld, since_ns: int) -> None:
-        if world.up and world.missed is not None and world.paused_ns == since_ns:
+        if world.up and world.missed is not None and world.paused_ns == since_ns:  # still the same pause
             self._sim.network.silenced(world.process)
 
     def _resume(self, world: ProcessWorld) -> None:

@@ -152,6 +152,7 @@ class Network:
         if not way.plain:
             self._send_badly(direction, lane, frame, blobs)
             return True
+        # This is `_pass` without faults, written out. Keep the two formulas for the latency equal.
         at_ns = sim.now_ns + way.base_ns + (self._bits(16) * way.jitter_ns >> 16)
         last_ns = way.last_ns
         if at_ns < last_ns[lane]:
@@ -243,6 +244,7 @@ class Network:
         return True
 
     def _lose(self, direction: Direction) -> None:
+        # The first value of a planned arrival is its source, which names the connection and the lane.
         self._sim.forget(lambda event, values: event == direction.take and values[0] in direction.sources)
         direction.way.held = [each for each in direction.way.held if each.direction is not direction]
         direction.way.judge()
@@ -263,7 +265,7 @@ class Network:
     def _silence(self, source: str, target: str, since_ns: int) -> None:
         """End and renew the connections after a long silence, as ZeroMQ's own heartbeats do."""
         way = self.way(source, target)
-        if way.shut and way.since_ns == since_ns:
+        if way.shut and way.since_ns == since_ns:  # else this partition has ended, and a later one has its own check
             self.cut(source, target)
             self.cut(target, source)
             self._sim.push(self._sim.now_ns + self._sim.peer_timeout_ns, self._silence, source, target, since_ns)
@@ -425,7 +427,7 @@ class Datagrams:
         if port is None:
             return
         stamp = world.raw_ns().to_bytes(8, "big")
-        for address, content, *urgent in operation.messages:
+        for address, content, *urgent in operation.messages:  # any third item marks a datagram as urgent
             port.heard.append([address, content, stamp, b"sent"])
             port.is_news |= bool(urgent)
             there = self._ports.get(address)

@@ -73,7 +73,7 @@ class Procedures:
         if not names or (self._nemesis.damaged and fault.do not in SLIPS):
             return False
         for name in self._instances():
-            if name not in self._copies or self._rng.percent(30):
+            if name not in self._copies or self._rng.percent(30):  # `_old_folder` puts these copies back
                 self._copies[name] = self._machine(name).copy(name)
         steps: Steps[bool] = getattr(self, f"_{fault.do}")(self._rng.pick(names), fault)
         return (yield from steps)
@@ -201,7 +201,7 @@ class Procedures:
         operator = self._operator
         (process_name,) = self._nemesis.processes([name])
         process = self._launcher.members[process_name]
-        process.failure = ""
+        process.failure = ""  # so an earlier refusal does not pass for one of this start
         operator.start([name])
         yield from operator.until(
             lambda: "" if operator.actor(name) or MEND in process.failure else f"{name} is not ready: {process.failure}"
@@ -351,6 +351,7 @@ class Procedures:
         self.rewinds.append((*self._losses, LostSpan(kept_ns, lost_ns, sim.now_ns, is_whole=False)))
         answer = (yield from operator.ask([name], Recover(), 30.0))[name]
         if isinstance(answer, BaseException):
+            # This wait never succeeds, so the run ends as stuck, with this text.
             yield from operator.until(lambda: f"the recovery of {name} failed: {answer}")
         yield from self._return(name, others, cut_off, shut)
         return True

@@ -96,7 +96,7 @@ class SeedResult(msgspec.Struct, kw_only=True):
 def plan_of(topology: Topology, seed: int) -> SeedPlan:
     """Draw the plan of a seed for a topology. A `nemesis` in the topology's file replaces the drawn faults."""
     trial = trial_of(topology)
-    streams = Simulation(seed, Knobs(), 0)
+    streams = Simulation(seed, Knobs(), 0)  # only for its streams; each purpose has its own numbers
     rng = IntegerRng(streams.stream("swarm"))
     clients = rng.between(max(2, trial.clients - 1), trial.clients + 2)
     replicas = {name: rng.between(*bounds) for name, bounds in trial.replicas.items()}
@@ -286,7 +286,7 @@ class _Run:
         self._local = {name: each for name, each in self._invariants.items() if getattr(each, "is_local", False)}
         self._global = {name: each for name, each in self._invariants.items() if name not in self._local}
         self._settles = settles_of(topology)
-        self._states: dict[str, object] = {}
+        self._states: dict[str, object] = {}  # by process: what `_look` saw when it last made `_ready`
         self._ready: dict[str, Actor] = {}
         if self._invariants:
             sim.after = self._look

@@ -38,6 +38,7 @@ def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, Base
 
 
 def _outcome_of(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
+    """`escapes.py` recognises the caller of a step by this function's name: see `_CALLS_STEPS`."""
     function = stand_ins.get(operation.function, operation.function)
     if function is addresses_of:
         function = partial(addresses_of, getaddrinfo=stand_ins.get(socket.getaddrinfo, only_localhost))
@@ -91,7 +92,7 @@ def _iterated(operation: Iterate, function: Callable[..., Any], stand_ins: Stand
         source = function(*operation.values, **operation.keywords)
         is_async = inspect.isawaitable(source) or hasattr(source, "__aiter__")
         iteration.state = iter(_instead_of(source, stand_ins, "iterate") if is_async else source)
-    return list(itertools.islice(iteration.state, 1))
+    return list(itertools.islice(iteration.state, 1))  # [] is the end
 
 
 def _instead_of(awaitable: Any, stand_ins: StandIns, method: str = "call") -> Any:

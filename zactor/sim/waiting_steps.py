@@ -38,7 +38,7 @@ def may_ask(call: functools.partial[Any]) -> bool:
     seen = {id(call)}
     names: set[str] = set()
     package = _package_of(call.func)  # it may be installed like a library
-    for each in reached:
+    for each in reached:  # the list grows meanwhile
         for part in _parts_of(each, package, names):
             if id(part) not in seen and len(reached) < REACHED_MAX:
                 seen.add(id(part))
@@ -134,7 +134,7 @@ class _StepThread:
             except BaseException as error:
                 if not isinstance(request, _Outcome) and not sys.is_finalizing():
                     self._end = error
-                    self._take_turn(_Outcome(error=error))
+                    self._take_turn(_Outcome(error=error))  # lets the thread end: from now on each `_wait` raises
                 raise
 
     def _take_turn(self, answer: _Outcome) -> tuple[_Outcome | Callable[[], Awaitable[Any]], float]:
@@ -153,7 +153,7 @@ class _StepThread:
     # --- in the thread
     def _call(self, call: Callable[[], object]) -> None:
         simulated_thread.wait = self._wait
-        self._next_answer()
+        self._next_answer()  # the thread must not run before its first turn
         try:
             outcome = _Outcome(call())
         except BaseException as error:

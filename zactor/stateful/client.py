@@ -178,7 +178,7 @@ class SessionAskFuture(AskFuture):
         self._call = NumberedAsk(calls, now_ns + timeout_ns)
         try:
             self._attempt(timeout_ns)
-            self._trace = self._joined.kernel.current.trace
+            self._trace = self._joined.kernel.current.trace  # `_again` runs from a timer, outside of this trace
         except BaseException:
             self._call.end()
             raise
@@ -205,7 +205,7 @@ class SessionAskFuture(AskFuture):
     def _take(self, done: Wait) -> None:
         if done.error is None:
             self.set_result(done.value)
-        elif isinstance(verdict := self._call.failed(done.error, self._joined.now_ns()), int):
+        elif isinstance(verdict := self._call.failed(done.error, self._joined.now_ns()), int):  # a pause in ns
             self._unsettled.add(self)
             self.get_loop().call_later(verdict / 1e9, self._again)
             return

@@ -222,7 +222,7 @@ class HttpConnection(HttpToolsProtocol):
 
     def shutdown(self) -> None:
         """Close the connection after the request in flight, or after the request that is about to come."""
-        self.deadline = 0.0
+        self.deadline = 0.0  # uvicorn and `take_request` then keep no further request alive
         if self.cycle is not None and not self.cycle.response_complete:
             self.cycle.keep_alive = False
         elif not (self._is_ending or self._expects_answer() or self.transport.is_closing()):
@@ -274,7 +274,7 @@ class HttpConnection(HttpToolsProtocol):
             return
         running = self.running if self.running is not None and not self.running.response_complete else None
         self._is_ending = True
-        self._fault = self._fault or HttpFault("not_http", NOT_HTTP)
+        self._fault = self._fault or HttpFault("not_http", NOT_HTTP)  # any fault stops `data_received`
         self._short_body = None
         self.pipeline.clear()
         self.leave_tables()
@@ -572,7 +572,7 @@ class HttpConnection(HttpToolsProtocol):
                 event = {**event, "headers": headers}
                 has_size = any(name.lower() == b"content-length" for name, _ in headers)
                 if not has_size:
-                    cycle.chunked_encoding = False
+                    cycle.chunked_encoding = False  # uvicorn then checks each piece against `expected_content_length`
                     self.wire.reset_at_end(True)
             elif not has_size:
                 cycle.expected_content_length = len(event.get("body", b""))
@@ -589,7 +589,7 @@ class HttpConnection(HttpToolsProtocol):
         if self.transport.is_closing():
             self.tables.idle.setdefault(self, self.loop.time())
         elif self.pipeline:
-            self.running, _ = self.pipeline[-1]
+            self.running, _ = self.pipeline[-1]  # uvicorn adds at the left, and starts the request at the right
             self._is_held_back = True
             self.tables.context.copy().run(super().on_response_complete)
         elif self._fault is not None:

@@ -132,7 +132,7 @@ class DirectExchange(HttpExchange):
     @classmethod
     def of_shortcut(cls, connection: HttpConnection) -> DirectExchange:
         """Return the exchange for a request that `take_request` has kept from ASGI. It cannot read or `write`."""
-        self = cls.__new__(cls)
+        self = cls.__new__(cls)  # `__init__` needs an ASGI scope; keep the attributes below in step with it
         self.transport = connection.transport
         self._connection = connection
         self._cycle = connection.running

@@ -58,7 +58,7 @@ def _try_instances(
     home: Home, topology: Topology, instances: list[Instance], copies: dict[str, bytes]
 ) -> tuple[list[str], list[str]]:
     """Return the warnings, and for each instance an objection or ""."""
-    kinds_in(topology.processes, [each.name for each in instances])
+    kinds_in(topology.processes, [each.name for each in instances])  # imports the code, as the node's process would
     notes: list[str] = []
     objections = []
     for each in instances:

@@ -153,7 +153,7 @@ async def wait_for(
             progress_s = time.monotonic()
         if not counts or time.monotonic() > min(deadline_s, progress_s + STALLED_S):
             break
-        senders = {sender: senders[sender] for sender, _ in counts}
+        senders = {sender: senders[sender] for sender, _ in counts}  # ask only those that still keep any
         await asyncio.sleep(PAUSE_S)
     return {
         receiver: f"it runs as before, since {sender} still keeps {count:,} messages for it that it would not take"

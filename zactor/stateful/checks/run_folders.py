@@ -108,7 +108,7 @@ def stored_folders(
                 raise UserError("they are in the volumes of pods")
             survey = surveys[key].result().survey
             for name, found in survey.plain.items() if survey else ():
-                is_current = name not in known or known[name].key == key
+                is_current = name not in known or known[name].key == key  # else the state has moved elsewhere
                 if name.partition("/")[0] != node or not stored_shards(found.kind) or not is_current:
                     continue
                 if place.host is None:
@@ -148,6 +148,7 @@ def verdict_in_folders(instance: Instance, folders: list[Path]) -> RunsVerdict:
     assert instance.sharding, "a workflow is keyed"
     try:
         damage: list[str] = []
+        # `KeptRows` needs the shard's own rows first. `rows` is lazy, so `kept` and `damage` fill during `verdict_of`.
         rows = shard_files().read_rows(folders, instance.sharding.shards, is_keyed=True, own_first=True, damage=damage)
         kept = KeptRows(instance.node)
         verdict = verdict_of(instance, runs_in_rows(kept.passed(rows))).with_damage(damage)

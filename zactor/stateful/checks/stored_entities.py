@@ -76,7 +76,7 @@ class EntityTrial:
         self._version = kind._durability.version
         self._outdated = outdated
         self.doubted = {name: each for name, each in shared.items() if is_in_doubt(each, kind.__name__, self._version)}
-        if dropped_fields.is_counting():
+        if dropped_fields.is_counting():  # only in the check of a return
             self.doubted |= {name: each for name, each in shared.items() if has_unhandled_message(each, kind)}
         if hasattr(kind, "_declare_handlers"):  # `waiting_runs.py` tries all else that a run has
             self.doubted = {name: each for name, each in self.doubted.items() if is_feed_in_doubt(each)}
@@ -97,7 +97,7 @@ class EntityTrial:
         """Queue the copy of an entity for opening. `name` names its shared entries. Raises `NoStart`."""
         if self._is_sampled(name) and self._tried[name] >= SAMPLE_COUNT:
             self._open_batch()
-            if not self._failed:
+            if not self._failed:  # after a failure in the sample, further entities are opened, too
                 self._passed_over += 1
                 return
         self._tried[name] += 1
@@ -207,7 +207,7 @@ def objection_of_folders(
         elif name.startswith(rows.STORED):
             stored += entry
     if kept.changed:  # so the messages in the outboxes have to be read
-        deque(kept.passed(every_row()), 0)
+        deque(kept.passed(every_row()), 0)  # only reads the rows, for `kept`
     if objection := kept.objection(time.time_ns()):
         return objection
     notes += _warnings(instance, every_row(), shared)
@@ -228,7 +228,7 @@ def objection_of_folders(
 
 
 def _rows_of_entities(found: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    return itertools.takewhile(lambda each: each[0].startswith(ENTITY), found)
+    return itertools.takewhile(lambda each: each[0].startswith(ENTITY), found)  # the rows of entities sort first
 
 
 def _warnings(instance: Instance, found: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) -> list[str]:

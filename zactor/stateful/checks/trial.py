@@ -265,6 +265,7 @@ class StateTrial:
                 objection = "" if self._is_old(name) else await kept_messages.objection(ask, name, has_shards=False)
         except (Failure, UserError) as problem:
             self.untried.append(f"{name} gives no copy of its state, so its code was not tried: {problem}")
+            # The other nodes of that process count as down from now on, so they do not each cost a timeout.
             self._idle |= {row["node"]: "silent" for row in self._rows if row["process"] == book.nodes[name]}
             return ""
         with within(environment_of(self._topology, instance)):

@@ -35,7 +35,7 @@ STATE_SIZE_MAX = 64 << 10
 """The most bytes of all attributes, without the rows of tables. Each change writes all these bytes again."""
 
 _FLAT = PLAIN | {Table}
-_NOT_FLAT: tuple[tuple[str, ...], tuple[Any, ...], bytes] = (), (), b"no entry"
+_NOT_FLAT: tuple[tuple[str, ...], tuple[Any, ...], bytes] = (), (), b"no entry"  # `commit` never finds these bytes
 _NO_NAMES: frozenset[str] = frozenset()
 
 
@@ -96,7 +96,7 @@ class Attributes:
         self._flat = _NOT_FLAT  # the names and values of attributes that cannot change in place, and their entry
         self._writer = ValueWriter(self._number)
         self._row_writer = ValueWriter()
-        self._row_writer.classes = self._writer.classes
+        self._row_writer.classes = self._writer.classes  # one set, so the shapes cover the rows, too
         self._shaped = -1  # how many of these classes have their shapes in the entries; -1: there is no such entry
 
     def reset(self, defaults: dict[str, object]) -> None:
@@ -324,6 +324,7 @@ class Attributes:
         for row_number, _, _ in settle(table, changed):
             entries.drop(f"{ROW}{number}.{row_number}")
             has_changed = True
+        # A table that is not in `_tables` is new, so all its rows are written.
         for row_number, row_key, content in changed.values() if number in self._tables else rows_of(table):
             entries.put(f"{ROW}{number}.{row_number}", (row_key, content))
         return has_changed
@@ -335,7 +336,7 @@ class Attributes:
             has_changed |= self._commit_table(number, table, changed)
         if self._found.keys() != self._tables.keys():
             for number in sorted(self._tables.keys() - self._found.keys()):
-                undo(self._tables[number])
+                undo(self._tables[number])  # back to the rows that the entries have
                 for row_number, _, _ in rows_of(self._tables[number]):
                     entries.drop(f"{ROW}{number}.{row_number}")
             self._use(self._found)
@@ -345,7 +346,7 @@ class Attributes:
         """Set attributes and tables back to the end of the last transaction that counted."""
         for table in self._tables.values():
             undo(table)
-        self._use(self._tables)
+        self._use(self._tables)  # forgets the numbers that the failed transaction gave to new tables
         self.reset({})
         self._delete_again(self.entries)
         vars(self._actor).update(loads(self.entries.values[ATTRIBUTES], self._tables.__getitem__))

@@ -252,7 +252,7 @@ class DurableContext:
                     value = self.common.as_written(kept)
             self.must_write |= self._commit()
         except FAILURES as error:
-            self._store.crash_marker[-1] = 0
+            self._store.crash_marker[-1] = 0  # no handler runs any more: see `strikes.py`
             self._undo()
             failure = self._failed(error, "handler" if values else "on_turn_end")
             if isinstance(error, TooLarge) and value is not None and asked is not None and kept is None:
@@ -348,6 +348,7 @@ class DurableContext:
         if not self.delivery.is_full(channel, count, size):
             _, body = kept
             self._amounts[channel] = count + 1, size + len(body)
+            # `EntityTap.finishing` knows this effect by its function, and unpacks the values by position.
             self._effects.append((self.delivery.add, (target.name, kept, detached(message))))
         elif target.drop:
             self._effects.append((lose, (self.cell, "full", target.name, message)))
@@ -387,6 +388,7 @@ class DurableContext:
         return self._stream
 
     def _publish(self, topic: str, message: Message[object]) -> None:
+        """`DurableShell.close` and `EntityTap.finishing` recognise a held publication by this method."""
         try:
             self._kernel.publishing.publish(self.cell, Topic(topic), message)
         except TypeError as error:  # its key or its class does not fit a topic; other effects still have to follow
@@ -408,7 +410,7 @@ def kept_failure(error: Failure) -> tuple[str, str, str]:
 
 def kept_outcome(entries: Entries, kept: KeptAnswer) -> tuple[Any, Failure | None]:
     """Return the value and the failure of an answer that was kept."""
-    return (entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))
+    return (entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))  # see `kept_failure`
 
 
 def refusal_of_an_export(error: BaseException) -> Refused:

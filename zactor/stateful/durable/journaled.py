@@ -94,7 +94,7 @@ class JournaledActor(DurableContext):
         """Load the state, or make the first one."""
         self._use(decode_any(await self._store.load(self.cell)))
         entries = self.entries
-        self._in_transaction = True
+        self._in_transaction = True  # `on_start` may send and set timers; `_finish` ends this
         if CLASS in entries.values:
             if because := objection_to_entries(self.name, entries.values, self._kernel.hlc & WALL_MASK):
                 raise UserError(because)
@@ -145,7 +145,7 @@ class JournaledActor(DurableContext):
         for name, value in export.values.items():
             entries.put(name, value)
         follow_on(self, floor)
-        attributes.entries = entries
+        attributes.entries = entries  # the commits above went into the export
         self._attributes = attributes
         self.must_write = True
         self.timers.resume()
@@ -190,10 +190,10 @@ class JournaledActor(DurableContext):
                 error = failure
             elif must_park(timer, failure):
                 error = self.shell.park("", timer.kept, name, failure)
-        if number in self.timers.tokens and (isinstance(error, NoRoom) or is_unhandled):
+        if number in self.timers.tokens and (isinstance(error, NoRoom) or is_unhandled):  # `take` has set it again
             self.timers.end(number)
         if isinstance(error, NoRoom):
-            self.timers.put(number, timer, FULL_NS)
+            self.timers.put(number, timer, FULL_NS)  # the same message comes again soon
         else:
             self.must_write = True
 

@@ -256,13 +256,14 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
         elif getattr(kind._durability, "is_keyed", False):
             raise TypeError(f"{kind.__name__} has keyed=False and a keyed base; give both a base without keys instead")
     kind._handlers = _STEPS_AND_ASKS | kind._handlers
+    # The order matters: `Durable` keeps the handlers as they are before `_through_shell` wraps them.
     kind._durability = Durable(kind, version, snapshot_bytes, is_keyed, feed_items)
     for name, value in _CONTEXT.items():
-        if inspect.getattr_static(kind, name) is vars(Actor)[name]:
+        if inspect.getattr_static(kind, name) is vars(Actor)[name]:  # else a base or the user has replaced it
             setattr(kind, name, value)
     kind._handlers = {message: _through_shell(handler) for message, handler in kind._handlers.items()} | _BUILT_IN
     kind._wires = {handler.message.wire: handler for handler in kind._handlers.values()}
-    kind._has_turn_end = True
+    kind._has_turn_end = True  # `end_turn` writes the record, also without a user's `on_turn_end`
 
 
 def _make_keyed(kind: type[Actor]) -> None:

@@ -102,7 +102,7 @@ def _other_part(value: Any, size: int) -> LibraryPart | None:
 
 
 def _is(value: object, module: str, name: str) -> bool:
-    return isinstance(value, getattr(sys.modules.get(module), name, ()))
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))  # not imported: it has no objects
 
 
 def _without_secrets(url: object) -> str:
@@ -164,7 +164,7 @@ def _urllib_error(url: str, code: int, reason: str, headers: _Headers, body: byt
 
 
 def _headers(module: str, name: str, headers: _Headers) -> object:
-    if (module, name) not in _HEADER_CLASSES:
+    if (module, name) not in _HEADER_CLASSES:  # the names come from stored bytes, and choose what is imported
         raise LookupError(name)
     library = importlib.import_module(module)
     return getattr(library, name)(library.CIMultiDict(headers) if name == "CIMultiDictProxy" else headers)
@@ -183,7 +183,7 @@ def _stripe_error(content: str) -> object:
     return importlib.import_module("stripe").ErrorObject.construct_from(json.loads(content), None)
 
 
-_MAKERS: dict[str, Callable[..., object]] = {
+_MAKERS: dict[str, Callable[..., object]] = {  # the keys are stored, so they must not change
     **{name: maker for module in _HTTPX for name, maker in _httpx_makers(module).items()},
     "requests.Response": _requests_response,
     "requests.PreparedRequest": _requests_request,

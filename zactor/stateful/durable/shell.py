@@ -81,13 +81,15 @@ class DurableShell:
         """Fail the asks that wait for a commit, and count the messages for plain actors that now never leave."""
         self.is_closed = True
         run_for = self._kernel.run_for
+        # Effects are known by their function, also those that `Shard` and `EntityRuntime` append to `commits.held`.
+        # All other effects are dropped: the next start or term resumes the committed outboxes and steps.
         for mail, function, values in self.commits.take_all():
             if function == self.answer:
-                run_for(mail, self.answer, values[0], None, error())
+                run_for(mail, self.answer, values[0], None, error())  # `values` are (ask, value, error)
             elif function == self.delivery.tell_once:
-                run_for(mail, lose, self.cell, "stopped", *values[1:])
-            elif getattr(function, "__func__", None) is DurableContext._publish:
-                run_for(mail, lose, self.cell, "stopped", *values)
+                run_for(mail, lose, self.cell, "stopped", *values[1:])  # (sender, address, message)
+            elif getattr(function, "__func__", None) is DurableContext._publish:  # each object has its own bound method
+                run_for(mail, lose, self.cell, "stopped", *values)  # (topic, message)
         if self.steps is not None:
             self.steps.close()
         if self.readers is not None:
@@ -130,7 +132,7 @@ class DurableShell:
         """Hand the record of this turn to the store, and send the committed messages of the outboxes."""
         publications = self.receiving.publications
         if self.readers is not None and self.readers.due:
-            self.readers.answer_due()
+            self.readers.answer_due()  # first, since these answers are held with this turn
         if self.must_write or len(self.entries.changes) > UNWRITTEN_MAX:
             self.must_write = False
             if publications.changes:

@@ -329,7 +329,7 @@ class StepRunner:
         job.mail = without_ask(self._kernel.current)
         job.admitted_ns = self._kernel.now_ns
         if job.target:
-            if job.function is None:
+            if job.function is None:  # else the outbox calls `ask_once`, if the target is plain
                 self._find_out(job)
         elif job.limit is not None or len(self._running) - self._limited_count < RUNNING_MAX:
             self._begin(job)
@@ -342,7 +342,7 @@ class StepRunner:
         So neither a drain nor the gate changes the recording of a durable actor, and a replay needs neither.
         """
         if self._jobs.get(job.key) is not job:
-            return
+            return  # it was withdrawn or replaced while it waited
         kernel = self._kernel
         values = job.values
         named = job.named
@@ -437,8 +437,8 @@ class StepRunner:
             job.batches.close()
             job.batches = None
         if job not in self._running:
-            return
-        if isinstance(wait.error, StepsLeft):
+            return  # `_drop`, `close` or an earlier `StepsLeft` has removed it
+        if isinstance(wait.error, StepsLeft):  # the first such end gives all attempts back
             left = [*self._running, *self._waiting]
             self._running.clear()
             self._limited_count = 0
@@ -476,7 +476,7 @@ class StepRunner:
         job.ended = message
         if job.signals is not None:
             job.signals._end()
-        job.wait = None
+        job.wait = None  # the job stays in `_jobs` until `forget`, but needs only `ended`
         job.gated_call = None
         job.function = None
         job.signals = None
@@ -512,9 +512,10 @@ class StepRunner:
     def _look(self, look_ns: int) -> None:
         """End the attempts whose time is over. A recording has the timeout as the result of the operation."""
         if look_ns != self._look_ns:
-            return
+            return  # `_look_at` has planned another look since; it cancels none
         self._look_ns = 0
         now_ns = self._kernel.now_ns
+        # `_stop` only queues the result, so `_running` does not change here.
         for job in self._running:
             if 0 < job.deadline_ns <= now_ns:
                 _interrupt(job, is_cancelled=True)

@@ -82,6 +82,7 @@ class StepDue(Message[None], wire=f"{BUILT_IN}StepDue"):
     row: bytes = b""
 
     def _inner_type(self) -> KeptType | None:
+        # 3 is the position of `row` among the fields.
         return kept_type("value", None, frozenset(classes_named_in(self.row)), 3) if self.row else None
 
 
@@ -123,7 +124,7 @@ def begin_step(
         row["limit"] = (link, *limit)
     if then is not kind and class_named(kind.__module__, kind.__qualname__) is kind:
         row["message"] = then
-    row = loads(stored_value(row, f"an argument of the step {name}"))
+    row = loads(stored_value(row, f"an argument of the step {name}"))  # a copy, as after a crash
     # With the time, since a state that was restored draws the same numbers again, for other steps.
     lot = f"{context.name} {context.cell.kernel.hlc & WALL_MASK} {context.rng().getrandbits(128)}"
     key = hashlib.blake2b(lot.encode(), digest_size=16).hexdigest()
@@ -386,5 +387,5 @@ def _filled(kind: type, fields: dict[str, object], name: str, value: object) -> 
     if other in declared and other not in fields and declared[other].required:
         fields[other] = "" if other == ERROR and declared[other].type is str else None
     message = kind(**fields)
-    Entries({}).message(message)
+    Entries({}).message(message)  # raises now if the message cannot be kept
     return message

@@ -137,7 +137,7 @@ class _ErrorWriter:
         wire = error.wire if isinstance(error, Failure) and _is_found_by_wire(type(error)) else ""
         storable = {name: each for name, each in attributes.items() if each}
         content = StoredError(classes, text, arguments, storable, wire).encoded()
-        self._left = left - len(content)
+        self._left = left - len(content)  # from `left`, since `content` includes the inner exceptions
         if self._left < 0:
             raise _NoRoom
         return content
@@ -275,7 +275,7 @@ def error_from(content: bytes) -> BaseException:
     for name, part in stored.attributes.items():
         with contextlib.suppress(ValueError):  # its class is gone
             attributes[name] = _read_part(part)
-    attributes.pop(_NAME, None)
+    attributes.pop(_NAME, None)  # only `error_text` reads it
     cause = attributes.pop(_CAUSE, None)
     path = attributes.pop(_GENERATED, ())
     error: BaseException | None = made.pop("", None)

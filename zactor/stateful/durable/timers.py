@@ -48,7 +48,7 @@ CRON_SPAN_NS = 86_400_000_000_000
 ONCE, PERIODIC, DECLARED, CANCELLED = range(4)
 """Sorts of timers: of `after`, of `every` in a handler, of `every` in `on_start`, and the latter after `cancel`."""
 
-_NO_TOKEN = 0
+_NO_TOKEN = 0  # the token of a queued step, which has no timer of the kernel
 
 
 class Timer(NamedTuple):
@@ -231,7 +231,7 @@ class Timers:
         for number, timer in self.changes.items():
             if timer is not None and timer.sort != CANCELLED:
                 self.put(number, timer, 0 if timer.line else timer.span_ns)
-            elif number in self.tokens:
+            elif number in self.tokens:  # else the timer does not wait: it is new, or it has fired
                 self.end(number)
                 if timer is not None:
                     self._entries.put(f"{TIMER}{number}", timer.entry())

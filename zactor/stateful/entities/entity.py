@@ -251,7 +251,7 @@ class Entity(DurableContext):
                 self.must_write = True
             self._finish()
         else:
-            self._first = self._deeds_so_far()
+            self._first = self._deeds_so_far()  # the transaction stays open: `_finish` compares after the handler
             self.must_write = False
         return None
 
@@ -292,7 +292,7 @@ class Entity(DurableContext):
         self._close_memory()
         self._actor = None
         self._first = None
-        self.segment = -1
+        self.segment = -1  # so the next `open` records the entries again
         if self.entries.before:
             self.feed = None
             self.entries.roll_back()
@@ -474,7 +474,7 @@ class Entity(DurableContext):
                 self.close()
                 return
             if self._is_erasing:
-                del self._effects[: first.effect_count]
+                del self._effects[: first.effect_count]  # an erased entity sends nothing of its `on_start`
         if self._tap is not None and (self._effects or self.timers.changes):
             self._tap.finishing(self, self._effects)
         if self._is_erasing and STEPS in vars(self._actor):
@@ -488,7 +488,7 @@ class Entity(DurableContext):
 
     def _leave_steps(self, steps: MutableMapping[str, StepRow]) -> None:
         """Give the shard the steps of the handler that erases the entity. The steps of earlier handlers end."""
-        jobs = [values[0] for _, values in self._effects if _begins_step(values)]
+        jobs = [values[0] for _, values in self._effects if _begins_step(values)]  # the effect is `StepRunner.add`
         self._effects = [(function, values) for function, values in self._effects if not _begins_step(values)]
         for job in jobs:
             self.shard.erased_steps.add(self.key, job.key, steps.pop(job.key))
@@ -529,8 +529,8 @@ class Entity(DurableContext):
         entries.before = {}
         entries.growth = 0
         self.must_write = False
-        is_shared = not self._shared
-        is_head = not self._shared
+        is_shared = not self._shared  # the shared entries have to be stored
+        is_head = not self._shared  # the head row has to be written
         if self._tap is not None:
             self._tap.saving(self, entries.changes)
         for name, value in entries.record().items():
@@ -597,7 +597,7 @@ class Entity(DurableContext):
         self._cancel_steps()
         if self.is_stored and (FEED in self.entries.values or self.shell.readers is not None):
             shard.feeds.erasing(self)
-        self.close()
+        self.close()  # rolls the entries back, so the loop below sees the stored rows
         if self.is_stored:
             for name, value in self.entries.values.items():
                 if name[0] not in rows.IN_THE_HEAD + rows.IS_SHARED:

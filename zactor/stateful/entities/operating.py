@@ -43,7 +43,7 @@ from zactor.stateful.sql.shard_pages import lacks_a_default
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard
 
-SERVED = (
+SERVED = (  # `runtime.prepare` leads these messages to `serve`
     Activate,
     AdoptState,
     CountLeftovers,
@@ -163,7 +163,7 @@ class ShardOperating:
         shard.put(CLEAR + head, None)
         shard.erasures.keys.append(key)
         shard.shell.must_write = True
-        entity.record = shard.commits.next_record
+        entity.record = shard.commits.next_record  # keeps the entity in memory until the commit: see `Shard.leave`
         return True
 
     def _count_leftovers(self, keys: Collection[str]) -> ShardLeftovers:
@@ -365,7 +365,7 @@ class PageRewriter:
             return
         self._opened += 1
         self._opened_size += entity.size
-        record = entity.record
+        record = entity.record  # each save changes it
         error = self._rewrite(entity) if entity.is_stored else None
         if error is not None:
             self._failures[key] = str(error).removeprefix(f"{entity.name}: ")[:BECAUSE_LENGTH_MAX]

@@ -216,8 +216,8 @@ class EntityRecorder(EntityTap):
     def _write_opened(self, entity: Entity, how: tuple[bool, bool], shared: str, own: object) -> None:
         kernel = self._kernel
         rng = entity.common.values[RNG]
-        about = self._runtime.name, kernel.hlc, kernel.now_ns, rng, how, shared
-        self._recorder.write((INPUT, entity.name, None, OPENED, (*about, own)), 6)
+        about = self._runtime.name, kernel.hlc, kernel.now_ns, rng, how, shared  # the reader unpacks these by position
+        self._recorder.write((INPUT, entity.name, None, OPENED, (*about, own)), 6)  # 6 is the position of `own`
 
     def handling(self, entity: Entity, message: Message[object] | None, is_asked: bool) -> None:
         """Write an input."""
@@ -246,7 +246,7 @@ class EntityRecorder(EntityTap):
         values = mail.cause, mail.root, sender, wire, body, mail.id, (asked, timer, entity.common.values[RNG])
         tag = "timer" if wire and mail.id == self._runtime.fed else HANDLED
         when = kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
-        self._recorder.write((INPUT, entity.name, when, tag, values), 4)
+        self._recorder.write((INPUT, entity.name, when, tag, values), 4)  # 4 is the position of `body`
 
     def done(self, entity: Entity) -> None:
         """Write the deeds."""

@@ -154,7 +154,7 @@ class EntityReplay(EntityTap):
         self._begin(stay.start)
         if not self._goes_on(stay):
             self._make(kind, stay)
-            self._begin(stay.start)
+            self._begin(stay.start)  # again, since only now is there an entity to get the rng
             self._is_shown = stay.is_new
             error = self._entity.open()
             self._is_shown = True
@@ -469,6 +469,7 @@ def _error_of_run(text: str) -> str:
 
 def _is_run_status(kind: object) -> bool:
     """Return whether a type is zactor's `RunStatus`. Entities do not import workflows, and users use that name, too."""
+    # This is not the file's path: a moved class keeps its former `__module__` (see `zactor.moved`).
     return isinstance(kind, type) and (kind.__module__, kind.__name__) == ("zactor.workflows.messages", "RunStatus")
 
 
