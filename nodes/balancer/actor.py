@@ -129,7 +129,7 @@ class Broker(Actor):
         self._event_counts: Counter[str] = Counter()
         self._slow_readers = SlowReaders()
         self._policy_bugs = PolicyBugs(self)
-        self._drains = Drains(self)
+        self._drains = Drains(self)  # before `LinkedWorkers`, which keeps this object
         self._drain_commands = DrainCommands(self)
         await self._drains.load()
         self._gate = BalancerGateway(self, has_keys=self.keys is True or is_beyond_loopback(self.listen))
@@ -227,7 +227,7 @@ class Broker(Actor):
         for name in [name for name, service in self.services.items() if name != LINKED and service.is_deserted]:
             self.all_queues.remove(self.services.pop(name))
         self._gate.flush()
-        if not self._is_receiving:
+        if not self._is_receiving:  # only after the flush: see `_received`
             self._is_receiving = True
             self.then(self.zeromq.recv(), self._received)
         if self._drain_commands.unanswered:
@@ -285,7 +285,7 @@ class Broker(Actor):
         del self.open_requests[request.number]
         if request.is_job:
             self.jobs_done += 1
-        if request.size > MESSAGE_SIZE_MAX:
+        if request.size > MESSAGE_SIZE_MAX:  # the time to transport large messages is no overload
             service.queue.excuse(request.size, now_ns)
         if is_opaque and (answer.blobs or len(answer.body) >= LARGE_BYTES):
             service.queue.excuse(len(answer.body) + sum(map(len, answer.blobs)), now_ns)

@@ -223,6 +223,7 @@ class Balancer:
         if worker is None:
             worker = PoolWorker(name, weight, credit, host)
         else:
+            # The same record is used again, since the open asks in `linked.py` refer to it.
             self._leaving.remove(worker)
             worker.credit = credit
             worker.left = 0
@@ -310,7 +311,7 @@ class Balancer:
             worker.latencies[bucket(now_ns - sent_ns)] += 1
             worker.answered += 1
             worker.execution_ns *= 1 - LAST_SHARE
-            if worker.place < 0:
+            if worker.place < 0:  # the worker was not available, and has a free place now
                 self.workers.look(worker)
         else:
             if load is not None:
@@ -655,7 +656,7 @@ class Balancer:
 
     def _hedge(self, now_ns: int) -> None:
         """Send the requests of stalled workers to idle workers as well, while the budget lasts."""
-        if self._hedge_budget_ns <= 0:
+        if self._hedge_budget_ns <= 0:  # the last hedge may have overdrawn the budget
             return
         for _ in range(len(self._stalled_requests)):
             request = self._stalled_requests.popleft()

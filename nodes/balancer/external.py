@@ -130,7 +130,7 @@ class ExternalWorkers:
     # --- workers join
     def _register(self, dialect: WorkerDialect, address: Address) -> ExternalWorker:
         routing_id = address[0]
-        if dialect.heartbeat:
+        if dialect.heartbeat:  # only Majordomo has heartbeats
             external = ExternalWorker(address, dialect)
             self._majordomo.setdefault(routing_id, {})[address] = external
         else:
@@ -146,7 +146,7 @@ class ExternalWorkers:
         A second `READY` of a Majordomo worker, or a service that is not allowed, gets the worker dismissed.
         """
         if external.worker is not None and external.service is not None:
-            if external.dialect.wants is None:
+            if external.dialect.wants is None:  # a plain worker: each `READY` is one place
                 external.free.append(address)
                 external.service.wants_more(external.worker)
                 self._gateway.returning.store(external)
@@ -248,7 +248,7 @@ class ExternalWorkers:
         worker = external.worker
         if service is None or worker is None:
             return
-        external.service = None
+        external.service = None  # the record stays in `plain` or `_majordomo`, so a later `READY` finds it
         external.worker = None
         broker = self._broker
         self.forget_attempts(external)

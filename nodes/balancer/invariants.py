@@ -86,7 +86,7 @@ class JobsAddUp:
             lost = {reason: count for (node, reason), count in actor._cell.kernel.jobs.lost.items() if node == name}
             seen_actor, lost_before = self._lost_before.get(name, (None, 0))
             if seen_actor is not actor:
-                lost_before = sum(lost.values())
+                lost_before = sum(lost.values())  # the kernel's counts outlive a restart, and the broker's do not
                 self._lost_before[name] = actor, lost_before
             if "full" in lost or "expired" in lost:
                 return f"{name} has dropped a job because it had waited: {lost}"
@@ -140,7 +140,7 @@ class PlacesAreKept:
         return None
 
     def _drained(self, linked: LinkedWorker) -> str | None:
-        before = self._closed.pop(linked, None)
+        before = self._closed.pop(linked, None)  # None at the first check of a drain
         if not linked.is_draining:
             return None
         held = set(linked.asks)

@@ -96,7 +96,7 @@ class LinkedWorkers:
         self.routes: dict[str, Balancer] = {}  # the queues of parallel handlers, by the wire name of each message
         self.queues: dict[tuple[str, ...], Balancer] = {(Opaque.wire,): rest}  # each queue once, by all its messages
         self.unhandled: set[str] = set()  # the messages for which a worker had no handler
-        self._epochs = 0
+        self._epochs = 0  # the last number given out, as an `epoch` or a `stuck_epoch`
 
     # --- workers come and go
     def follow(self, refs: Iterable[Ref[Opaque]]) -> None:
@@ -106,7 +106,7 @@ class LinkedWorkers:
         for ref in refs:
             linked = before.pop(ref.name, None) or LinkedWorker(ref)
             self.all[ref.name] = linked
-            if not linked.epoch:
+            if not linked.epoch:  # only a new record has the epoch 0
                 self._broker.watch(ref)
                 self._query(linked, self._next_epoch(linked), PAUSES_S.first)
         for name, linked in before.items():
@@ -186,7 +186,7 @@ class LinkedWorkers:
 
     def _leave(self, linked: LinkedWorker) -> None:
         """Remove a worker from all queues, and take back the requests that still wait in its mailbox."""
-        self._next_epoch(linked)
+        self._next_epoch(linked)  # the answer to a query in flight must not let the worker join again
         linked.capacity = None
         linked.threads = None
         for queue in self.queues.values():
@@ -276,8 +276,9 @@ class LinkedWorkers:
             before = self.routes.get(name, self.rest)
             if before is not queue and name != Opaque.wire:
                 self.routes[name] = queue
+                # `put_back` adds at the head, so the last request goes first.
                 for request in reversed(before.backlog.take_queued(partial(_is_for, name))):
-                    request.service = queue
+                    request.service = queue  # `_on_outcome` and `Broker._withdraw` find the queue by this field
                     queue.backlog.put_back(request)
 
     # --- threads that outlive their requests

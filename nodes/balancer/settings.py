@@ -92,7 +92,7 @@ def without_effect(placed: NodeConfig, defaults: Mapping[str, Any]) -> Iterator[
         yield f"its queue is {settings['queue']}, so it refuses {refused}"
     if not settings["target"] and not settings["patience"]:
         yield "its target and patience are 0s, so it drops each request that has to wait at all"
-    if settings["listen"] and not settings["plain"]:
+    if settings["listen"] and not settings["plain"]:  # "" is `workers.LINKED`
         yield "its plain is empty, so plain programs share the queue of linked workers; give their service a name"
     if settings["policy"] not in BY_NAME:
         yield from occasional_bugs(policy_named(settings["policy"])())

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 _OUT_OF_USE = ("draining", "gone", "starting", "unused")
 """The states in which a worker gets no requests, however healthy it is."""
 
+# A name is `SERVICE:ADDRESS` (`ExternalWorkers.join`). A generated id is a zero byte and four more, here in hex.
 _GENERATED_ID = re.compile(r"[^:]*:(?:[^/]*/)?00[0-9a-f]{8}(?:/.*)?")
 
 
@@ -31,7 +32,7 @@ def report_of(broker: Broker) -> BalancerReport:
     linked_workers = broker.linked_workers
     workers = []
     for name, linked in linked_workers.all.items():
-        if linked.capacity is None:
+        if linked.capacity is None:  # only a worker that has joined has a record in each queue
             workers.append(WorkerStatus(name, "gone" if linked.is_down else "starting"))
         else:
             workers.append(_status_of([queue.workers.all[name] for queue in linked_workers.queues.values()]))

@@ -54,7 +54,7 @@ class Candidacy:
         self._hurry_ns = 0  # until when this copy stands without an election timeout
         self._held_ns = 0  # until when damage keeps this copy from standing
         self._timer = 0
-        self._term = 0
+        self._term = 0  # the last term that `hurry` or `stand` has seen; another term means that an election has begun
         self._term_ns = 0  # until when the election of `_term` is left alone
 
     def begin_wary(self) -> None:
@@ -122,6 +122,7 @@ class Candidacy:
         """End the doubt when the log durably has all that a leader had, or each voter, after the start."""
         copy = self._copy
         raft = self._copy.core
+        # Taken once: only entries from before the start can have been lost here.
         self._ahead = self._witnesses() if self._ahead is None else self._ahead
         if self._ahead is None or (raft.log.term(raft.durable_index) or 0, raft.durable_index) < self._furthest:
             return

@@ -76,7 +76,7 @@ class Census:
             self.reports[number] = report
             self._gists[number] = report.gist
             self._forget()
-        elif number in self.silent_ns:
+        elif number in self.silent_ns:  # the report is known, but its process may count as present again
             self._forget()
         self.strangers.pop(number, None)
         if number not in self.down:
@@ -154,6 +154,7 @@ class Census:
             if number == self.me:
                 continue
             for other in self.silent_ns.keys() & report.given_up:
+                # Backdated, so `lay_out` takes the process for absent, too.
                 self.silent_ns[other] = min(self.silent_ns[other], limit_ns)
         return tuple(sorted(number for number, since_ns in self.silent_ns.items() if since_ns <= limit_ns))
 
@@ -164,6 +165,7 @@ class Census:
 
     def lay_out(self, now_ns: int) -> None:
         """Compute `wanted`."""
+        # If all processes go, none is emptied: the copies would have no place.
         going = self.going if self.going != self.names.keys() else set()
         # The copies of a process that is emptied do not wait for one that is silent.
         patience_ns = min(self._repair_after_ns, EMPTYING_NS) if going else self._repair_after_ns

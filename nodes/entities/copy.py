@@ -322,7 +322,7 @@ class ShardCopy(CopyHost):
         self.is_busy = False
         await self._read_folder()
         await self._resume()
-        cast("_Enrolling", self.placement).enrol(self)
+        cast("_Enrolling", self.placement).enrol(self)  # last: the placement takes the folder for read
 
     async def _read_folder(self) -> None:
         setback = self.placement.setback
@@ -445,7 +445,7 @@ class ShardCopy(CopyHost):
                 self.log.error("copy_not_created", shard=self.shard, because=str(error))
                 await self._folder.drop_replaced()
                 await self.sleep(FULL_S)
-                self.stop()
+                self.stop()  # `ShardPlacement.down` starts a new actor, which gets the order again
                 return
             self.log.info("copy_created", shard=self.shard, member=self._folder.identity, is_first=message.is_first)
             self.candidacy.hurry()
@@ -480,7 +480,7 @@ class ShardCopy(CopyHost):
         self.stop()
 
     def _done(self) -> None:
-        self.is_busy = False
+        self.is_busy = False  # `ShardPlacement._order` has set it, and gives no other order meanwhile
         self.placement.note_change()
 
     @on
@@ -542,7 +542,7 @@ class ShardCopy(CopyHost):
             if self.now_ns() > until_ns:
                 raise Refused("this process receives the snapshot of another shard")
             await self.sleep(TURN_POLL_S)
-        wanted = message.size
+        wanted = message.size  # after an error, `finally` then ends this shard's turn
         try:
             self.parts.snapshotter.check()
             source = self.parts.roster.source_of(message.lineage, envelope.sender)

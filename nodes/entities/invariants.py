@@ -79,7 +79,7 @@ class _CommittedLog:
         found = self.rows_at[self.index]
         self.index += 1
         if entry.kind == EntryType.COMMAND and (changes := self._joiner.take(self.index, entry.term, entry.body)):
-            found = found.copy()
+            found = found.copy()  # `rows_at` keeps the rows of each earlier index
             for row, value in changes.items():
                 if value is None:
                     found.pop(row, None)
@@ -116,7 +116,7 @@ class CopiesAreSafe(_ReadsRows):
                 before = self._seen.get(name)
                 if now != before and copy.placement.memory.is_open:
                     self._seen[name] = now
-                    if before is None or before.core is not raft:
+                    if before is None or before.core is not raft:  # a new start: check its whole log and its file
                         before = _SeenCopy(raft, 0, 0, None)
                     is_new = before.file != now.file
                     if problem := self._founding(copy) or self._check(copy, before.applied_index, is_new_file=is_new):
@@ -130,6 +130,7 @@ class CopiesAreSafe(_ReadsRows):
     def _check(self, copy: ShardCopy, checked_index: int, *, is_new_file: bool) -> str:
         raft = copy.core
         key = (copy.runtime.node, copy.shard, copy.lineage)
+        # After a gap in the known entries, this copy's rows are taken on trust.
         if key not in self._logs or self._logs[key].index < raft.log.first_index - 1:
             self._logs[key] = _CommittedLog(copy.records.whole_index, self.rows_of(copy))
         known = self._logs[key]

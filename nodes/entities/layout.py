@@ -46,7 +46,7 @@ def without(start: Layout, zones: tuple[str, ...], gone: frozenset[int]) -> Layo
             kept = [zones[number] for number in row if number not in gone]
             free = [(kept.count(zones[number]), load[number], number) for number in left if number not in row]
             if free:
-                _, _, new = min(free)
+                _, _, new = min(free)  # the fewest copies of this shard in its zone first, then the least load
                 row[row.index(old)] = new
                 load[new] += 1
     return led_by(tuple(map(tuple, rows)), frozenset(left))
@@ -101,7 +101,7 @@ def _spread_leaders(rows: list[list[int]], able: Collection[int]) -> None:
     while True:
         led: dict[int, list[list[int]]] = {number: [] for number in sorted(able)}
         for row in rows:
-            led.get(row[0], []).append(row)
+            led.get(row[0], []).append(row)  # the rows themselves: `_pass_on` reorders them in place
         fewest = min(map(len, led.values()), default=0)
         busy = [number for number in led if len(led[number]) > fewest + 1]
         for number in sorted(busy, key=lambda each: -len(led[each])):
@@ -113,9 +113,9 @@ def _spread_leaders(rows: list[list[int]], able: Collection[int]) -> None:
 
 def _pass_on(led: dict[int, list[list[int]]], start: int) -> bool:
     """Carry out the shortest chain of handovers from `start` to a process that leads two shards fewer."""
-    chains: dict[int, list[tuple[list[int], int]]] = {start: []}
+    chains: dict[int, list[tuple[list[int], int]]] = {start: []}  # by process: each row and its new leader on the way
     queue = [start]
-    for giver in queue:
+    for giver in queue:  # a breadth-first search: the list grows during the loop
         for row in led[giver]:
             for taker in row:
                 if taker in led and taker not in chains:

@@ -46,6 +46,7 @@ class GroupPilot:
         self._newer_mark = _CommitMark(copy.now_ns(), copy.core.commit_index)
         self._older_mark = self._newer_mark
         self._full = tuple(copy.parts.disk_space.full_nodes)
+        # Only for comparing. `summary` fills in the commit index, so that a commit alone causes no report.
         self._said = LeaderReport(copy.core.term, (0, 0), (), (), (), is_settled=False)
         self.is_steering = True
 
@@ -114,7 +115,7 @@ class GroupPilot:
     def _change(self, change: ChangeMembers) -> bool:
         if self._census.reports[self._census.me].opens and self._copy.placement.memory.has_rows:
             return False  # imported rows leave their folder only when the founding is final
-        if not isinstance(self._raft.change_members(change.voters, change.learners), int):
+        if not isinstance(self._raft.change_members(change.voters, change.learners), int):  # a text is a refusal
             return False
         self._copy.log.info("copies_change", shard=self._copy.shard, because=change.because, rule="Raft thesis 4")
         return True
@@ -127,6 +128,7 @@ class GroupPilot:
         if not (has_to or may):
             return False
         # Steps that run are not waited for on a disk that could not save their results.
+        # `transfer` begins the handover, or returns the reason for a refusal.
         if not (copy.saving.pace.is_behind or copy.runtime.may_hand_over(copy.shard)) or self._raft.transfer(to):
             return False
         copy.handover_ns = now_ns + HANDOVER_NS
@@ -152,7 +154,7 @@ class GroupPilot:
         shard = self._copy.shard
         members = raft.members
         memory = self._copy.placement.memory
-        current = self._current(now_ns)
+        current = self._current(now_ns)  # also advances the two commit marks
         wanted = census.wanted[shard] if census.wanted else tuple(sorted(map(number_of, members.all)))
         copies = census.copies_of(shard).values()
         sound = [each for each in copies if each.lineage == self._copy.lineage and each.takes_part and not each.flaw]

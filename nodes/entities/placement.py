@@ -99,7 +99,7 @@ class ShardPlacement(PlacementHost):
         await self.reclaimer.reserve.open()
         self.purges = ProcessPurges(self, self.reclaimer)
         await self.purges.open()
-        self._copies: dict[int, ShardCopy] = {}
+        self._copies: dict[int, ShardCopy] = {}  # shared with `heartbeats`; a stopped copy stays until the next enrols
         self.heartbeats: SharedHeartbeats = SharedHeartbeats(self, self.census, self._copies)
         self._refs: dict[tuple[int, int], Ref[Any]] = {}
         self._watched: set[str] = set()
@@ -224,7 +224,7 @@ class ShardPlacement(PlacementHost):
         name = message.ref.name
         if name in self._watched:
             self.census.on_down(number_in(name), self.now_ns())
-            self._rested_ns = 0
+            self._rested_ns = 0  # review at once: the copies here may have lost their leaders
         elif name.startswith(f"{self.ref.name}/"):
             shard = int(name.removeprefix(f"{self.ref.name}/"))
             if message.final:
@@ -279,7 +279,7 @@ class ShardPlacement(PlacementHost):
         census = self.census
         memory = self.memory
         last = census.reports.get(census.me)
-        held = dict(last.held) if last else {}
+        held = dict(last.held) if last else {}  # a shard whose actor restarts keeps its last summary
         for shard, copy in self._living().items():
             if (summary := copy.condition.summary()) is None:
                 held.pop(shard, None)
@@ -361,7 +361,7 @@ class ShardPlacement(PlacementHost):
         self._expire(now_ns)
         report = self._report()
         census.lay_out(now_ns)
-        if report.wanted != census.wanted:
+        if report.wanted != census.wanted:  # the layout needs our report, and our report carries the layout
             self._report()
         self._follow_founding(now_ns)
         known = (census.gist, self.is_informed, self._wary)
@@ -403,7 +403,7 @@ class ShardPlacement(PlacementHost):
             self._timer_ns = due_ns
 
     def _order(self, copy: ShardCopy, message: Message[None]) -> None:
-        copy.is_busy = True
+        copy.is_busy = True  # the copy clears it in `_done`, or stops
         self.tell(copy.ref, message)
 
     def _follow_leader(self, shard: int, copy: ShardCopy, *, is_going: bool) -> None:
@@ -481,7 +481,7 @@ class ShardPlacement(PlacementHost):
             self._remember(replace(self.memory, genesis=new_token(self), has_rows=has_rows, is_open=is_open))
 
     def _remember(self, memory: PlacementMemory) -> None:
-        if not self._is_writing:
+        if not self._is_writing:  # else `memory` is dropped; the end of the write brings another review
             self._is_writing = True
             self.tell(self.ref, WriteMemory(memory=replace(memory, zones=dict(self.census.zones))))
 
@@ -494,10 +494,11 @@ class ShardPlacement(PlacementHost):
                 await write_note(self.disk, MEMORY, memory)
                 if memory.is_open and not self.memory.is_open:
                     RoutineLog(self._cell).info("node_opened", genesis=memory.genesis, shards=memory.shards)
-                self.memory = memory
+                self.memory = memory  # only after the write, so a report never says more than the file
             if self.setback is not None:
                 await clear_setback(self, of_parent=True)
             self.setback = None
+            # Set nowhere else. `on_turn_end` asks for the first write when all copies have enrolled.
             self._is_running = True
             self._rested_ns = 0
             self._report()

@@ -95,6 +95,7 @@ class Reclaimer:
             self._kernel.waits.sleep(self._cell, due_ns - self._kernel.now_ns).notify = partial(self._on_timer, due_ns)
 
     def _on_timer(self, due_ns: int, _wait: object) -> None:
+        # `review_at` cancels no timer, so a replaced timer still fires.
         if due_ns == self._timer_ns and self._cell.actor is self._placement:
             self._timer_ns = 0
             self.review()
@@ -115,7 +116,7 @@ class Reclaimer:
 
     def _start_merges(self, residues: list[CopyResidue], now_ns: int, *, is_full: bool) -> None:
         """Start one merge at a time, so that calls go on. A purge does not wait for other shards."""
-        has_one = any(each.merging for each in residues)
+        has_one = any(each.merging for each in residues)  # a merge that removes erased entities
         has_any = any(each.is_merging for each in residues)
         for residue in residues:
             due_ns = residue.plan(now_ns, is_full=is_full)
@@ -216,7 +217,7 @@ class CopyResidue:
 
     def plan(self, now_ns: int, *, is_full: bool) -> int | None:
         """Return when the next merge is due; None if none is needed, or one runs."""
-        self._planned = self.copy.table.residue
+        self._planned = self.copy.table.residue  # `on_applied` asks for a review when the residue exceeds this
         if self.is_merging:
             return None
         if not self._planned:
@@ -273,7 +274,7 @@ class CopyResidue:
         """Make space for the next journal, if this merge removes an erased entity. Raises `DiskFull`."""
         self.is_merging = True
         self.merging = self.copy.table.residue
-        self._merging_due_ns = self._former_due_ns
+        self._merging_due_ns = self._former_due_ns  # `after_merge` puts it back if the merge fails
         self._former_due_ns = None
         if not self.merging:
             return
@@ -377,7 +378,7 @@ class DiskReserve:
             try:
                 await _operate(owner, Append(self._folder, RESERVE_FILE, bytes(piece)))
             except DiskFull:
-                await self.open()
+                await self.open()  # `size` has counted the whole piece, so ask the file
                 return
 
 

@@ -44,7 +44,7 @@ BEHIND_NS = 30 * 10**9
 DAMAGE_SIZE_MAX = 64 << 20
 """Bytes of damaged blocks that are repaired in memory. A copy with more is replaced."""
 
-BEHIND = "is behind"
+BEHIND = "is behind"  # the end of the refusal in `_read`, by which `_fetch` in another process recognises it
 
 
 class SpanRows(msgspec.Struct, frozen=True, array_like=True):
@@ -113,7 +113,7 @@ class BlockDamage:
         copy = self._copy
         can_rejoin = self.can_rejoin
         because = describe_damage(copy.table.file, block)
-        is_repaired = can_rejoin and self._repair.begin()
+        is_repaired = can_rejoin and self._repair.begin()  # a repair has begun; its outcome is open
         if block not in copy.table.patches:
             copy.table.set_patch(block, BlockPatch({}, [block.span], is_awaited=is_repaired))
             if can_rejoin:
@@ -227,7 +227,7 @@ class BlockRepair:
             if found is not None:
                 patch = patch.filled(found.rows, found.gaps)
             elif raft.members.is_voter(name) and not self._needs_this_file(name):
-                is_final = False
+                is_final = False  # this voter may still have the rows, so no merge may give them up
         table.set_patch(block, replace(patch, is_awaited=False, is_final=is_final or not patch.gaps))
         if not patch.gaps:
             because = describe_damage(file, block)

@@ -69,6 +69,7 @@ def next_change(group: GroupView) -> ChangeMembers | HandOver | None:
             return ChangeMembers((*voters, name), _without(learners, name), f"{name} has caught up")
     for name, because in _surplus(group):
         rest = _without(voters, name)
+        # The rest must keep a majority that answers. A leader hands over first, below.
         if name != group.me and 2 * len(group.current.intersection(rest)) > len(rest):
             return ChangeMembers(rest, learners, f"{name} {because}")
     for name in group.leaders:
@@ -110,6 +111,7 @@ def rank_leaders(versions: Mapping[str, int], wanted: tuple[int, ...], unable: C
     older than the majority's comes second to last, since the present rows may be too new for such code.
     """
     agreed = agreed_version(versions.values())
+    # A `Counter`, so that a process outside the layout gets 0 and comes last.
     places = Counter({number: len(wanted) - place for place, number in enumerate(wanted)})
     able = [name for name in versions if name not in unable]
     able.sort(key=lambda name: (versions[name] > agreed, versions[name] < agreed, -places[number_of(name)], name))

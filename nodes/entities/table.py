@@ -108,7 +108,7 @@ class RowTable:
         self.vital_loss = self._find_vital_loss()
         """The damage for which every scan fails, or ""."""
         self.merging_patches: dict[RowBlock, BlockPatch] = {}
-        self._lasts = [block.last for block in blocks]
+        self._lasts = [block.last for block in blocks]  # for `bisect`; only `_use` may set `blocks`
         self._sorted: SortedList[bytes] = SortedList()  # the keys of the changes; a copy that never scans never sorts
         self._unsorted = set(changes)
         self._recent: _DecodedBlock | None = None
@@ -180,7 +180,7 @@ class RowTable:
         self.apply({key: value for key, value in changes.items() if key.startswith(head)})
 
     def _may_be_stored(self, key: bytes) -> bool:
-        if self._merging is not None and key in self._merging:
+        if self._merging is not None and key in self._merging:  # the next file may have the row
             return True
         number = bisect_left(self._lasts, key)
         return number < len(self._lasts) and self.blocks[number].first <= key
@@ -228,6 +228,7 @@ class RowTable:
         self.cleared = {
             head: mark for head, mark in self.cleared.items() if self._merging_cleared.get(head) is not mark
         }
+        # By identity: a row stays in memory unless the merge has written this very object.
         kept = {key: new for key, new in self.changes.items() if merged.get(key, _ABSENT) is not new}
         for head in self.cleared:  # its rows in the new file do not count either
             kept |= {key: self.changes[key] for key in self._in_order().irange(head, head + END)}
@@ -294,7 +295,7 @@ class RowTable:
         if self.patches and block in self.patches:
             if self.patches[block].is_awaited:
                 return None  # the fetch waits for the rows of the other copies
-            content = b""
+            content = b""  # fails `is_in`, so `rows_known_in` takes the patch
         elif content is not None and not block.is_in(content):
             raise DamagedRows(describe_damage(self.file, block), block.first, block.last)
         elif content is None:

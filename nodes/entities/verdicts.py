@@ -53,7 +53,7 @@ def trouble_of(census: Census, shard: int) -> str:
     recover = f"zactor state recover {census.node}"
     if "down" in states.values():
         fix = f"start what is missing; if it is gone for good: {recover}"
-    elif any(each.progress >= (0, 0) for each in census.copies_of(shard).values()):
+    elif any(each.progress >= (0, 0) for each in census.copies_of(shard).values()):  # unreadable files report (-1, 0)
         fix = f"put the folders back, restore a save, or go on with what is left: {recover}"
     else:
         fix = f"put the folder back, restore a save, or begin it empty: {recover} --empty"
@@ -162,7 +162,7 @@ class ShardTroubles:
 
     def __init__(self, census: Census, for_callers: dict[int, str]) -> None:
         self._census = census
-        self._for_callers = for_callers
+        self._for_callers = for_callers  # the runtime's own `troubles`, so it is changed in place
         self._delays: dict[int, str] = {}  # by shard: the work that keeps the leader busy
         self._warnings: dict[str, str] | None = {"state_outdated": "it reads its copies"}
 
@@ -188,7 +188,7 @@ class ShardTroubles:
 
     def warnings(self, wary: Collection[int]) -> dict[str, str]:
         """Return the early warnings that follow from the census. See `warnings_of`."""
-        if self._warnings is None:
+        if self._warnings is None:  # a change of `wary` also brings a `renew`: see `ShardPlacement._review`
             self._warnings = warnings_of(self._census, wary)
         return dict(self._warnings)
 
@@ -206,7 +206,7 @@ def describe(census: Census, shard: int) -> ShardStatus:
     own, leader = found
     copies = []
     for name in sorted(leader.members, key=number_of):
-        states = {
+        states = {  # the first state that holds is shown
             "leader": name == own.identity,
             "joining": name not in voters and number_of(name) in leader.wanted,
             "leaving": number_of(name) not in leader.wanted,
@@ -344,6 +344,7 @@ class RefusalPatience:
     def answer(self, verdict: ResizeVerdict, obstacle: str, asker: Hashable, now_ns: int) -> ResizeVerdict:
         """Return the answer for an asker. A verdict with the word `obstacle` becomes `wait` first, and `no` later."""
         self._askers = {name: each for name, each in self._askers.items() if now_ns - each.last_asked_ns < REFUSAL_NS}
+        # A verdict without the obstacle resets the asker's time.
         since_ns = self._askers.pop(asker, _Waiting(now_ns, now_ns)).since_ns
         if verdict.word != obstacle:
             return verdict

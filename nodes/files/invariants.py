@@ -62,7 +62,7 @@ class IsSound:
             self._index = 0
             self._former_inodes = self._inodes
         index = max(applied, default=-1)
-        if index < self._index:
+        if index < self._index:  # also while no replica runs: then the index is -1
             return None
         metadata = self._replicas[applied.index(index)]
         servers = self._servers
@@ -145,7 +145,7 @@ class KeepsCopies:
         """Note the chunks of a namespace that has advanced to `index`, and check the namespace by itself."""
         self._chunks = {each.chunk: each for each in chunks_of(namespace)}
         inodes = {*map(inode_of, self._chunks), *namespace.writes.puts}
-        self._freed |= self._inodes - inodes
+        self._freed |= self._inodes - inodes  # `recover` may bring such a file back without its content
         self._inodes = inodes
         next_inode = namespace.superblock.next_inode
         if next_inode < self._next_inode:

@@ -73,7 +73,7 @@ class MessageRoute:
 
     def to(self, address: str) -> MessageRoute:
         """Return a copy of this route that leads to an entity. Each request pays for it, so `__init__` is skipped."""
-        route = MessageRoute.__new__(MessageRoute)
+        route = MessageRoute.__new__(MessageRoute)  # each name in `__slots__` must be set below
         route.node = self.node
         route.kind_at = self.kind_at
         route.contract = self.contract
@@ -114,7 +114,7 @@ class ReplicaQueries:
                 pause_s = NEXT_S if waiting else None
                 done, _ = await asyncio.wait(asked, timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
                 if not done:
-                    self._avoided_until_s[name] = loop.time() + AVOID_S
+                    self._avoided_until_s[name] = loop.time() + AVOID_S  # `name` is the replica that was asked last
                 for task in done:
                     asked.remove(task)
                     try:
@@ -181,7 +181,7 @@ class Catalog:
         """Keep the routes up to date, until cancelled."""
         while True:
             was_stale = self._is_stale.is_set()
-            self._is_stale.clear()
+            self._is_stale.clear()  # before the asks, so that a `refresh` meanwhile causes another round
             seen = set(map(node_name, self.linked))
             is_whole = all(await asyncio.gather(*(self._describe(node, seen) for node in list(seen))))
             self._build()
@@ -293,7 +293,7 @@ class Catalog:
             self._behind[node] = tuple(dict.fromkeys(map(node_name, contract.behind)))
         if contract != self._contracts.get(node):
             self._contracts[node] = contract
-            self.failures |= contract.failures
+            self.failures |= contract.failures  # never shrinks, so a late failure of an old replica keeps its status
             self._build()  # at once: another node may take long
         further = [each for each in self._behind.get(node, ()) if each not in seen]
         seen.update(further)
@@ -310,7 +310,7 @@ class Catalog:
         """Make all routes anew from the nodes' contracts. The decoding structs of unchanged schemas are reused."""
         known = self._mirrors
         self._mirrors = {}
-        self.routes = {}
+        self.routes = {}  # a new dict: `WebGateway._document` notices a change by its identity
         self.topics = {}
         for actor in self.linked:
             own = node_name(actor)

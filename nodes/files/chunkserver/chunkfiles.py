@@ -195,7 +195,7 @@ class ChunkFiles:
         checksums = tuple(partial.checksums)
         chunk = partial.chunk
         size = partial.size
-        partial.sealing = True
+        partial.sealing = True  # `settled` waits for this flag
         try:
             await self._disk.write(partial.file, size, write_footer(chunk, size, checksums))
             await self._disk.synced()
@@ -232,7 +232,7 @@ class ChunkFiles:
         if partial.size < size:
             raise MissingChunk(f"{self._name(chunk)} has {partial.size} bytes, not {size}")
         old = partial.file
-        partial.version = version
+        partial.version = version  # changes `partial.file`; older versions are refused from here on
         if old != partial.file:
             self._disk.rename(old, partial.file)
         known = partial.checksums
@@ -300,6 +300,7 @@ class ChunkFiles:
         """Return the packed checksums of a sealed chunk's blocks, from the cache or the file. Raises `Corrupt`."""
         kept = self._footers.get(name.chunk)
         if kept is None:
+            # One byte more, so that `read_footer` notices a file that is too long.
             kept = read_footer(await self._disk.read(str(name), name.size, footer_size(name.size) + 1), name)
             self._keep_footer(name.chunk, kept)
         return kept

@@ -157,7 +157,7 @@ class SegmentStore:
     def _note(self, number: int, entry: SegmentRecord) -> None:
         """Update the index of chunks and the counts of needed bytes by a segment's record: chunk or tombstone."""
         old = self._holdings.get(entry.chunk)
-        was = None if old is None or not old.segment else (old.segment, old.size)
+        was = None if old is None or not old.segment else (old.segment, old.size)  # the segment 0: a file of its own
         if entry.is_tombstone:
             self._holdings.remove(entry.chunk)
             self._usage.dropped(number, entry, was)
@@ -173,7 +173,7 @@ class SegmentStore:
         try:
             await self._append(unsealed, entry, chunk_record(chunk, content))
         except DiskFull:
-            unsealed.entries.remove(entry)
+            unsealed.entries.remove(entry)  # the segment's size stays: later records may lie behind this one
             if self._holdings.get(chunk) == ChunkLocation(entry.size, entry.crc, unsealed.number, entry.offset):
                 self._holdings.remove(chunk)
                 self._usage.unstored(unsealed.number, entry)
@@ -335,7 +335,7 @@ class SegmentStore:
         while self._overdue:
             number = self._overdue[-1]
             if self._kinds.get(number) == "open":
-                return number
+                return number  # it stays in the list until it is sealed
             self._overdue.pop()
             if number in self._kinds and self._usage.are_whole([number]):
                 return number
@@ -353,8 +353,8 @@ class SegmentStore:
             while True:
                 while self._full:
                     await self._seal(self._full[0])
-                    self._full.pop(0)
-                self._may_merge = False
+                    self._full.pop(0)  # only now: after a full disk, the next `tend` seals it again
+                self._may_merge = False  # before the search: a drop during the merge sets it again
                 if not await self._merge(self._to_merge()) and not self._full:
                     break
         except DiskFull as error:
@@ -417,7 +417,7 @@ class SegmentStore:
             await self._disk.remove(str(merged))
             raise
         renamed = self._disk.rename(str(merged), str(SegmentName(run[0]))) if copied else None
-        self._switch(found, copied, len(written))
+        self._switch(found, copied, len(written))  # no `await` since the rename: later reads must use the new offsets
         if renamed is not None:
             await renamed
             await self._disk.sync_folder()
@@ -480,6 +480,7 @@ class SegmentStore:
         """Switch the state in memory from the old segments, whose records are `found`, to the merged segment."""
         number = min(found)
         kept = {(each.number, each.was.offset) for each in copied}
+        # A chunk that was dropped during the merge is in the new file, but must not return to the index.
         relocated = [each for each in copied if self._is_needed(each.number, each.was)]
         for old in found:
             del self._usage.segments[old]

@@ -29,7 +29,7 @@ class ZactorTransaction(Transaction):
 class _DeferredCall(msgspec.Struct, frozen=True):
     """A call that waits in a transaction's list of files, with the paths that the call writes and removes."""
 
-    commit: Callable[[], object]
+    commit: Callable[[], object]  # fsspec calls `commit` or `discard` on each item of that list
     writes: list[str]
     removes: list[str]
 
@@ -70,7 +70,7 @@ class DeferredCalls:
         if not self._fs._intrans or not self._fs.transaction.has_removals:
             return False
         name = self._fs._strip_protocol(path)
-        for each in reversed(self._fs.transaction.files):
+        for each in reversed(self._fs.transaction.files):  # the last call that touches the path decides
             call = each if isinstance(each, _DeferredCall) else _DeferredCall(each.commit, [each.path], [])
             if any(f"{written}/".startswith(f"{name}/") for written in call.writes):
                 return False

@@ -112,7 +112,7 @@ class ZactorFileSystem(AbstractFileSystem):
         if isinstance(path, list):
             return [cls._strip_protocol(each) for each in path]
         if isinstance(path, StrippedPath):
-            return path
+            return path  # a second pass would lose `topology`
         written = stringify_path(path)
         topology = ""
         if written.startswith(URL):
@@ -269,7 +269,7 @@ class ZactorFileSystem(AbstractFileSystem):
 
     # --- changing names
     def mkdir(self, path: str, create_parents: bool = True, **_options: Any) -> None:
-        if self.deferred.removes(path):
+        if self.deferred.removes(path):  # the folder still exists, so it is made again after the removal
             self.makedirs(path, exist_ok=True)
             return
         with self.locate(path) as (files, stored_path, _):
@@ -540,6 +540,7 @@ def _is_called_by_mapper() -> bool:
 
     `FSMap` passes plain texts to `cat` and `rm`, so only the caller tells a key from a pattern.
     """
+    # Frame 2 is the caller of `cat` or `rm`. A wrapper around those methods would hide it.
     return sys._getframe(2).f_globals.get("__name__") == "fsspec.mapping"
 
 
@@ -598,7 +599,7 @@ def _connected(key: _TopologyKey) -> Files:
     while unclosed_readers:
         with suppress(Failure, IndexError, RuntimeError):  # its client may be closed, or from before a fork
             unclosed_readers.popleft().close()
-    process_key = (os.getpid(), key)
+    process_key = (os.getpid(), key)  # a forked child must not use its parent's client
     with _connecting:
         if process_key not in _connections:
             _connections[process_key] = _connect(key)

@@ -97,10 +97,10 @@ def missing(path: str) -> FileNotFoundError:
 class StrictLocalFileSystem(LocalFileSystem):
     """fsspec's local file system, but `glob` raises if a folder that may contain matches cannot be read."""
 
-    cachable = False
+    cachable = False  # `_pattern` belongs to one call, so fsspec must not share instances
 
     def glob(self, path: str, maxdepth: int | None = None, **options: Any) -> Any:
-        self._pattern = self._strip_protocol(path)
+        self._pattern = self._strip_protocol(path)  # for `walk`, which fsspec's `glob` calls
         names = self._pattern.split("/")
         literal = [
             escape(name) if os.path.lexists("/".join(names[: at + 1])) else name for at, name in enumerate(names)
@@ -138,7 +138,7 @@ class PairFinder:
             found = self._without_skipped_folders([each for source in sources for each in self._expand(source)])
             return [self._pair(each, join(target, _last_name(each.path))) for each in found]
         found = self._expand(sources)
-        if found and found[0].is_match:
+        if found and found[0].is_match:  # all are matches, or none is
             return self._pair_matches(sources, found, target)
         pairs = []
         for each in self._without_skipped_folders(found):

@@ -40,7 +40,7 @@ def copy(fs: ZactorFileSystem, call: TransferCall) -> None:
     if single := _single_file(fs, fs, call, is_into=is_into):
         copy_file(fs, single.source, single.target)
         return
-    side = _FsspecSide(fs)
+    side = _FsspecSide(fs)  # one object for both ends: only then does the planner protect the sources
     for step in _plan_steps(side, side, PairFinder(fs, fs, call).pairs(is_into=is_into), "copy"):
         if step.found.kind == "file":
             copy_file(fs, step.source, step.target)
@@ -52,7 +52,7 @@ def copy_file(fs: ZactorFileSystem, source: str, target: str) -> int:
     """Copy one file now, even in a transaction. Return the source's inode if the topologies differ, or else 0."""
     with fs.locate(source) as (files, path, _):
         other, to = fs.find_files(fs._strip_protocol(target))
-        if other is files:
+        if other is files:  # `fsspec_fs._connected` keeps one client for each `topology` and `dir`
             fs.make_room(files, to)
             files.copy(path, to)
             return 0
@@ -197,7 +197,7 @@ def remove(fs: ZactorFileSystem, paths: Paths, *, recursive: bool, maxdepth: int
             # Links are resolved first, since another name of this call may be a link on the way to this name.
             place = _run_without_loop(side.place(name, False)) if len(depths) > 1 else name
             places[place] = depth
-    for name in sorted(places, reverse=True):
+    for name in sorted(places, reverse=True):  # the content of a folder before the folder
         # `NotFound` is no error here: an implied folder disappears with its last entry.
         with fs.locate(name) as (files, stored_path, _), suppress(NotFound):
             if recursive:
@@ -250,7 +250,7 @@ def _make_folder_or_link(fs: ZactorFileSystem, step: TransferStep) -> None:
         fs.make_room(files, stored_path)
         if fs.kind(step.target, follow=False) == "folder":  # a link may replace an empty folder
             files.remove(stored_path)
-            fs.make_room(files, stored_path)
+            fs.make_room(files, stored_path)  # an implied folder above has disappeared with its last entry
         files.run(lambda client: trees.link(client, stored_path, step.found.target))
 
 
@@ -324,6 +324,7 @@ class _FsspecSide:
 
     async def place(self, path: str, follow: bool) -> str:
         side, stored_path = self._side_of(path)
+        # The part before `stored_path` is the URL of another topology, or "".
         return path.removesuffix(stored_path) + await side.place(stored_path, follow)
 
     def _side_of(self, name: str) -> tuple[StoredSide, str]:

@@ -144,7 +144,7 @@ class TransferPlanner:
         source = await self._sources.place(pair.source, False)
         if found.kind == "link" and pair.follows != "none":
             source, found = await self._follow_link(source, found, to_folders=pair.follows == "all")
-        self._read_by.setdefault(source, NEVER)
+        self._read_by.setdefault(source, NEVER)  # stays if this pair is refused, so no other step replaces the source
         target, existing = await self._resolve_target(pair, found)
         named_target = await self._targets.place(pair.target, False)
         is_below = target != source and target.startswith(join(source, ""))
@@ -167,7 +167,7 @@ class TransferPlanner:
 
     def finish(self) -> list[TransferPlan]:
         """Return the plan for each source. A step that would overwrite another source moves to its plan's `refused`."""
-        if self._sources is not self._targets:
+        if self._sources is not self._targets:  # in another file system, no target is a source
             return self._plans
         for plan in self._plans:
             allowed = []
@@ -232,7 +232,7 @@ class TransferPlanner:
         """Reserve the link through which a copy goes. If another step replaced the link, the copy would be hidden."""
         earlier = self._written_by.setdefault(step.target, step)
         if earlier.source != step.source:
-            self._check_others(step, earlier, NEVER)
+            self._check_others(step, earlier, NEVER)  # `NEVER`: a claim moves nothing, so it is no second move
 
     async def _add_step(self, plan: TransferPlan, candidate: _Candidate) -> list[_Candidate]:
         """Check one file, folder or link for conflicts, and add its step to the plan.

@@ -129,7 +129,7 @@ class ContentChanges:
 
     def commit(self, change: op.Commit, entry: Entry) -> op.Stat:
         """Turn a put into a file with a name. Copies on servers that have left a chunk's chain become garbage."""
-        chunks = self._writes.check(entry.session, change)
+        chunks = self._writes.check(entry.session, change)  # before `prepare_path`, which may make folders
         return self.commit_at(self.prepare_path(change, entry.time_ns), change, chunks, entry.time_ns)
 
     def commit_at(
@@ -169,7 +169,7 @@ class ContentChanges:
         crcs = [stored.crc for inode, part in parts.items() for _, _, stored in self._inodes.pieces(inode, part.file)]
         if len(crcs) > CHUNKS_MAX:
             raise FileTooLarge(f"the parts have {len(crcs)} chunks; a file has at most {CHUNKS_MAX}")
-        resolved = self.prepare_path(change, entry.time_ns)
+        resolved = self.prepare_path(change, entry.time_ns)  # the last check, since it may make folders
         for part in parts.values():
             self._tables.will_change(part.resolved.parent, part.resolved.name)
         if any(isinstance(part.file, SharedFileInode) for part in parts.values()):
@@ -185,7 +185,7 @@ class ContentChanges:
             self._tables.compose(inode, parts)
         size = sum(part.file.size for part in parts.values())
         file = self._record(change, resolved, entry.time_ns, size, file_checksum(crcs), chunks)
-        self._lifetimes.file_count -= len(parts)
+        self._lifetimes.file_count -= len(parts)  # `link` counts the new file, and `unlink_files` uncounts nothing
         self._lifetimes.byte_count -= size
         if resolved.inode in parts:  # that part hands its name over, and must not be freed as a replaced file
             del parts[resolved.inode]
@@ -209,7 +209,7 @@ class ContentChanges:
         size = sum(part.file.size for part in parts.values())
         file = self._record(change, resolved, time_ns, size, checksum, b"")
         packed = b"".join([content_parts(inode, part.file) for inode, part in parts.items()])
-        self._lifetimes.refer(unpack_parts(packed))
+        self._lifetimes.refer(unpack_parts(packed))  # before the parts lose their names, which would free the content
         shared = SharedFileInode(file.mode, file.mtime_ns, size, checksum, b"", attributes_of(file), packed)
         facts = self._facts_of_composed(resolved, parts, time_ns)
         stat = self.link(resolved, self._superblock.new_inode(), shared, time_ns, facts)

@@ -67,7 +67,7 @@ def let_go(namespace: Namespace, health: Health, going: Collection[str]) -> tupl
     changes = [Drain(each.server) for each in known if not each.is_leaving]
     if changes:
         return ResizeVerdict("wait", f"draining {', '.join(going)}"), changes
-    if stranded := _stranded(namespace, health, going, ["lost"]):
+    if stranded := _stranded(namespace, health, going, ["lost"]):  # an `away` server may return, so `up` waits
         return ResizeVerdict("no", stranded), []
     left = []
     for each in known:

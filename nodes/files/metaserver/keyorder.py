@@ -41,6 +41,7 @@ def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
     after = query.after[:_LONGEST_KEY]
     delimiter = query.delimiter
     items: list[Stat] = []
+    # `after + b"\0"` is the first key that sorts behind `after`.
     keys = _keys(tree.tables, top, max(prefix[:_LONGEST_KEY], after + b"\0"), query.is_complete)
     while len(items) <= query.limit:  # an item beyond the limit shows that there are more
         found = next(keys, None)
@@ -53,7 +54,7 @@ def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
         if end >= 0:  # list the key's group once, and skip the group's other keys
             common = key[: end + len(delimiter)]
             keys = _keys(tree.tables, top, common + BEHIND, query.is_complete)
-            if common > after:
+            if common > after:  # else an earlier page has listed the group
                 name = common.decode(errors="replace")
                 group = Stat(name, top, "folder", size=0, mode=0, mtime_ns=0, is_implied=True)
                 items.append(group if tree.tables.keeps_facts else former_stat(group))
@@ -82,7 +83,7 @@ def _keys(tables: Tables, top: int, start: bytes, is_complete: bool) -> Iterator
             if folder is not None and (key >= start or start.startswith(key)):
                 start_within = b"" if key >= start else start[len(key) :]
                 stack.append((key, _entries(tables, inode, start_within)))
-                break
+                break  # the iterator `entries` stays on the stack, and goes on after this folder
         else:
             stack.pop()
 

@@ -88,6 +88,7 @@ class MountedFiles:
         self._still_writes = still_writes
         self._handles = itertools.count(1)
         self._open: dict[int, list[OpenFile]] = {}  # by id; one for each version, the oldest first
+        # By id. A lock lasts while an `OpenFile` or a caller refers to it.
         self._locks: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
         self._free_ids: list[int] = []
         self._ids_era = 0
@@ -175,7 +176,7 @@ class MountedFiles:
             if error.errno == errno.ESTALE and retry is None:
                 self._expect_retry(thread)
             raise
-        self.end_retry(thread)
+        self.end_retry(thread)  # only now: the held descriptor has kept the version open
         return await self._begin(descriptor, flags)
 
     async def _choose(self, node: Node, *, needs_content: bool, is_retry: bool) -> OpenFile:
@@ -228,7 +229,7 @@ class MountedFiles:
         """Make and open a file whose name the kernel has just found to be free. Return a handle."""
         self.end_retry(thread)
         self.remote.check_era(folder.era, folder)
-        self.remote.guard(folder.era)
+        self.remote.guard(folder.era)  # raises if the mount has lost its locks
         if folder.stat.is_read_only:
             raise refusal(errno.EROFS, folder)
         era = self.remote.era
@@ -361,7 +362,7 @@ class MountedFiles:
         if descriptor.ahead is not None:
             descriptor.ahead.cancel()
         async with descriptor.file.lock:
-            file = descriptor.file
+            file = descriptor.file  # read under the lock: `move` may have changed it
             if descriptor.has_changes:
                 await self.store_or_discard(file)
             if descriptor.node.file is file:
@@ -388,7 +389,7 @@ class MountedFiles:
             await self._store(file)
         elif error := await self.store_or_discard(file):
             if caller is not None:
-                caller.error = None
+                caller.error = None  # `discard` has set it, and the caller must get the error only once
             raise error
 
     async def store_or_discard(self, file: OpenFile) -> OSError | None:
@@ -401,7 +402,7 @@ class MountedFiles:
         return None
 
     async def _store(self, file: OpenFile) -> None:
-        place = file.place
+        place = file.place  # a successful store sets `file.place` to None
         try:
             await file.store()
         except FileExistsError:
@@ -428,7 +429,7 @@ class MountedFiles:
         file.place = None
         file.stat = stat
         file.discard()
-        await file.store()
+        await file.store()  # sends nothing after `discard`, but clears `has_changes` of the descriptors
 
     def discard(self, file: OpenFile, error: OSError) -> None:
         """Discard the changes of a file, and give the error to all descriptors that have made them."""
@@ -558,7 +559,7 @@ class MountedFiles:
         """Return the file of a descriptor, or raise why it cannot be changed."""
         descriptor.raise_error()
         self.remote.check_era(descriptor.file.era, descriptor.node)
-        self.remote.guard(descriptor.file.era)
+        self.remote.guard(descriptor.file.era)  # raises if the mount has lost its locks
         return descriptor.file
 
     def _on_timer(self, file: OpenFile) -> None:

@@ -87,7 +87,7 @@ class MountLocks:
         if conflict is not None and lock.is_flock and is_interrupted is not None:
             await self._give_up(descriptor, _whole(lock))  # as Linux does, or two readers would wait for each other
         while conflict is not None:
-            is_elsewhere = not conflict.process
+            is_elsewhere = not conflict.process  # `conflict` and `_try` give a lock of another mount the process 0
             may_be_closed = is_whole_file and is_elsewhere and time.monotonic() - began_s < RELEASE_S
             if is_interrupted is None and not may_be_closed:
                 raise refusal(errno.EAGAIN, descriptor.node)
@@ -120,7 +120,7 @@ class MountLocks:
             if state.conflict is not None:
                 return replace(state.conflict, process=0)
             if file.node.parent is not None:
-                file.node.parent.has_locks = True
+                file.node.parent.has_locks = True  # `names.py` then stops caching the names in that folder
             moved = await self._show_newest(descriptor, lock, Seen(state.found, changes))
         for node in moved:  # the kernel may read meanwhile, which needs the file's lock
             await self._refresh(node)
@@ -165,6 +165,7 @@ class MountLocks:
             if error.errno == errno.ENFILE:
                 raise OSError(errno.ENOLCK, error.strerror) from error
             if error.errno == errno.EIO and is_sent:
+                # The descriptor may have the lock, so `release` starts `_drop_all` only after its close.
                 self._holders.setdefault(descriptor, set())
                 remote.lose_locks()
             raise
@@ -201,7 +202,7 @@ class MountLocks:
         """
         files = self._files
         stat = seen.found.stat
-        files.answers.learn(seen, 0.0)
+        files.answers.learn(seen, 0.0)  # 0.0: it may drop kept answers, but confirms none
         if stat is None:
             return []
         versions = files.versions(descriptor.file.era, stat.id)
@@ -212,7 +213,7 @@ class MountLocks:
                 await files.store_or_discard(file)
             elif file.change == "rewrite" and not file.size:  # `O_TRUNC` came before the store of the last holder
                 file.discard()
-                await file.store()
+                await file.store()  # sends nothing after `discard`, but clears `has_changes` of the descriptors
         movers = [each for each in movers if each.file.change is None]  # a rewrite stays, and its store will fail
         if not movers:
             return [descriptor.node] if descriptor.node.size != descriptor.node.longest.file.size else []

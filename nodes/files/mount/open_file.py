@@ -96,7 +96,7 @@ class OpenFile:
     @property
     def status(self) -> Stat:
         """The file as its descriptors see it."""
-        if self.change is None and self.settings is NO_SETTINGS:
+        if self.change is None and self.settings is NO_SETTINGS:  # by identity: `set_later` makes a new object
             return self.stat
         given = {name: getattr(self.settings, name) for name in Settings.__struct_fields__}
         shown = {name: value for name, value in given.items() if value is not None}
@@ -140,6 +140,7 @@ class OpenFile:
         if stat.inode == self.stat.inode:
             self.stat = stat
         else:
+            # These belong to the file. Size and inode stay those of the open version.
             self.stat = replace(self.stat, mode=stat.mode, owner=stat.owner, group=stat.group)
 
     async def follow(self, stat: Stat) -> None:
@@ -356,7 +357,7 @@ class OpenFile:
 
     def discard(self) -> None:
         """Drop the drafts, and go back to the stored version. A new file is gone then."""
-        if self.change == "rewrite":
+        if self.change == "rewrite":  # else `_whole` is a copy of the stored version, and still serves reads
             self._whole = _closed(self._whole)
         self._tail = _closed(self._tail)
         self.change = None

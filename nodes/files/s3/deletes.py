@@ -64,10 +64,12 @@ async def _delete(request: S3Request, deletions: Sequence[_Deletion]) -> list[S3
             if error.code == "NoSuchBucket":
                 raise
             errors[index] = error
+    # One is enough: each `Compose` replaces the file that the previous one has put there.
     last = [Remove(_DELETED)] if any(isinstance(each, Compose) for each in changes.values()) else []
     outcomes = await request.files.change([*changes.values(), *last]) if changes else []
+    # Not strict: the outcome of `last` belongs to no key.
     refused = {index: refusal(each) for index, each in zip(changes, outcomes, strict=False) if isinstance(each, Denied)}
-    if refused or not changes:
+    if refused or not changes:  # a missing bucket looks like a missing key, which would be a success
         await check_bucket(request, request.head.bucket)
     for index, failure in refused.items():
         deletion = deletions[index]
@@ -109,7 +111,7 @@ async def delete_objects(request: S3Request) -> None:
     listed = []
     for each in named:
         which = fields(Key=each.findtext("Key"), VersionId=each.findtext("VersionId") or None)
-        if error := errors.get(each, _NO_VERSION):
+        if error := errors.get(each, _NO_VERSION):  # `errors` lacks the objects that name another version
             listed.append(group("Error", which, fields(Code=error.code, Message=str(error))))
         elif not is_quiet:
             listed.append(group("Deleted", which))

@@ -192,14 +192,14 @@ async def _compose(request: S3Request, asked: Sequence[Element], given: Mapping[
         named = zip(parts, asked, strict=True)
         sums = [await _verify_part(request, folder, part, element, wanted) for part, element in named]
         own = {
-            "etag": _multipart_etag([etag_of(each)[1:33] for each in parts]),
+            "etag": _multipart_etag([etag_of(each)[1:33] for each in parts]),  # the MD5 in hex, without the quote
             "upload": head.query["uploadId"],
             **_object_checksum(about, head.headers.get(TYPE, "").upper(), given, parts, sums),
         }
         path = path_of(head.bucket, head.key)
         attributes = objects.attributes_of(objects.stored_headers(about))
         return await request.files.compose(
-            [Part(f"{folder}/{each.name}", each.inode) for each in parts],
+            [Part(f"{folder}/{each.name}", each.inode) for each in parts],  # refused if a part was replaced meanwhile
             path,
             attributes=attributes | {name: value.encode() for name, value in own.items()},
             **await objects.conditions(request),
@@ -300,7 +300,7 @@ def _object_checksum(
 def _values_by_type(header: str, parts: Sequence[Stat], sums: Sequence[Mapping[str, str]]) -> dict[str, str]:
     """Return the object's checksum of one algorithm for each possible type. Only a CRC has the type `FULL_OBJECT`."""
     of_each_part = [(each[header].encode(), part.size) for each, part in zip(sums, parts, strict=True)]
-    _, *values = checksums.of_parts(header, of_each_part)
+    _, *values = checksums.of_parts(header, of_each_part)  # drops the composite form without the number of parts
     return dict(zip((COMPOSITE, FULL_OBJECT), values, strict=False))
 
 
@@ -320,7 +320,7 @@ async def list_parts(request: S3Request) -> None:
     parts: list[Stat] = []
     async with _open_upload(request) as (folder, about):
         async for each in request.files.list(folder, f"{min(after, PARTS_MAX):05}"):
-            if not each.name.isdecimal() or len(parts) > limit:
+            if not each.name.isdecimal() or len(parts) > limit:  # `ABOUT` sorts behind all parts
                 break
             parts.append(each)
     page = parts[:limit]

@@ -94,6 +94,7 @@ class AwsChunkedDecoder:
         """Verify and return the trailers by name. Call this at the end of the body. Raises `S3Error`."""
         if self._trailers is None:
             raise S3Error("IncompleteBody", "the body ends before its last chunk")
+        # The last trailer may lack its line end, and is then still in `_line`.
         lines = [line.partition(":") for line in (*self._trailers, self._line.decode("latin-1")) if line]
         found = {name.lower(): value.strip() for name, _, value in lines}
         given = found.pop("x-amz-trailer-signature", "")
@@ -127,6 +128,7 @@ class Payload:
         self._received = 0
         self._headers = headers
         self._md5 = hashlib.md5(usedforsecurity=False)
+        # By the announced SHA-256. No other `form` that has passed the check has its length.
         self._signed_hashers = {form.lower(): hashlib.sha256()} if len(form) == len(EMPTY_SHA256) else {}
         self._announced = [name for name in CHECKSUMS if name in headers or name == trailer]
         self._hashers = {name: new_hasher(name) for name in (*self._announced, *also)}
@@ -163,6 +165,7 @@ class Payload:
             raise S3Error("MalformedTrailerError", f"the trailer {unchecked[0][:50]} is not named by x-amz-trailer")
         found = {name: text_of(hasher) for name, hasher in self._hashers.items()}
         for name in self._announced:
+            # A trailer that was announced and has not come is compared as "", and fails.
             for announced in [each[name] for each in (self._headers, trailers) if name in each] or [""]:
                 _compare(name, announced, found[name])
         if "content-md5" in self._headers:

@@ -35,7 +35,7 @@ async def lifespan(application: Any, state: dict[str, Any], on_app: Callable[[An
     replies: asyncio.Queue[dict[str, str]] = asyncio.Queue()
     scope = {"type": "lifespan", "asgi": {"version": "3.0", "spec_version": "2.0"}, "state": state}
     has_started = False
-    has_failed = False
+    has_failed = False  # the last reply was a failure, which is logged already or by `failed_start`
 
     async def receive() -> dict[str, str]:
         if not has_started and "app" in scope:
@@ -59,7 +59,7 @@ async def lifespan(application: Any, state: dict[str, Any], on_app: Callable[[An
             elif events.empty() and not has_failed:  # the app has read the first event, so it may have meant to start
                 sidecar.log("warning", "app_without_lifespan", {"because": f"{type(problem).__name__}: {problem}"})
         finally:
-            replies.put_nowait({"type": "ended"})
+            replies.put_nowait({"type": "ended"})  # no ASGI message: it ends the waits for a reply below
 
     events.put_nowait({"type": "lifespan.startup"})
     task = asyncio.create_task(run())
@@ -128,7 +128,7 @@ class AppEquipment:
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
-        self._equipped: dict[int, Any] = {}
+        self._equipped: dict[int, Any] = {}  # by `id`; holding each app keeps its id from being reused
 
     def equip(self, application: Any) -> None:
         """Give an app and its inner apps the client as `state.zactor`, and handlers for the errors of asks."""

@@ -132,7 +132,7 @@ class _OperationWriter:
         self._service = service
         self._has_tokens = has_tokens
         self._problem = self.definitions.absorb({"$ref": "#/$defs/Problem", "$defs": {"Problem": _PROBLEM}})
-        self._ids = Definitions()
+        self._ids = Definitions()  # has no schemas: it only keeps each `operationId` unique
 
     def post(self, route: MessageRoute) -> dict[str, Any]:
         contract = route.contract
@@ -198,6 +198,7 @@ class _OperationWriter:
     def _problems(self, statuses: set[int]) -> dict[str, Any]:
         content = {PROBLEM_JSON: {"schema": self._problem}}
         return {
+            # Any other status is the `http_status` of a user's refusal, so it gets the text of 409.
             str(status): {"description": _STATUSES.get(status, _STATUSES[409]), "content": content}
             for status in sorted(statuses)
             if status != 401 or self._has_tokens

@@ -99,6 +99,7 @@ class WebGateway:
             await self._in_task(request, self._serve(request))
         finally:
             if span is not None:
+                # The test is also true for "", a request without a route.
                 route = request.route if request.route[:1] in "/" else f"/v1/{request.route}"
                 end_http(span, scope, route, request.exchange.status)
 
@@ -109,7 +110,7 @@ class WebGateway:
         request = WebRequest(exchange, scope, ask.head.headers, self._budget)
         request.key = ask.head.key
         request.lines = ask.head.lines
-        request.task = answer
+        request.task = answer  # until `_in_task` runs, `request.end` cancels the ask itself
         request.route = ask.route.label
         request.sent_as(ask.id)
         self._requests.add(request)
@@ -126,7 +127,7 @@ class WebGateway:
                 await work
                 return
             except asyncio.CancelledError:
-                if request.ended is None:
+                if request.ended is None:  # else `request.end` has cancelled the task, and the caller gets that error
                     raise
                 request.task.uncancel()
                 problem: Exception = request.ended
@@ -225,7 +226,7 @@ class WebGateway:
         return await self._pass_on(request, route, answer)
 
     async def _pass_on(self, request: WebRequest, route: MessageRoute, answer: Awaitable[Opaque]) -> None:
-        if request.ended is not None:
+        if request.ended is not None:  # `request.end` came before the task of `_go_on` began
             raise request.ended
         output = await answer
         if route.contract.output is None:
@@ -242,6 +243,7 @@ class WebGateway:
         self._note_sent(request, message_id)
         exchange = request.exchange
         count = 0
+        # The result: None if the connection is full, [] at the end, or items that a node must convert.
         handover: asyncio.Future[list[Opaque] | None] = asyncio.Future()
 
         def pass_on() -> None:
@@ -330,7 +332,7 @@ class WebGateway:
                     request.send_events(b":\n\n")
 
     def _end_revoked(self) -> None:
-        self._shortcut.hand_over_all()
+        self._shortcut.hand_over_all()  # puts its asks into `_requests`, by `_go_on`
         for request in self._requests:
             try:
                 if request.key is not None:
@@ -350,7 +352,7 @@ class WebGateway:
     async def _document(self, rights: Rights | None) -> bytes:
         catalog = self._service.catalog
         await catalog.settled()
-        if self._documented_routes is not catalog.routes:
+        if self._documented_routes is not catalog.routes:  # `Catalog._build` makes a new dict each time
             self._documented_routes = catalog.routes
             self._documents = {}
         key = (rights, self._admission.needs_token)
