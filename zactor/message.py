@@ -224,7 +224,7 @@ else:
             former = {key: value.was for key, value in namespace.items() if value.__class__ is Renamed}
             namespace |= {key: namespace[key].of_struct for key in former}
             cls = super().__new__(mcls, name, bases, namespace, **options)
-            if bases != (msgspec.Struct, Generic):
+            if bases != (msgspec.Struct, Generic):  # each class but `Message` itself
                 for taken in sorted(CLASS_ATTRIBUTES.intersection(cls.__struct_fields__)):
                     raise TypeError(f"{name} has the field `{taken}`, which each message has; choose another name")
                 cls.wire = wire or f"{plugin_name(cls.__module__)}.{name}"
@@ -232,12 +232,12 @@ else:
                 cls._is_repeated = bool(repeated)
                 cls.signed = NEVER_SIGNED if cls._is_stream else UNSIGNED
                 cls.former_names = former_names_of.__wrapped__(cls) | former
-                cls._may_change = True
+                cls._may_change = True  # not inherited: a subclass may add a mutable field
                 answer_type = next(base.answer for base in bases if issubclass(base, Message))
                 for base in reversed(cls.__orig_bases__):
                     if typing.get_origin(base) is Message:
                         answer_type = typing.get_args(base)[0]
-                    elif "_is_stream" in vars(typing.get_origin(base) or object):
+                    elif "_is_stream" in vars(typing.get_origin(base) or object):  # `Stream[X]`: X is an item
                         cls._item_type = typing.get_args(base)[0]
                 _set_answer(cls, answer_type)
             return cls
@@ -443,7 +443,7 @@ check_immutable = check_sendable  # its name in zactor 0.1.0
 def _check_type(path: str, annotation: Any, within: tuple[Any, ...]) -> None:
     kind = resolved(annotation)
     own = class_of(kind)
-    if kind in within or own in (Ref, typing.Literal) or is_model(own):
+    if kind in within or own in (Ref, typing.Literal) or is_model(own):  # `within` ends recursive types
         return
     if not is_sendable(own):
         raise TypeError(f"{path} is a {own.__name__}, which no message can hold: {_SENDABLE_FIX}")

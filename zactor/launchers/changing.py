@@ -97,7 +97,7 @@ class Changing:
             if outcome.failed:
                 stay = dict.fromkeys(self._going, "it goes on, since the actors that take over are not there")
                 return RequestOutcome(failed=stay | outcome.failed, late=outcome.late)
-            step = await self._step(self._wanted, self._run.plan(self._wanted))
+            step = await self._step(self._wanted, self._run.plan(self._wanted))  # `_bring_in` may have changed the run
         outcome = await self._take_in_turns(step)
         self._note_leaving(self._going, are_leaving=False)
         for name in sharded(step.state.relocations, self._wanted):  # the instance's folder has stayed behind
@@ -143,7 +143,7 @@ class Changing:
             if taken.failed:
                 return outcome.and_then(not_restarted(turns, taken))
             outcome = outcome.and_then(taken)
-            del turns[process]
+            del turns[process]  # the remaining processes are held back, or reported as not restarted
         return outcome
 
     async def _take_turn(self, names: list[str], topology: Topology, changes: list[NodeChange]) -> RequestOutcome:
@@ -155,6 +155,7 @@ class Changing:
         if not outcome.failed:
             outcome = await self._asking.step_aside(sharded(names, topology))
         if not outcome.failed:
+            # The empty set gives no consent: `_turns` leaves out the nodes that discard or adopt a state.
             outcome = await self._run.take_step(await self._step(topology, changes, set()), self._timeout_s)
         return outcome.and_then(await self._welcome(nodes))
 
@@ -176,7 +177,7 @@ class Changing:
         changes = [each for each in run.plan(between) if each.sign != "+" or each.node in guests]
         if changes:
             outcome = await run.take_step(await self._step(between, changes, guests), self._timeout_s)
-            self._discard -= guests
+            self._discard -= guests  # the consent is used up: a later step must not discard what they have written
             self._adopt -= guests
             if outcome.failed:
                 return outcome
@@ -185,7 +186,7 @@ class Changing:
 
     async def _let_go(self) -> RequestOutcome:
         """Ask the nodes to release their leaving actors. If any node refuses, all nodes take their actors back."""
-        self._note_leaving(self._going, are_leaving=True)
+        self._note_leaving(self._going, are_leaving=True)  # first on disk, so that `up` knows of them after a crash
         outcome = await self._asking.let_go(self._resizes)
         if outcome.failed:
             await self._welcome({node: resize.going for node, resize in self._resizes.items()})

@@ -61,6 +61,7 @@ class RequestOutcome(msgspec.Struct):
         """
         killed = self.killed()
         self.failed = killed | self.failed
+        # Both are None for a node without a failure, and the same text for a node whose only failure is its kill.
         self.done = {name: word for name, word in words.items() if self.failed.get(name) == killed.get(name)}
         return self
 
@@ -306,12 +307,12 @@ class LaunchedProcess:
 
     def end(self, because: str) -> None:
         """Reset the process after its incarnation has ended: drop handle and endpoint, and mark all nodes stopped."""
-        self.has_crashed = self.ending is None
+        self.has_crashed = self.ending is None  # before `ending` is cleared below
         if self.overdue is not None:
             self.overdue.cancel()
             self.overdue = None
         self.handle = self.found = self.endpoint = self.ending = self.because = None
-        self.faults = {fault.number: fault for fault in self.inside()}
+        self.faults = {fault.number: fault for fault in self.inside()}  # a pause ends with its incarnation
         self.did = self.told  # the next incarnation starts with these faults
         for node in self.nodes.values():
             if node.state != "stopped":

@@ -102,7 +102,7 @@ class Processes:
         self._lost: Counter[str] = Counter()
         self._stopping = False
         self._changed = asyncio.Event()
-        self._turn = asyncio.Lock()
+        self._turn = asyncio.Lock()  # one operation at a time: the start, or a command of `Run`
         self._members = {process.name: LaunchedProcess(process) for process in topology.processes}
         self._is_up = False  # nothing is restarted until the first start of the run has succeeded
         self._rng = random.Random()  # noqa: S311 - jitter
@@ -153,7 +153,7 @@ class Processes:
         The launcher does not wait for a host that is away. The processes of that host keep their entries in the book,
         since other hosts may still reach them.
         """
-        self._key = book.key
+        self._key = book.key  # the processes that still run have this key
         if book.version:  # the last launcher may have run on another computer
             self.is_on_hold = book.is_on_hold
             note_hold(self._home, is_on=book.is_on_hold)
@@ -408,7 +408,7 @@ class Processes:
             known = await self._engine.known(member.process.name)
             if known.incarnation:
                 member.incarnation = max(member.incarnation, known.incarnation + 1)
-                if known.runs:
+                if known.runs:  # the engine then adopts the process that runs, and starts none
                     member.incarnation = known.incarnation
             if not known.runs:
                 member.found = None
@@ -421,6 +421,7 @@ class Processes:
                 lambda report: self._on_report(member, incarnation, report),
                 lambda code: self._on_exit(member, incarnation, code),
             )
+            # A command may have changed the code, the faults or the snapshot while `start` waited.
             if (member.process.code or "") != (assignment.code.id if assignment.code else ""):
                 member.handle.use_code(self.code.place_for(member.process))
             if member.inside() != assignment.faults:
@@ -559,7 +560,7 @@ class Processes:
         because = f"host {member.process.host} was off, or had no launcher for too long"
         if self._topology.has_pods:
             because = f"pod {member.process.host} has ended"
-        ending = member.ending
+        ending = member.ending  # `end` clears it
         member.end(because)
         if self._stopping or ending is not None:
             member.gone = None if member.returns else ending
@@ -569,7 +570,7 @@ class Processes:
 
     def _over(self, member: LaunchedProcess, because: str, *, clean: bool) -> None:
         """Handle the end of an incarnation. The command that ended it decides what follows, or else the policy."""
-        ending = member.ending
+        ending = member.ending  # `end` clears it
         member.end(because)
         if self._stopping:
             return

@@ -351,7 +351,7 @@ class Run(Processes):
             stopped = await self._stop(reasons, returning, deadline_s)
             began_s = loop.time()
             await self._move_state(step, stopped, ran, timeout_s)
-            deadline_s += loop.time() - began_s
+            deadline_s += loop.time() - began_s  # the time for moving states is not taken from the start of the nodes
         finally:
             self.is_moving_state = False
         self._install(wanted)
@@ -370,9 +370,9 @@ class Run(Processes):
         """Carry out the state plan. On failure, restart the nodes whose state has not moved, and raise `UserError`."""
         if self.custodian is None:
             return
-        before = self.custodian.memory.copy().records
+        before = self.custodian.memory.copy().records  # to tell after a failure which states have moved
         try:
-            for name in step.stops.keys() & stopped.failed.keys():
+            for name in step.stops.keys() & stopped.failed.keys():  # a node that has not stopped may still write
                 raise UserError(f"{name}: {stopped.failed[name]}")
             await self.custodian.carry_out(step.state, step.topology)
         except UserError as problem:
@@ -464,7 +464,7 @@ class Run(Processes):
             if member.handle is None:
                 member.cancel_restart()
                 member.restarts = Restarts()
-                member.proven = False
+                member.proven = False  # a failure of this start goes to the command, and is not retried
                 if code is not None:
                     member.install(msgspec.structs.replace(member.process, code=code))
                 self._launch(member)
@@ -489,7 +489,7 @@ class Run(Processes):
                     await self._give_up(member)
                 await self._until(lambda: all(member.launching is None for member in homes.values()))
                 for name, member in homes.items():
-                    member.nodes[name].wanted = False
+                    member.nodes[name].wanted = False  # for all nodes before `_end`, which looks at who still runs
                     member.nodes[name].because = reasons[name]
                 for member in dict.fromkeys(homes.values()):
                     self._end(member, {name: reasons[name] for name in member.nodes if name in reasons}, returning)

@@ -187,7 +187,7 @@ class SystemdService:
         timeout_s = math.ceil(start_s + change_seconds(topology.processes))
         up += [f"--timeout={timeout_s}s", *self._flags]
         asked = resources_of(topology, [each for each in topology.processes if each.host in ("", *self._here)])
-        weight = max(WEIGHT_MIN, min(WEIGHT_MAX, -(-asked.millicores // 10)))
+        weight = max(WEIGHT_MIN, min(WEIGHT_MAX, -(-asked.millicores // 10)))  # one core weighs 100
         stop_s = stop_seconds(topology.processes)
         path = [os.path.abspath(each) for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each]
         takeover = ["--take", "--yes"] if topology.hosts else []
@@ -220,6 +220,7 @@ class SystemdService:
             *([f"CPUWeight={weight}"] if asked.millicores else []),
             f"\n{HARDENING}",
             *([f"User={user}", OF_THE_SYSTEM] if user else []),
+            # With "-", systemd ignores a folder that does not exist.
             *(f"ReadWritePaths={_quoted('-' + each)}" for each in (self._written() if user else ())),
             "\n[Install]",
             f"WantedBy={'multi-user' if user else 'default'}.target",
@@ -241,7 +242,7 @@ def _pattern(path: str) -> str:
 def _escaped(text: str) -> str:
     if not text.isprintable():
         raise UserError(f"{text!r} has control characters, which a unit cannot hold")
-    return text.replace("%", "%%")
+    return text.replace("%", "%%")  # systemd expands specifiers such as %h
 
 
 def _quoted(word: str) -> str:
@@ -260,4 +261,4 @@ def notify(state: str) -> None:
     if address:
         # If systemd receives nothing, it says so itself.
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel, contextlib.suppress(OSError):
-            channel.sendto(state.encode(), re.sub("^@", "\0", address))
+            channel.sendto(state.encode(), re.sub("^@", "\0", address))  # "@" marks an abstract socket

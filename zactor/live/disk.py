@@ -124,6 +124,7 @@ class LiveDisk:
             if isinstance(operation, Peek) and not path.exists():
                 self._loop.call_soon(self._complete, token, None, None)
                 return
+            # "/@" marks the folder of a child: see `Cell.folder`.
             if isinstance(operation, List) and "/@" in operation.folder and not path.exists():
                 self._loop.call_soon(self._complete, token, (), None)  # a child that only looks gets no folder
                 return
@@ -138,7 +139,7 @@ class LiveDisk:
             folder.unsynced_bytes = 0
         if not folder.busy and self._held is None and is_quick:
             value, error = _attempt(folder, operation, self._work_of(folder, operation))
-            if not self.ended:
+            if not self.ended:  # else a call is scheduled already
                 self._loop.call_soon(self.complete_ended)
             self.ended.append((token, value, error))
         else:
@@ -234,7 +235,7 @@ class LiveDisk:
     def _advance(self, folder: LiveFolder) -> None:
         while folder.queue and not folder.busy and not self._closed and self._held is None:
             token, operation = folder.queue.popleft()
-            folder.busy = not isinstance(operation, Sync)
+            folder.busy = not isinstance(operation, Sync)  # a sync has its own descriptors: see `begin_sync`
             self._in_thread((folder, token, operation, self._work_of(folder, operation)))
 
     def _in_thread(self, job: Job) -> None:
@@ -356,7 +357,7 @@ class LiveFolder:
 
     def __init__(self, path: Path, prepare: Callable[[], None]) -> None:
         self.path = path
-        self.busy = False
+        self.busy = False  # a thread does an operation other than a sync; no other operation may begin
         self.queue: deque[tuple[int, DiskOperation]] = deque()
         self.snapshot: FolderSnapshot | None = None  # while there is a snapshot of the folder
         self._prepare: Callable[[], None] | None = prepare
@@ -374,7 +375,7 @@ class LiveFolder:
         snapshot = self.snapshot  # another thread may remove it
         if self._prepare is not None:
             self._prepare()
-            self._prepare = None
+            self._prepare = None  # only after a success, so the next operation tries again
         if snapshot is not None:
             snapshot.before(operation)
         match operation:
@@ -541,7 +542,7 @@ class LiveFolder:
         except OSError as error:
             _close_all(handles)
             return partial(_raise, error)
-        self._unsynced.difference_update(operation.files)
+        self._unsynced.difference_update(operation.files)  # now: a write during the sync marks its file again
         # A name that is older than this process may not be durable either.
         folders = set()
         for file in operation.files:

@@ -178,8 +178,8 @@ class Lines:
                 self.lost = 0
             else:
                 self._is_torn = not self._is_whole
-                self._speaker = None
-                self.lost += min(whole.count(b"\n", done), text.count(b"\n"))
+                self._speaker = None  # the open event is torn, so further text begins a new event
+                self.lost += min(whole.count(b"\n", done), text.count(b"\n"))  # the notice is no lost line
             if self._size > self._size_max and self._is_whole:
                 self._rotate()
 
@@ -198,7 +198,7 @@ class Lines:
                 if not self._is_paused:
                     self._note_pause()
                 return 0
-            self._unseen = 0
+            self._unseen = 0  # only here: while the disk is nearly full, each write checks again
         self._is_paused = False
         done = 0
         try:
@@ -235,7 +235,7 @@ class Lines:
         """
         with self._lock, contextlib.suppress(OSError):  # without its folder, the next check tries again
             if self.lost:  # the disk may have space again, for the count
-                self._pending.append(b"")
+                self._pending.append(b"")  # `flush` does nothing for an empty list
                 self.flush()
             own = os.fstat(self._handle)
             is_there = self._path.exists() and os.path.samestat(own, self._path.stat())

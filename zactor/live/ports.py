@@ -202,12 +202,12 @@ class _Port:
         self._socket_file = SocketFile(address.removeprefix("ipc://")) if address.startswith("ipc://") else None
         self._socket = router = context.socket(kind)
         if kind == zmq.ROUTER:
-            router.set(zmq.ROUTER_MANDATORY, 1)
+            router.set(zmq.ROUTER_MANDATORY, 1)  # `say` gets an error, where libzmq would drop silently
             router.set(zmq.ROUTER_HANDOVER, 1)
         elif kind == zmq.SUB:
             router.set(zmq.SUBSCRIBE, b"")
         else:
-            router.set(zmq.XPUB_NODROP, 1)
+            router.set(zmq.XPUB_NODROP, 1)  # a full subscriber raises `Again`, so that the loss is logged
         router.set(zmq.SNDHWM, self._unsent_max)
         router.set(zmq.RCVHWM, HIGH_WATER)
         router.set(zmq.MAXMSGSIZE, 2 * MESSAGE_SIZE_MAX)
@@ -247,7 +247,7 @@ class _Port:
             return  # it is checked again when the actor wants to receive
         self._monitor.drain()
         heard: list[list[bytes]] = []
-        if self._take(heard) and self._connections.ended:
+        if self._take(heard) and self._connections.ended:  # an end is reported only after its last message
             for name in self._connections.take_ended():
                 self._report_end(name, heard)
         if heard:
@@ -290,6 +290,7 @@ class _Port:
         descriptor = int(part.get(zmq.SRCFD))
         connections = self._connections
         if connections.descriptors.get(routing_id) != descriptor or routing_id in connections.ended:
+            # A routing id that libzmq has made begins with a zero byte. Any other id was chosen by the program.
             self._arrive(routing_id, descriptor, heard, is_unique=routing_id[0] == 0)
         return [routing_id, part.bytes]
 
@@ -366,7 +367,7 @@ class _PacedPort(_Port):
         super().__init__(context, address, complete)
         self._readers = PortReaders()
         self._unmarked_bytes: dict[bytes, int] = {}  # by connection
-        self._told = [PORT_NOTICE, READERS_BEHIND]
+        self._told = [PORT_NOTICE, READERS_BEHIND]  # the last notice about readers; at first none is behind
         self._notices: list[list[bytes]] = []
         self._timer: asyncio.TimerHandle | None = None
 
@@ -502,7 +503,7 @@ class _KeyedPort(_PacedPort):
         """Set the socket's options, and return its address. The socket is bound only later, when there is a key."""
         for option, value in KEYED_OPTIONS.items():
             self._socket.set(option, value)
-        self._socket.set(zmq.ROUTER_HANDOVER, 0)
+        self._socket.set(zmq.ROUTER_HANDOVER, 0)  # `PortAdmission` switches it by `_set_handover`
         if self._listener is None:
             return address
         return f"{address.rpartition(':')[0]}:{self._listener.getsockname()[1]}"
@@ -587,7 +588,7 @@ class _KeyedPort(_PacedPort):
         key_name, rights = self._admission.rights_of(user)
         if not rights:  # it was idle when its key was revoked
             self._refuse_revoked(user, descriptor)
-            return [b""]
+            return [b""]  # `_take` skips a message with an empty name
         name = b"%b/%b" % (key_name.encode(), routing_id)
         if owner and owner != name:
             self._connections.forget(owner)

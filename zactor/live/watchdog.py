@@ -133,10 +133,10 @@ class LoopWatchdog:
         is_busy = self._is_asked or (waiting is not None and waiting.still_waits())
         stack = stack_of(self._world.thread, sys.getrecursionlimit() if is_busy else 1)
         if stack and stack[0].module not in WAITING_MODULES and not self._is_asked:
-            self._is_asked = True
+            self._is_asked = True  # a loop that is free clears this before the next sample
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._world.loop.call_soon_threadsafe(setattr, self, "_is_asked", False)
-        with contextlib.suppress(IndexError):
+        with contextlib.suppress(IndexError):  # the queue is empty, and the loop's thread may empty it at any time
             cell = waiting.cell if is_busy and waiting is not None else self._kernel.queue[-1]
             self._waiting = _QueuedActor(cell, cell.busy_ns)
         self._has_moved = stack[:1] != self._stack[:1]
@@ -160,6 +160,7 @@ class LoopWatchdog:
                 break
             package = entry.module.partition(".")[0]
             if not is_own_module(entry.module) and package not in sys.stdlib_module_names:
+                # No `break`: the stack runs outwards, so the outermost function wins.
                 cause = f"{code.co_qualname} ({os.path.basename(code.co_filename)}:{entry.line})"
         if cause:
             return f"its loop is blocked by {cause}"

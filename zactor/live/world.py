@@ -109,7 +109,7 @@ class LiveWorld:
         self._calls = LibraryCalls(self._call_done)
         self.report = self._calls.items.report
         self.has_threads = True
-        self._operations: set[int] = set()
+        self._operations: set[int] = set()  # tokens of disk operations; a cancelled one still ends, and is ignored
         self._lines = None if log is None else Lines(log)
         self.thread = threading.get_ident()
         self.has_crash = False  # the log has a failure of which the launcher was not told
@@ -292,7 +292,7 @@ class LiveWorld:
         has_more = self.kernel.run()
         if not has_more and self.disk is not None and self.disk.ended:
             # An acknowledgement may wait for a sync that has just ended. It leaves two iterations of the loop sooner.
-            self.kernel.armed = True
+            self.kernel.armed = True  # no `wake` for these completions: the next lines run the kernel
             self.disk.complete_ended()
             has_more = self.kernel.run()
         if has_more:
@@ -314,7 +314,7 @@ class LiveWorld:
         try:
             deed(*values)
         finally:
-            if not was_armed:
+            if not was_armed:  # else a pass runs now, or is scheduled
                 self._step()
 
     def alarm(self, at_ns: int) -> None:
@@ -399,7 +399,7 @@ class LiveWorld:
         elif event in BOUNDS and BY_USER not in fields:
             self._lines.standing[event] = head | fields
             self._lines.flush()  # before the acknowledgements of this pass tell senders that their messages are here
-        if not kernel.armed:
+        if not kernel.armed:  # no pass is coming whose `_step` would write the event
             self._lines.flush()
 
 

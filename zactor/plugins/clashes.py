@@ -69,7 +69,7 @@ def folders_of(files: Iterable[UsersFile], before: Iterable[Path] = ()) -> Folde
 
 def clash(file: UsersFile, folders: Folders) -> Clash | None:
     """Return the worst import of a file that gets another module from `folders` than from the file's own folders."""
-    if folders[: len(file.folders)] == file.folders:
+    if folders[: len(file.folders)] == file.folders:  # its own folders are searched first
         return None
     counts = Counter(name for folder in folders for name in _names_in(folder))
     if all(counts[name] < 2 for folder in file.folders for name in _names_in(folder)):
@@ -149,7 +149,7 @@ def hidden(file: UsersFile) -> Iterator[str]:
     if not any(texts.values()):  # so no source has to be parsed
         return
     for each in _imports_from(file):
-        if text := texts.pop(each.name.partition(".")[0], ""):
+        if text := texts.pop(each.name.partition(".")[0], ""):  # `pop`: each module is reported once
             yield f"{each.file}:{each.line} {text}"
 
 
@@ -237,7 +237,7 @@ def _is_same(own: Path, other: Path | None) -> bool:
     if other is None or own == other:
         return own == other
     try:
-        source = kept_code.read_bytes(own)
+        source = kept_code.read_bytes(own)  # equal sources may still differ by `__file__`, which finds other files
         return kept_code.is_same(own, other) or (source == kept_code.read_bytes(other) and b"__file__" not in source)
     except OSError:
         return False

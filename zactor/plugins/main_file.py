@@ -66,7 +66,7 @@ def rename(module: ModuleType, old: str, new: str) -> None:
         for function in (each for value in vars(owner).values() for each in _functions_in(value)):
             if function.__module__ == old:
                 function.__module__ = new
-    for kind in _subclasses(Actor):
+    for kind in _subclasses(Actor):  # all actors, since one of another module may handle these messages
         kind._wires = {handler.message.wire: handler for handler in kind._handlers.values()} | kind._wires
 
 
@@ -191,7 +191,7 @@ def _rename_class(kind: Any, old: str, new: str) -> None:
     if issubclass(kind, Failure):
         kind._register()
     elif not kind._is_stream:
-        kind.signed = UNSIGNED
+        kind.signed = UNSIGNED  # so that it is computed anew, with the new wire name
 
 
 def _functions_in(value: object) -> Iterator[FunctionType]:

@@ -77,7 +77,7 @@ def find(kind: str, base: Path | None) -> type[Actor]:
     used; and for code that fails, with its file and line.
     """
     if base is not None:
-        _bases.pop(base, None)
+        _bases.pop(base, None)  # to move it to the end
         _bases[base] = None
     folder = None
     if kind in _lent:
@@ -127,7 +127,7 @@ def name_of(kind: type[Actor], project: Path | None = None) -> str | None:
         return _by_module(kind, path)
     project = project if project in path.parents else None
     if module is main_file.script_at(path) and path.suffix == ".py":
-        _load(path, project)
+        _load(path, project)  # renames the script's classes, so that they match those of the processes
     elif kind.__module__ not in module_names(path, project)[0]:
         return _by_module(kind, path)
     return f"{path}:{kind.__name__}"
@@ -285,7 +285,7 @@ def _entry_points(group: str) -> tuple[EntryPoint, ...]:
 def _announced_in(group: str, _folders: tuple[tuple[str, int], ...]) -> tuple[EntryPoint, ...]:
     from importlib.metadata import entry_points  # slow to import, and not needed for a shipped kind
 
-    return tuple(entry_points(group=group))
+    return tuple(entry_points(group=group))  # `_folders` is only a part of the cache's key
 
 
 def _changed_ns(folder: str) -> int:
@@ -516,6 +516,7 @@ def _load(path: Path, project: Path | None) -> ModuleType:
 
 def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Path | None) -> ModuleType:
     """Return the module of a file, imported under the first of `names` that no other module has taken."""
+    # The script was renamed already, by `_take_script`.
     if present_module(MAIN) != MAIN and (script := main_file.script_at(path)) is not None:
         return script
     for name in names:

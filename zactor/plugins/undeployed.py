@@ -42,6 +42,7 @@ class HiddenFileFinder:
             return
         callers = [each.f_code.co_name for each in _frames_of_importlib(sys._getframe(1))]
         later = [each for each in sys.meta_path[sys.meta_path.index(self) + 1 :] if hasattr(each, "find_spec")]
+        # Only a real import has this caller in importlib. `importlib.util.find_spec` only looks.
         if "_find_and_load_unlocked" not in callers[:2] or any(each.find_spec(name, path, None) for each in later):
             return
         text = f"No module named {name!r}: {hidden[name]} is not deployed; deploy it with: zactor up --code"

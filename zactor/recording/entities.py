@@ -127,10 +127,10 @@ class _StayReader:
         self._address = address
         self._place = encode(address[len(address.partition(":")[0]) :])  # ":KEY", as frames have it
         self.stays: list[EntityStay] = []
-        self.in_frames: dict[int, list[EntityInput]] = {}
+        self.in_frames: dict[int, list[EntityInput]] = {}  # by message id: inputs whose body `take_frame` fills in
         self._given: dict[str, list[Any]] = {}  # by instance
         self._shared: dict[str, Any] = {}
-        self._running: EntityInput | None = None
+        self._running: EntityInput | None = None  # the input to which the next readings and deeds belong
 
     def take(self, entry: list[Any]) -> None:
         if entry[KIND] != INPUT:
@@ -152,7 +152,7 @@ class _StayReader:
             self._running = None
         elif tag in (HANDLED, "timer") and self.stays:  # without a stay, the entity's opening was overwritten
             cause, root, sender, wire, body, number, (ask, timer, rng) = values
-            content = _OVERWRITTEN if body is None else body_of(body)
+            content = _OVERWRITTEN if body is None else body_of(body)  # unless `take_frame` finds the body
             _sequence, _token, stamp, now_ns = when
             self._running = EntityInput(stamp, now_ns, rng, cause, root, sender, wire, content, number, ask, timer)
             self.stays[-1].inputs.append(self._running)

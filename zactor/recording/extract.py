@@ -155,7 +155,7 @@ class ActorExtract:
         self.is_cut = False
         """Whether the recording may end in the middle of the actor's last turn."""
         self._mailbox = RecordedMailbox(_fed, _lost)
-        self._open: Turn | None = None
+        self._open: Turn | None = None  # the actor's last turn, until the next turn of any actor gives its `ends`
         self.doubts: list[Damage] = []
         """The damaged records that may concern this actor."""
         self._read(recording)
@@ -306,14 +306,14 @@ class ActorExtract:
         turn = self._turn(name, when, nested=False)
         for row in rows:
             if row.__class__ is list and len(row) == 2:
-                row.insert(1, "value")
+                row.insert(1, "value")  # `Recorder._settled` writes an integer result as (id, value)
             if turn is not None:
                 self._fed_input(turn, row)
-            elif row.__class__ is list and row[0] is not None:
+            elif row.__class__ is list and row[0] is not None:  # a row without an id is a sync: see `result_row`
                 self._their_answer(name, *row)
 
     def _fed_input(self, turn: Turn, row: Any) -> None:
-        if row.__class__ is int:
+        if row.__class__ is int:  # the id of an ask whose answer is in a frame: see `replies`
             turn.inputs.append(("settle", [row, "reply", None]))
         elif isinstance(row, LostValue):
             turn.inputs.append(("settle", [row]))

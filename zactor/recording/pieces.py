@@ -46,7 +46,7 @@ def keep_pieces(pieces: Sequence[Piece], full: bool, checksums: Sequence[int] = 
     For the pieces of a frame, `others_bytes` of them may belong to further messages.
     """
     if full and (size := sum(map(len, pieces))) > FULL_KEPT_BYTES + others_bytes:
-        gaps[:] = [size]
+        gaps[:] = [size]  # for `Recorder.flush`, which logs only once, so one size is enough
         full = False
     kept: list[Any] = []
     room = RING_KEPT_BYTES
@@ -54,6 +54,7 @@ def keep_pieces(pieces: Sequence[Piece], full: bool, checksums: Sequence[int] = 
         size = len(piece)
         if full or size <= min(PIECE_BYTES, room):
             room -= size
+            # The bytes are kept. Each other branch gives an `Ext` with length and checksum, read by `values.extension`.
             kept.append(piece.copied() if isinstance(piece, ArrayPiece) else piece)
         elif checksums:
             kept.append(_elided(size, checksums[index]))

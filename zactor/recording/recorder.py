@@ -159,7 +159,7 @@ class Recorder:
             "timer": timer_row,
             "chance": lambda _cell, stream: rng_state(stream),
         }
-        self.is_new_turn = True
+        self.is_new_turn = True  # the kernel sets it for each turn; only a turn's first entry has a `when`
         sink.on_segment = self._begin_segment
         kernel.tap = self
 
@@ -467,7 +467,7 @@ class Recorder:
     def write_soon(self, entry: Entry, size: int) -> None:
         """Add an entry of about `size` bytes to the next record."""
         self._pending.append(entry)
-        self._reader = None
+        self._reader = None  # a later reading must not join an entry that stands before this one
         self._pending_bytes += size
         if self._pending_bytes * PENDING_SHARE > self._payload_max:
             self._write_pending()
@@ -586,7 +586,7 @@ class Recorder:
         if size > self._payload_max:
             self._append(encode(((kind, process, (), when_ns, None),)))
         else:
-            start = encode(((kind, process, pieces, when_ns, None),))
+            start = encode(((kind, process, pieces, when_ns, None),))  # the last byte, nil, gives way to the frame
             self._append(b"%b\xc6%b" % (start[:-1], len(frame).to_bytes(4, "big")), frame)  # msgpack's bin 32
 
     def _track(self, cell: Cell) -> Track:
@@ -696,7 +696,7 @@ class Recorder:
         # form of attributes: it cost 0.08 µs a message. So give the actor a plain dict.
         actor.__dict__ = dict(vars(actor))
         kind = cell.kind
-        seen = track.seen
+        seen = track.seen  # `_mailbox` marks the mail as recorded, which is undone if the entry does not fit
         stream = None if cell.stream is None else rng_state(cell.stream)
         place = (CHECKPOINT, cell.name, kind.__module__, kind.__qualname__, cell.generation, cell.spawned)
         entry: tuple[Any, ...] = (*place, state, stream, self._mailbox(cell))

@@ -135,6 +135,7 @@ class RecordingScan:
         segments = segments[-max(1, size_max // max(1, end - start)) :]
         first_ordinal, _, _ = segments[0]
         self.from_start = first_ordinal == 0
+        # Both scanners take the tables in this order.
         self.came, self.left, self.answers, self.turns, names = tables = [bytearray() for _ in range(5)]
         self.content: bytes | bytearray = content
         if (module := compiled()) is not None:
@@ -192,7 +193,7 @@ class Scanner:
                     self._entry(entry)
             except Exception:  # a damaged entry can raise anything
                 damaged += 1
-        for row in self._rows:
+        for row in self._rows:  # packed last, since later entries change `handled` and `flags`
             try:
                 self._came += MESSAGE.pack(*msgspec.structs.astuple(row))
             except struct.error:
@@ -287,6 +288,7 @@ class Scanner:
 
     def _settled(self, rows: list[Any]) -> None:
         for row in rows:
+            # Only local answers count: not an id whose answer is in a frame, an operation's result, or a sync.
             if row.__class__ is list and row[2:] and row[0] is not None and row[1] != "value":
                 number, outcome, content, *_ = row
                 body = self._body(content[1] if outcome == "opaque" else content)
@@ -306,7 +308,7 @@ class Scanner:
         offset = len(self.bodies)
         content = msgspec.msgpack.encode(value)
         self.bodies += content
-        return 0 if len(content) >> SIZE_BITS else offset << SIZE_BITS | len(content)
+        return 0 if len(content) >> SIZE_BITS else offset << SIZE_BITS | len(content)  # too long: an empty body
 
 
 def _placeholder(_number: int) -> MessageRow:

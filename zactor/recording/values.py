@@ -197,7 +197,7 @@ class _Freezer:
         self._is_in_error = False  # exceptions may name each other
         self._full = full
         self._left = items_max
-        self._seen: dict[int, None] = {}
+        self._seen: dict[int, None] = {}  # ordered, so that `_object` can take back what a failed attempt has added
 
     def freeze(self, value: Any) -> Any:
         kind = value.__class__
@@ -230,7 +230,7 @@ class _Freezer:
             return _tagged("zoned", value.replace(tzinfo=None).isoformat(), zone, value.fold)
         if kind in stored.EXACT_CLASSES or (kind in (datetime.datetime, datetime.time) and has_text(value)):
             return codec.exactly(value)
-        if isinstance(value, enum.Enum):
+        if isinstance(value, enum.Enum):  # before tuples, since a member may be a named tuple
             return _tagged("enum", kind.__module__, kind.__qualname__, [self.freeze(value.value)])
         if isinstance(value, tuple) and hasattr(kind, "_fields"):
             return _tagged("row", kind.__module__, kind.__qualname__, self._items((), value), value._fields)  # type: ignore[attr-defined]

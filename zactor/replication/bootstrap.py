@@ -87,14 +87,14 @@ class Founding(Generic[A, R]):
         self._actor = actor
         self._parts = actor._member_parts
         self._known = PeerMemory(0)
-        self._found: R | None = None
+        self._found: R | None = None  # the state on the disk, until `_take_part` hands it to the core
         self._missing: tuple[str, ...] = ()  # the peers without which no group can be formed
         self._joined = PeerIdentity(0, {})  # the answer of a peer whose group this member is about to join
         self._is_older = False  # the folder is known to lack entries that the member has acknowledged
-        self._is_inquiring = False
+        self._is_inquiring = False  # an `Inquire` is on its way, or `inquire` or `start_over` runs
         self._is_writing = False  # the lock on the file `identity`
-        self._is_recovering = False
-        self.doubt: ElectionDoubt | None = None
+        self._is_recovering = False  # `recover` is past its checks, and changes the lineage
+        self.doubt: ElectionDoubt | None = None  # `LineageGuard.leave` sets it, too; compared by identity
         self._wanted: tuple[int, ...] = ()  # the progress of the leader when this member joined
         self.is_lost = False
         """The member is known to have lost its folder, and no leader has sent the log since."""
@@ -295,8 +295,8 @@ class Founding(Generic[A, R]):
     async def _set_aside(self, peer: PeerIdentity, because: str) -> None:
         """Set the log aside, and seek as a newcomer in the group of `peer`."""
         actor = self._actor
-        await self._parts.lineage_guard.leave()
-        await self._lock_identity_file()
+        await self._parts.lineage_guard.leave()  # no message reaches the core until `_take_part` enters a lineage
+        await self._lock_identity_file()  # held to the end, so that no `remember` writes `new` without `aside`
         old = self._known
         new = PeerMemory(draw_token(actor.rng), lineage=peer.lineage)
         aside = f"given-up.{old.token:08x}"
@@ -307,10 +307,11 @@ class Founding(Generic[A, R]):
         self._joined = peer
         self._is_older = False
         self.doubt = None
+        # A crash before this write leaves the old log valid. After the write, the next start finishes the move.
         await self._when_writable(lambda: set_aside(actor.disk, old, replace(new, aside=aside)))
         await self._when_writable(lambda: finish_setting_aside(actor.disk))
         await clear_setback(actor)
-        self._is_writing = False
+        self._is_writing = False  # no `finally`: the writes wait out a full disk, and `DiskFailed` ends the process
         actor.after(0.0, Seek())
 
     async def _when_writable(self, write: Callable[[], Awaitable[None]]) -> None:
@@ -425,7 +426,7 @@ class Founding(Generic[A, R]):
         """Take part under `identity`. `make` creates the journal, and `first` is the group's genesis."""
         self._parts.log_files.has_origin = bool(origin_of(first))
         if self._found is None:
-            self._found = await make()
+            self._found = await make()  # kept if `remember` fails, so the next attempt creates no second journal
         joined = self._joined
         await self.remember(identity=identity, genesis=first, lineage=joined.lineage, followed=joined.followed)
         self._take_part(self._found)

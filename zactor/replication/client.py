@@ -285,6 +285,7 @@ class SessionClient:
                 self._meet(message.origin, error.origin)
                 first = None
                 if isinstance(message, Query) and self._seen_before:
+                    # An index of a former group may lie beyond the log of the new group.
                     message = replace(message, at_least=min(message.at_least, self._seen))  # type: ignore[type-var]
                 message = replace(message, origin=self.origin)  # type: ignore[type-var]
             else:
@@ -456,7 +457,7 @@ class _Submit:
         self.session = session
         self.is_closed = False  # no further change may join
         self.may_be_done = False  # an attempt may have reached the log
-        self._sequence = session.take()
+        self._sequence = session.take()  # the same in each attempt, so that the replicas recognise a repetition
         self._bodies: list[bytes] = []
         self._size = 0
         self._wanted = 0  # the count of changes that still wait for the answer
@@ -480,7 +481,7 @@ class _Submit:
         if not self._wanted:
             return None
         session = self.session
-        attempt.target = self.route.current
+        attempt.target = self.route.current  # anew: the route may have changed since the attempt was made
         return attempt.target, Submit(
             session=session.number,
             sequence=self._sequence,
@@ -538,6 +539,7 @@ class _Change:
 
     def __del__(self) -> None:
         if self._submit is not None:
+            # A finalizer may run at any point, so the window is changed only later, by `make_room`.
             self._submit.session.left.append(self._submit)
 
     def cancel(self) -> None:
@@ -563,7 +565,7 @@ class _Change:
                 try:
                     answers = yield from attempt.answer.__await__()
                     client._heard()
-                    if backoff is not None:
+                    if backoff is not None:  # an answer after a failure: see `_has_recovered_since`
                         client._route.recoveries += 1
                     return self._own(answers)
                 except SessionExpired as error:

@@ -81,7 +81,7 @@ def _changed_variables(before: Process, after: Process) -> Iterator[str]:
     new_files = {file for layer in after.env for file in layer.files}
     for name in before.environment.keys() | after.environment.keys():
         value = before.environment.get(name)
-        if value is None:
+        if value is None:  # a new variable, which a return to `before` has to unset
             is_put_back = name in written or old_files.isdisjoint(new_files)
         else:
             is_put_back = value in (kept.get(name), after.environment.get(name))
@@ -165,6 +165,7 @@ class _PresentSecrets:
 
     def _setting(self, node: str, steps: Steps, environment: dict[str, str]) -> Any:
         name = ".".join(map(str, (node, *steps)))
+        # `--set` may name the secret itself, or a setting that contains the secret.
         is_set = any(f"{name}.".startswith(each.partition("=")[0] + ".") for each in self._overrides)
         for each in self._names_of(node):
             if self._running is not None and not is_set:

@@ -267,11 +267,11 @@ async def _greeted(name: str, words: Route, greet: AgentHello) -> AsyncIterator[
             logins = _logins.setdefault(loop, asyncio.Semaphore(ssh.LOGINS_MAX))
             await logins.acquire()
             turn.callback(logins.release)
-            turn.callback(loop.call_later(TURN_S, turn.close).cancel)
+            turn.callback(loop.call_later(TURN_S, turn.close).cancel)  # only the first `close` releases
         stream = await Stream.open(name, words)
         try:
             met = await stream.greet(greet)
-            turn.close()
+            turn.close()  # the login is over, so the next one need not wait for the caller's block
             yield stream, met
         finally:
             await stream.close()
@@ -292,7 +292,7 @@ class AgentConnection:
         changed: Callable[[AgentConnection], None],
     ) -> None:
         self.name = name
-        self.has_sources = isinstance(words, Path) or words[0] != SSH
+        self.has_sources = isinstance(words, Path) or words[0] != SSH  # a pod, or this computer: no file is sent
         self.met: AgentWelcome | None = None
         self.away = ""
         """Why the host does not answer; "" while the host answers."""

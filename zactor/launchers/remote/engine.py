@@ -253,7 +253,7 @@ class Hosts(Engine):
             else:
                 self._connections[name].hurry()
         self._about = AgentCommand(topology=encode(topology).decode())
-        for name in self._agents:
+        for name in self._agents:  # the other agents get it at their first answer, in `_on_connection`
             self._connections[name].say(self._about)
 
     def _dismiss(self, name: str) -> None:
@@ -289,9 +289,9 @@ class Hosts(Engine):
             remote.pid = kept.pid
             for report in kept.reports.values():
                 asyncio.get_running_loop().call_soon(on_report, report)
-            return remote
+            return remote  # a takeover: the process runs already, and gets no order to start
         command = self._command(assignment, output, met)
-        self._remotes[name] = remote
+        self._remotes[name] = remote  # only now: `_command` may raise
         self.say(connection, command)
         try:
             await remote.began
@@ -442,7 +442,7 @@ class Hosts(Engine):
                     remote.lose()
             if all(kept.code == HOST_LOST for kept in met.processes.values()):
                 self.unused.add(connection.name)
-            if is_first:
+            if is_first:  # a later agent is a new one, which has no process to take over
                 self._know(met)
         self._changed()
 
@@ -452,6 +452,7 @@ class Hosts(Engine):
         for name, kept in met.processes.items():
             if kept.sources is not None:
                 self._found_sources[name] = Sources(kept.sources[0], {}, kept.sources[1])
+            # `ProcessRecord.note` makes the key from the event, a space and a subject, which is empty here.
             if kept.runs and (bound := kept.reports.get("bound ")) is not None:
                 self._ports[name] = int(split(bound.endpoint.partition(BESIDE)[0])[1])
 

@@ -109,7 +109,7 @@ def _opened(shipment: Shipment, known: set[Path]) -> Iterator[Gap]:
             paths = [Path(os.path.abspath(base / name)) for base in (*above, shipment.folder)]
             path = next((each for each in paths if os.path.isfile(each)), None)
             if path is not None and path not in known and path not in shipment.files:
-                known.add(path)
+                known.add(path)  # so that each file is reported once
                 verb = "reads" if name in found.reads else "names"
                 shown = _shown(path, shipment)
                 text = f"{_shown(source, shipment)} {verb} {shown}, which is not shipped; add it to `files`"
@@ -249,8 +249,10 @@ def _access(call: ast.Call) -> tuple[ast.expr, bool] | None:
         return call.func.value, name in _READERS
     if name != "open":
         return None
+    # In `path.open(mode)` the path stands before the dot, and in `open(path, mode)` it is the first argument.
     words = [call.func.value, *call.args] if isinstance(call.func, ast.Attribute) else call.args
     modes = [*words[1:3], *(each.value for each in call.keywords if each.arg == "mode")]
+    # A mode that only reads has no letters but r, b and t.
     is_written = any(isinstance(mode, ast.Constant) and set(str(mode.value)) - set("rbt") for mode in modes)
     return (words[0], not is_written) if words else None
 

@@ -284,14 +284,14 @@ def _content(path: Path) -> bytes:
         if kept_code.is_kept(path):
             return kept_code.read_bytes(path)
         with path.open("rb") as file:
-            return file.read(BYTES_MAX + 1)
+            return file.read(BYTES_MAX + 1)  # enough for `_add` to refuse a larger file
     except OSError as problem:
         raise UserError(f"{path} cannot be read for other computers: {problem.strerror}") from None
 
 
 def _walk(folder: Path, above: tuple[str, ...] = ()) -> Iterator[Path]:
     """Yield the data files below a folder."""
-    real = os.path.realpath(folder)
+    real = os.path.realpath(folder)  # a link may lead back to a folder in `above`
     if real in above or os.path.exists(folder / NOT_OURS) or not os.access(folder, os.R_OK | os.X_OK):
         return
     with os.scandir(folder) as listing:

@@ -86,7 +86,7 @@ class StateCustodian:
     def __init__(self, home: Home) -> None:
         self._home = home
         found = read_memory(home)
-        self._is_new = found is None
+        self._is_new = found is None  # until the first write of `memory.json`
         self.memory = found or StateMemory()
         # by key: the inodes of the stamps of processes that have not stopped in order
         self._inodes: dict[str, int] = {}
@@ -209,7 +209,7 @@ class StateCustodian:
         kinds = {name: state_kind(instance) for name, (_, instance) in there.items()}
         if plan.renames or plan.imports or plan.moves or plan.relocations:
             _explained(self._home.bar_older_versions)
-        await self._discard(plan, there)
+        await self._discard(plan, there)  # from here on, in the order of the fields of `StatePlan`
         await self._rename(plan.renames, kinds)
         for old, new in plan.imports.items():
             await self._import(old, new, kinds[new], plan.relocations.get(new, self.memory.records[old].place))
@@ -271,6 +271,7 @@ class StateCustodian:
         records = self.memory.records
         if not renames:
             return
+        # The intent is written first. After a crash, the planner accepts only a file that finishes this rename.
         records |= {old: replace(records[old], becomes=new) for old, new in renames.items()}
         self._commit()
         durable = {old: new for old, new in renames.items() if records[old].is_durable}
@@ -281,7 +282,7 @@ class StateCustodian:
             await asyncio.to_thread(self._do, records[old].place, StateJob("rename", (old,), note))
             after[old] = replace(after[old], folder=new, kind=kinds[new])
         places = {record.place.key: record.place for record in records.values() if record.is_durable and durable}
-        for key, place in places.items():
+        for key, place in places.items():  # all places: each durable actor may know the former name
             actors = tuple(name for name, record in records.items() if record.is_durable and record.place.key == key)
             result = await asyncio.to_thread(self._do, place, StateJob("rename_durable", actors, renames=durable))
             after |= {old: replace(after[old], folder=found.folder) for old, found in result.written.items()}
@@ -293,7 +294,7 @@ class StateCustodian:
     async def _import(self, old: str, new: str, kind: str, place: StatePlace) -> None:
         """Turn the state of a durable actor into the state of its first copy, in the same place."""
         records = self.memory.records
-        records[old] = replace(records[old], becomes=new)
+        records[old] = replace(records[old], becomes=new)  # the intent is written first, as in `_rename`
         self._commit()
         await asyncio.to_thread(self._do, place, StateJob("import", (old,), note_for(new, kind, self._home.cluster())))
         del records[old]
@@ -407,14 +408,14 @@ class StateCustodian:
 
     def flush(self) -> None:
         """Write `memory.json` now if it has changed. On a full disk, retry later: an older file does no harm."""
-        if self._timer is not None:
+        if self._timer is not None:  # a pending timer is the only mark of a change
             try:
                 self._write()
             except OSError:
                 self._changed(RETRY_S)
 
     def _write(self) -> None:
-        self.close()
+        self.close()  # first, so that `flush` can set a new timer after a failure
         write_memory(self._home, self.memory)
         self._is_new = False
         here = (record for record in self.memory.records.values() if record.place.host is None)

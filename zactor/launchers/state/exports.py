@@ -63,12 +63,13 @@ def remember_export(home: Home, topology: Topology, target: str) -> None:
     last = (read_memory(home, _file(target)) or StateMemory()).records
     of_runs = (read_memory(home) or StateMemory()).records
     known = {name for name, record in (*last.items(), *of_runs.items()) if record.kind != UNKNOWN}
+    # A removed node keeps its record, since its volume stays.
     records = {name: Record(each.place, each.folder, each.kind, is_active=False) for name, each in last.items()}
     for name, (process, instance) in placed(topology).items():
         node = topology.nodes.get(instance.node)
         if node is not None and (name in known or _keeps_state(node)):
-            records[name] = Record(StatePlace(), process.name, state_kind(instance))
-        elif node is not None and ":" in node.kind:
+            records[name] = Record(StatePlace(), process.name, state_kind(instance))  # `folder` names the volume
+        elif node is not None and ":" in node.kind:  # a user's class
             records[name] = Record(StatePlace(), process.name, UNKNOWN)
     make_folder(home.folder)
     write_memory(home, StateMemory(records=records, last=circles_of(topology)), _file(target))

@@ -115,7 +115,7 @@ class _Planner:
         self._troubles: dict[str, _Trouble] = {}
 
     def plan(self) -> StatePlan:
-        for name in self._discard:
+        for name in self._discard:  # first: a discarded state leaves `_records`, and so hinders no later step
             self._plan_discard(name)
         self._check_sorts()
         for old, new in predecessors(self._wanted):
@@ -128,7 +128,7 @@ class _Planner:
         self._check_renamed_durable()
         for name in self._to_check():
             self._plan_place(name, self._records[name])
-        self._judge_troubles()
+        self._judge_troubles()  # after all places: a repair depends on which peers are whole
         self._raise_problems()
         self._note_kept()
         return self._plan
@@ -177,6 +177,7 @@ class _Planner:
         node = self._node(new)
         up = self._wish.up
         assert node is not None, "a predecessor is that of a node"
+        # `was:` in the file asks for the rename.
         is_said = node_name(old) == node.was and not (record.is_released and node.repairs)
         if new in self._records and not self._records[new].is_released:
             if not (is_said or record.is_active) or self._is_empty(old):
@@ -265,7 +266,7 @@ class _Planner:
                 )
 
     def _cause(self, name: str, record: Record, survey: StateSurvey) -> Cause:
-        if record.becomes:
+        if record.becomes:  # an interrupted rename: the files may have either name
             return ""
         if self._found(name, record, survey) is None and record.folder not in survey.damaged:
             return "lost"

@@ -119,7 +119,7 @@ class NodeOutput:
 
     def close(self) -> None:
         """Show the last lines, and wait at most `END_S` for that."""
-        if self._closed.is_set() or self._pid != os.getpid():
+        if self._closed.is_set() or self._pid != os.getpid():  # a fork inherits `atexit`, but not the thread
             return
         deadline_s = time.monotonic() + END_S
         self._closed.set()
@@ -145,7 +145,7 @@ class NodeOutput:
     def _show_new(self, names: set[str] | None, *, is_last: bool = False) -> None:
         """Show the new lines of the named files, or of all."""
         tails = [] if names is None else [tail for tail in self._tails.values() if tail.name in names]
-        if names is None or len(tails) != len(names):
+        if names is None or len(tails) != len(names):  # an unknown name: a new file, or a rotated one
             self._open_new()
             tails = list(self._tails.values())
         events: list[Event] = []
@@ -173,7 +173,7 @@ class NodeOutput:
                 allowances = self._allowances.setdefault(named[1], (LineAllowance(), LineAllowance()))
                 # The prints of inline nodes are on the program's own streams already.
                 tail = LogTail(Path(entry.path), allowances, shows_prints=not self._is_inline)
-                if self._tails.setdefault(tail.inode, tail) is not tail:
+                if self._tails.setdefault(tail.inode, tail) is not tail:  # a rotation since the listing
                     tail.close()
 
     def _is_local(self, stem: str) -> bool:
@@ -277,7 +277,7 @@ class LogTail:
         while self._offset < status.st_size and (part := os.pread(self._handle, PART_BYTES, self._offset)):
             self._offset += len(part)
             lines, newline, self._rest = (self._rest + part).rpartition(b"\n")
-            if newline and self._shown_length:
+            if newline and self._shown_length:  # the beginning of this line was shown already
                 first, _, lines = lines.partition(b"\n")
                 events += self._further_text(first)
                 self._shown_length = 0

@@ -68,6 +68,7 @@ class UnixConnection(ABC):
 
     def _begin(self, connected: socket.socket, kind: bytes, identity: bytes = b"") -> None:
         self._socket = connected
+        # The frame, and one blob too many, so that `Sockets.take` sees the excess and refuses the message.
         self._decoder = zmtp.Decoder(kind, SOCKET_SIZE_MAX, PARTS_MAX + 2)
         self._ipc.watch(connected, self._on_events)
         with contextlib.suppress(OSError):  # reading shows its end
@@ -87,7 +88,7 @@ class UnixConnection(ABC):
         try:
             sent = self._socket.send(data, QUIET)
         except OSError:
-            sent = 0
+            sent = 0  # the message is queued, and `_write` deals with the error
         return sent == len(data) or self._keep([data[sent:]])
 
     def _keep(self, pieces: list[bytes | memoryview]) -> bool:
@@ -108,7 +109,7 @@ class UnixConnection(ABC):
                 whole = 0
                 if isinstance(pieces, _WithFile) and pieces.file is not None:
                     sent = self._socket.sendmsg(pieces[:PIECES_MAX], with_descriptor(pieces.file.fileno()), QUIET)
-                    pieces.file = None
+                    pieces.file = None  # the descriptor has left, and must not leave again with the rest
                 else:
                     sent = self._socket.sendmsg(pieces[:PIECES_MAX], (), QUIET)
                 self._has_sent = True
@@ -380,7 +381,7 @@ class Ipc:
             self._later(transport.LOOK_S, self._look)
         else:
             return
-        self.poller.modify(listener, 0)
+        self.poller.modify(listener, 0)  # files are scarce; a listener that stays readable would spin the loop
         self._later(CLOSED_S, self._accept_again)
 
     def _accept_again(self) -> None:

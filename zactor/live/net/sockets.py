@@ -62,9 +62,9 @@ class Sockets:
         self._process = process
         self._incarnation = incarnation
         self.receive = receive
-        self.disconnected = disconnected
-        self.note_rejection = note_rejection
-        self._writable = writable
+        self.disconnected = disconnected  # (source, because)
+        self.note_rejection = note_rejection  # (sender, short reason, detail)
+        self._writable = writable  # (process)
         self.take_in = take_in
         self.refused: Callable[[str, str], None] = lambda _process, _because: None
         self.take_descriptor: Callable[[int], None] = os.close  # of shared memory, just before its frame
@@ -77,7 +77,7 @@ class Sockets:
         self._clients: dict[tuple[str, int], Outlet] = {}  # the connections of clients, by name and lane
         self._endpoints: dict[str, tuple[int, str]] = {}  # by process: incarnation, endpoint
         self._tokens: dict[str, str] = {}
-        self._dealers: dict[tuple[str, int], OwnOutlet] = {}
+        self._dealers: dict[tuple[str, int], OwnOutlet] = {}  # outgoing connections, by process and lane
         self._barred: dict[str, float] = {}  # processes that refused a connection: until when to wait
 
     def _transport(self, address: str) -> Transport:
@@ -170,6 +170,8 @@ class Sockets:
         A frame for a process without an address is dropped, and the result is True. For a client it is False.
         """
         key = process, lane
+        # Our open lane; else a client's own connection; else a new lane, unless the process is barred or has no
+        # address. The last lookup is for `Peers.send_greeting`, which may give a source in place of a process.
         outlet = self._dealers.get(key) or self._clients.get(key) or self._open(*key) or self._callers.get(process)
         if outlet is None:
             return process[:1] != "@"  # a client opens its lanes one after another, and reports when it is writable
@@ -212,6 +214,7 @@ class Sockets:
         """
         route = ConnectionRoute.parse(source) if source[:1] == "@" else None
         if route is not None:
+            # Before `take`, since the kernel may answer at once. Only an accepted connection replaces an older one.
             self._clients.setdefault((route.process, route.lane), self._callers[source])
         is_welcome = self.take(source, frame, blobs)
         if is_welcome and route is not None:

@@ -14,6 +14,7 @@ LONG = 2
 COMMAND = 4
 """The flags of a frame."""
 
+# The signature of ten bytes, the version 3.1, and the mechanism NULL.
 GREETING = (b"\xff" + bytes(7) + b"\x01\x7f\x03\x01NULL").ljust(64, b"\0")
 MECHANISM = slice(12, 32)
 
@@ -123,12 +124,13 @@ class Decoder:
                 self._frame(flags, data[start:at], messages)
             else:
                 messages.append([data[start:at]])
-        self._rest = data[at:]
+        self._rest = data[at:]  # empty while `missing` is set, since `at` then lies beyond the end
         self._is_between = at == end and not self._parts and self.identity is not None
         return messages
 
     def _greeting(self, data: bytes) -> int:
         """Check the greeting as far as it has come. Return its size once it is complete, else 0."""
+        # A byte that has not come yet gives an empty slice, which is `in` any bytes.
         if data[:1] not in b"\xff" or data[9:10] not in b"\x7f" or (len(data) > 10 and data[10] < 3):
             raise Broken("no handshake", "it does not speak ZMTP 3, as ZeroMQ does since version 4")
         if len(data) < len(GREETING):
