@@ -184,7 +184,7 @@ class EntityRuntime:
         self.active: OrderedDict[str, Entity] = OrderedDict()
         self.size = 0
         self.current: Entity | None = None
-        self.interruption = ""
+        self.interruption = ""  # the error, such as Ctrl-C, that has left half a transaction
         self.strikes = Strikes(self)
         self.outboxes = EntityOutboxes(self)
         self.answers = AnswerBundles(cell)
@@ -193,7 +193,7 @@ class EntityRuntime:
         self.subscriber: CopiedSubscriber | None = None if self.is_keyed else CopiedSubscriber(self, before)
         self.next_walk_ns = 0  # when a `HeadWalk` of any shard may read its next page
         self.fed = 0  # the id of the last message that came from no mailbox
-        self.due: dict[Shard, None] = {}
+        self.due: dict[Shard, None] = {}  # the shards for the next `end_turn`, in a fixed order
         self._is_woken = False
         self._noted: set[str] = set()
         self._is_current: dict[str, bool] = {}  # by the name of shared entries
@@ -369,7 +369,7 @@ class EntityRuntime:
             elif error is not None:
                 kept = kept_failure(error)
             sessions.take(session, number, lowest, kept)
-            shell.commits.held.append((mail, shell.answer, (ask, value, error)))
+            shell.commits.held.append((mail, shell.answer, (ask, value, error)))  # `Shard.hold`, without the call
         finally:
             shard.leave()
         return True
@@ -484,7 +484,7 @@ class EntityRuntime:
             self.wake(shard)
 
     def _woken(self, _wait: Wait) -> None:
-        self._is_woken = False
+        self._is_woken = False  # the wait only causes a turn; `end_turn` does the work
 
     def end_turn(self) -> None:
         """End the turns of the shards that have something to do, and passivate entities."""
@@ -502,6 +502,7 @@ class EntityRuntime:
             if len(active) <= self.sharding.active and self.size <= ACTIVE_SIZE_MAX:
                 break
             entity = next(iter(active.values()))
+            # The object of an actor without keys has the key "", and always stays.
             if entity.record <= entity.shard.commits.committed and entity.key:
                 self.passivate(entity)
             else:

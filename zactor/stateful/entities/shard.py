@@ -156,7 +156,7 @@ class Shard:
                 self, f"it has version {version}, and {self.cell.name} runs {about.version}: run the newer code"
             )
             return
-        self.timers.queued.read()
+        self.timers.queued.read()  # before any change: a `NotCached` repeats this method
         self.outboxes.load()
         if RNG not in values:
             self.entries.put(RNG, (self.cell.rng().getrandbits(63), 0))
@@ -224,7 +224,7 @@ class Shard:
         """Return whether a new message need not wait: the queue is empty, and the shard is not busy."""
         if self._waiting or not self.is_loaded:
             return False
-        return len(self.commits.turns) < RECORDS_MAX and self._size < RECORD_SIZE
+        return len(self.commits.turns) < RECORDS_MAX and self._size < RECORD_SIZE  # as in `is_busy`
 
     def take(self, request: DurableRequest) -> None:
         """Handle a message now, or queue the message behind the others that wait."""
@@ -257,6 +257,7 @@ class Shard:
         pause.
         """
         if not self.runtime.is_keyed:
+            # Without a handler, `_posted` only opens the object.
             self._waiting.appendleft(DurableRequest(Mail(Activate(), 0, 0, 0, 0, None), Activate(), None))
             self.wake()
 
@@ -581,7 +582,7 @@ class Shard:
         if self.timers.queued.has_unread and not self.cell.is_closed:
             self.timers.queued.resume_next_page()
         if not self._fetches:
-            self.store.release()
+            self.store.release()  # not earlier: a scan that has missed needs its blocks when it is repeated
 
     def _call_turn_ends(self) -> None:
         entities = self._in_this_turn
@@ -618,7 +619,7 @@ class Shard:
 
     def _done(self, turn: PendingTurn) -> None:
         turn.is_committed = True
-        if self._kernel.turning is not self.cell:
+        if self._kernel.turning is not self.cell:  # else `end_turn` releases the turn
             self.wake()
 
     def _release(self) -> None:

@@ -30,14 +30,16 @@ def _flip_in_shard(copies: list[tuple[Machine, Cell]], rng: IntegerRng) -> list[
         table = copy.actor.table  # type: ignore[union-attr]
         blocks = list(table.blocks)
         if len(damaged) == len(copies) - 1:  # this last copy must keep the rows that all others have lost
+            # A row is lost in all other copies only if it lies in each damaged block: from `first_lost` to `last_lost`.
             first_lost = max((each.first for each in damaged), default=b"")
             last_lost = min((each.last for each in damaged), default=b"\xff")
+            # Keep the blocks that do not overlap that range. If the range is empty, all blocks stay.
             blocks = [each for each in blocks if max(first_lost, each.first) > min(last_lost, each.last)]
         if blocks:
             block = rng.pick(blocks)
             damaged.append(block)
             key = copy.folder, table.file
-            machine.flip(key, 8 * block.offset + rng.below(8 * block.size))
+            machine.flip(key, 8 * block.offset + rng.below(8 * block.size))  # `flip` counts bits
             files.append((machine, key))
     return files
 

@@ -118,7 +118,7 @@ class CopiedSubscriber:
         sort = publication.publisher, mail.message.wire
         dropped = self._dropped.get(sort)
         if dropped is not None and publication.previous:
-            dropped.mail = mail
+            dropped.mail = mail  # the queued request now moves the mark past this message, too
         else:
             self._dropped[sort] = _request(publication, None)
             self._runtime.give(shard, self._dropped[sort])
@@ -149,12 +149,13 @@ class CopiedSubscriber:
         publisher = numbering.source
         receiving = shard.shell.receiving
         if "" not in self._runtime.active:
+            # Load the entity first: a `NotCached` must come before the mark moves.
             with suppress(Corrupt):  # the transaction reports that
                 shard.activate("")
         if request.is_offered:
             self._offered_count -= 1
         if request.handler is None:
-            self._dropped.clear()
+            self._dropped.clear()  # this request has left the queue, so `receive` must not extend it
         if request.previous and request.previous == self._last_taken.get(publisher):
             receiving.publications.take(mail)
             self._last_taken[publisher] = mail.id

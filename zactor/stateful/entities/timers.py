@@ -137,6 +137,7 @@ class ShardTimers:
 
     def move(self, key: str, number: int, before: Any, entry: Any) -> None:
         """Note that a timer was set, has another time, or has ended. Each time of `every` begins a trace."""
+        # `before` and `entry` are the stored fields of a `Timer`, or None where the entity has no such timer.
         before_ns = rows.due_of(before)
         due_ns = rows.due_of(entry)
         if before_ns == BY_PERMIT_NS:
@@ -167,7 +168,7 @@ class ShardTimers:
             else:
                 self.is_due = True
             if len(self._next) > 2 * PAGE:
-                self._cursor, _ = self._next.popitem()
+                self._cursor, _ = self._next.popitem()  # the last row stays in the shard, and a scan finds it
 
     def _remove(self, row: bytes) -> None:
         self._shard.put(row, None)
@@ -251,6 +252,7 @@ class ShardTimers:
     def _handle_timer(self, entity: Entity, timer: Timer, number: int, due_ns: int) -> int:
         shard = self._shard
         name = f"{TIMER}{number}"
+        # The crash marker blames this timer if the process dies. A transaction clears the marker at its end.
         is_tried = shard.runtime.strikes.mark_unless_killer(f"{entity.key} {number}", due_ns)
         if is_tried and entity.open() is not None:
             return FAILED_NS
@@ -259,21 +261,21 @@ class ShardTimers:
             entity.entries.drop(name)
             return self._park(entity, timer, None)
         if rows.due_of(entity.entries.values.get(name)) != timer.due_ns:
-            shard.runtime.strikes.crash_marker[-1] = 0
+            shard.runtime.strikes.crash_marker[-1] = 0  # no handler runs that would clear the marker
             return 0  # its new code has changed the timer
         timer = entity.timers.take(number)
-        entity.may_refuse = True
+        entity.may_refuse = True  # a full outbox may raise `NoRoom`: the timer then comes again
         try:
             entity.handle_kept(timer.kept, entity.name)
         except Failure as failure:
-            shard.runtime.strikes.crash_marker[-1] = 0
-            entity.close()
-            shard.start_keyless()
+            shard.runtime.strikes.crash_marker[-1] = 0  # `handle_kept` may fail before its transaction
+            entity.close()  # rolls back all unsaved entries, also the `take` above
+            shard.start_keyless()  # `close` has dropped the object
             if isinstance(failure, NoRoom):
                 return FULL_NS
-            entity.timers.take(number)
+            entity.timers.take(number)  # again after the rollback; `save` stores this
             if must_park(timer, failure):
-                if name in entity.entries.values:
+                if name in entity.entries.values:  # a periodic timer, which `take` has set again
                     entity.entries.drop(name)
                 return self._park(entity, timer, failure)
             entity.save()

@@ -110,6 +110,7 @@ class EntityWhatIf(EntityReplay):
 
         The middle of an idempotency key depends on the arguments, so only the two ends are compared.
         """
+        # A key has 20 characters of the nonce, 8 of the mark, and then the number: see `RunCalls.identify`.
         same_place = (key for key in self._calls if (key[:20], key[28:]) == (recorded[:20], recorded[28:]))
         return recorded if recorded in self._calls else next(same_place, recorded)
 

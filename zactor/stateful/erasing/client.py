@@ -172,7 +172,7 @@ class _NodeErasure:
         """Ask for the node's number of shards, and erase all entities, unless only former values are purged."""
         counts = await self._ask(f"{self._node}#{slot_of(self.keys[0])}", CountShard())
         self._shards = counts.shards
-        self._is_workflow = counts.has_runs is not False
+        self._is_workflow = counts.has_runs is not False  # None: an older version does not say
         if self._keeps:
             return
         for first in range(0, len(self.keys), IN_FLIGHT_MAX):
@@ -226,10 +226,10 @@ class _NodeErasure:
                 await asyncio.sleep(5 * POLL_S)
                 leftovers = await self._ask(address, CountLeftovers(keys=keys))
             await self._ask(address, PurgeFormerValues(keys=keys) if self._keeps else PurgeEntities(keys=keys))
-            after = await self._ask(address, CountLeftovers(keys=()))
+            after = await self._ask(address, CountLeftovers(keys=()))  # only for the index behind the purge
         except Unhandled:
             self.remaining.append(f"the leader of shard {shard} of {self._node} {_OLDER}")
-            return 0
+            return 0  # the index that each copy has reached
         self.remaining += _leftover_sentences(f"shard {shard} of {self._node}", leftovers, keep=self._keeps)
         return after.index
 

@@ -48,6 +48,7 @@ def portable_form(codes: tuple[CodeType, ...]) -> PortableForm:
     constants: list[str] = []
     variables: list[str] = []
     for code in codes:
+        # A compiler may write the end of an expression twice, so equal parts count once.
         parts = sorted({repr(each): each for each in _parts_of(code)}.values(), key=_end_of)
         for part in parts:
             if part.sort == "variable":
@@ -165,6 +166,7 @@ def _is_implied(part: _Part) -> bool:
     """Return whether the compiler has added a constant, such as the None at the end of a generator."""
     if part.value is not None and part.value.__class__ is not bool:
         return False
+    # A constant that the user has written takes as many columns as its text.
     return (part.place.end_col_offset or 0) - (part.place.col_offset or 0) != len(repr(part.value))
 
 

@@ -243,6 +243,7 @@ def _uses_in_code(code: CodeType, methods: Mapping[str, list[CodeType]], seen: s
         name = instruction.argval
         operation = instruction.opname
         is_of_self = loads(before, code.co_varnames[0])
+        # In `self.count += 1`, a SWAP stands before the store, and no load of `self`.
         ends_update = before.opname == "SWAP" and operation == "STORE_ATTR" and name in updated
         if ends_update or (is_of_self and operation == "STORE_ATTR"):
             value = instructions[instructions.index(before) - 1]  # Python computes the value, and then loads `self`

@@ -41,7 +41,7 @@ def constants_of(workflow: type) -> dict[int, object]:
         return is_own(str(getattr(kind, "__module__", "builtins")))
 
     constants: dict[int, object] = {}
-    seen: dict[int, object] = {}
+    seen: dict[int, object] = {}  # keeps each object alive, so that no id is used again
     modules = [getattr(module, "__dict__", {}) for name, module in list(sys.modules.items()) if is_own(name)]
     level: list[object] = [workflow, *modules]
     for _ in range(LEVELS_MAX):

@@ -118,7 +118,7 @@ class RealCall:
         if len(self.functions) == 1:
             self.path = self.functions[0].path
         else:
-            self.functions = sorted(set(self.functions))
+            self.functions = sorted(set(self.functions))  # the order of the bytecode must not change the path
             self.path = "+".join(each.path for each in self.functions)
         _, _, self.last_name = self.path.rpartition(".")
 
@@ -130,13 +130,13 @@ class RealCall:
         if depth > WRAPPERS_MAX or isinstance(function, type):
             return [_described(function, former)]
         if isinstance(function, functools.partial):
-            self.values = (*function.args, *self.values)
+            self.values = (*function.args, *self.values)  # `_behind` leaves the call's whole arguments here
             self.named = function.keywords | self.named
             return self._behind(function.func, former, depth + 1)
         if isinstance(function, MethodType):
             self._capture_owner(function.__self__, getattr(function, "__name__", ""))
             found = self._behind(function.__func__, former, depth + 1)
-            return [each._replace(parameters=each.parameters[1:]) for each in found]
+            return [each._replace(parameters=each.parameters[1:]) for each in found]  # without `self`
         if callable(wrapped := getattr(function, "__wrapped__", None)):
             return self._behind(wrapped, former, depth + 1)
         if isinstance(function, FunctionType):

@@ -78,7 +78,7 @@ class PermitHolder:
         self._lines = WaitingLines()
         self._granted: dict[int, PermitWaiter] = {}
         self._running: dict[int, PermitWaiter] = {}
-        self._ended: list[int] = []
+        self._ended: list[int] = []  # tickets for the next exchange, as in `_unused`
         self._unused: list[int] = []
         self._begun: list[int] = []  # the recalled permits whose attempts run
         self._holds: dict[str, int] = {}  # the times by limit key, until an exchange takes them
@@ -92,7 +92,7 @@ class PermitHolder:
         self._is_called = False  # the limit has sent `PermitsWait`
         self._calm_count = 0  # the exchanges in a row in which the steps only waited
         self._heartbeat_ns = 0  # the time of the next heartbeat, also if the holder sleeps through it
-        self._unanswered_since_ns: int | None = None
+        self._unanswered_since_ns: int | None = None  # while set, `_last` is repeated unchanged
         self._trouble = ""
         self._pause_ns = 0
         self._ask_ns = 0  # the time of the next exchange, or of the next repetition
@@ -328,6 +328,7 @@ class PermitHolder:
             if self._begun:
                 running = tuple(_ticket_of(self._running[each]) for each in self._begun if each in self._running)
             has_changes = added or running or self._ended or self._unused
+            # The ledger takes a higher number only with changes: see `PermitLedger._holder_of`.
             number = self._last.number + 1 if has_changes else self._last.number
         if self._was_late:
             self._lead_ns = LEADS_NS.after(self._lead_ns)
@@ -386,7 +387,7 @@ class PermitHolder:
 
     def _end_session(self) -> None:
         if self._last is not None:
-            self._holds = dict(self._last.holds) | self._holds
+            self._holds = dict(self._last.holds) | self._holds  # the limit has not taken them
         self._last = None
         for waiter in list(self._granted.values()):
             self._void(waiter)

@@ -103,7 +103,7 @@ class PermitLedger:
             return ExchangeOutcome(PermitGrants(is_session_known=False), [])
         ended_count = 0
         unused_count = 0
-        has_news = message.number > holder.row.number
+        has_news = message.number > holder.row.number  # else a heartbeat or a repetition
         if has_news:
             ended_count = len(message.ended)
             unused_count = self._apply(holder, message)
@@ -199,6 +199,7 @@ class PermitLedger:
 
     def _apply(self, holder: LedgerHolder, message: ExchangePermits) -> int:
         """Make the changes of an exchange. Return the number of permits that came back unused."""
+        # An added ticket is a waiter. A running ticket is a permit that has begun, which `LONG_AGO_NS` marks.
         for tickets, start_ns, told_in in ((message.added, None, 0), (message.running, LONG_AGO_NS, message.number)):
             for each in tickets:
                 if each.id in holder.permits:  # it was recalled too late
@@ -239,6 +240,7 @@ class PermitLedger:
 
         Without the refund, a cancelled step could delay the next step by a whole interval, such as an hour.
         """
+        # The latest start goes first, so that each refund makes the start before it the last one.
         for start_ns, key in sorted(((each.start_ns or 0, each.key) for each in permits), reverse=True):
             self.order.refund(key, start_ns)
             if start_ns == self._totals.start_ns:
@@ -282,7 +284,7 @@ class PermitLedger:
         if now_ns < self._totals.quiet_until_ns:
             return self._totals.quiet_until_ns - now_ns
         horizon_ns = now_ns + AHEAD_NS + max(holder.row.lead_ns for holder in self.holders.values())
-        while not 0 < self._total.at_once <= self.permit_count:
+        while not 0 < self._total.at_once <= self.permit_count:  # an `at_once` of 0 means no bound
             able = [name for name, each in self.holders.items() if each.waiters and len(each.permits) < each.row.places]
             if not able:
                 break
@@ -314,7 +316,7 @@ class PermitLedger:
     def _tell(self, holder: LedgerHolder) -> dict[int, int]:
         """Return the start times of recalled permits, and of those that a holder may not know after a lost answer."""
         number = holder.row.number
-        new = [each for each in holder.permits.values() if each.told_in in (0, number)]
+        new = [each for each in holder.permits.values() if each.told_in in (0, number)]  # 0: no answer has had it
         for ticket in new:
             if not ticket.told_in:
                 ticket.told_in = number

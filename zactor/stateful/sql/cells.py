@@ -200,7 +200,7 @@ class SqlColumn:
             return self.cell(arrays.as_lists(value) if arrays.is_array(value) else value.tolist())
         if isinstance(value, int):
             return self.cell(int(value))
-        for kind, convert in _CONVERSIONS.items():
+        for kind, convert in _CONVERSIONS.items():  # the first match wins, so `datetime` stands before `date`
             if isinstance(value, kind):
                 return convert(self, value)
         raise TypeError(f"a {type(value).__name__} is no value for SQL")

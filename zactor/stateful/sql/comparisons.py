@@ -99,7 +99,7 @@ class ComparisonCheck:
         self._names: dict[str, _Operand] = {}
         self._inner: dict[str, list[SqlColumn]] = {}
         self._beside_texts: set[int] = set()  # the ids of tokens
-        self._check(statement.tokens, 0)
+        self._check(statement.tokens, 0)  # fills `_beside_texts` for the next line
         literals = (self._literal(each) for each in statement.tokens if id(each) not in self._beside_texts)
         self.texts = [each.text for each in literals if each.text is not None]
 
@@ -114,7 +114,7 @@ class ComparisonCheck:
                 others = [part.tokens] if part.separator in (*_COMPARISONS, "like") else []
             for other in others:
                 self._compare(before.tokens, other, part.separator)
-                self._compare(other, before.tokens, part.separator)
+                self._compare(other, before.tokens, part.separator)  # each hint looks at one direction only
             if {before.separator, part.separator} <= _COMPARISONS and len(list(_split(before.tokens, ("||",)))) > 1:
                 self.warnings.append(f"|| joins texts in {_shown(before.tokens)}; between conditions, write or")
         for part in parts:
@@ -277,7 +277,7 @@ class ComparisonCheck:
 
     def _literal(self, token: SqlToken) -> _Operand:
         if token.sort == "parameter":
-            value = self._parameters[int(token.text[1:]) - 1]
+            value = self._parameters[int(token.text[1:]) - 1]  # `SqlStatement` has made each parameter `?N`
             (column,) = self._columns[token.text]
             return _Operand(_type_of(column.sorts), text=value if isinstance(value, str) else None)
         if token.sort == "text":

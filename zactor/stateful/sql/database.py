@@ -146,6 +146,7 @@ class QueryDatabase:
         The statement is compiled as a view, which refuses anything but a `select`.
         """
         tokens = self.statement.tokens
+        # A view takes no parameters. The comment keeps `?N` in the name of a column, where it is restored below.
         text = "".join(
             f"{each.space}(null/*{each.text}*/)" if each.sort == "parameter" else each.sql for each in tokens
         )
@@ -203,9 +204,9 @@ class QueryDatabase:
             except sqlite3.Error as problem:
                 if is_exact or str(problem) != "integer overflow":
                     raise self._functions.error or self._times.error or problem from None
-                is_exact = True
+                is_exact = True  # the next pass adds in limbs, which do not overflow
                 continue
-            if self._stand_ins.is_stale:
+            if self._stand_ins.is_stale:  # the pass has met new long numbers, so its rows do not count
                 self._arrange()
             elif not self._functions.lacks_limbs:
                 return
@@ -329,6 +330,6 @@ class QueryDatabase:
 def _authorize(action: int, table: str | None, name: str | None, _database: str | None, _view: str | None) -> int:
     if action == sqlite3.SQLITE_FUNCTION and name in _FORBIDDEN_FUNCTIONS:
         return sqlite3.SQLITE_DENY
-    if action == sqlite3.SQLITE_READ and (table or "").startswith("$"):
+    if action == sqlite3.SQLITE_READ and (table or "").startswith("$"):  # our own tables, such as `$loaded 0`
         return sqlite3.SQLITE_DENY
     return sqlite3.SQLITE_OK if action in _READING else sqlite3.SQLITE_DENY

@@ -42,6 +42,7 @@ class ValueOrigins:
         sorts = {sort for column in own for sort in column.sorts}
         if any(token.name == "key" for token in tokens):
             sorts.add("text")
+        # `_only` is the one sort of all values, or None if the expression mixes sorts or computes.
         self._only = next(iter(sorts)) if len(sorts) == 1 and _keeps_values(tokens) else None
         self._sorts = sorts.union(*(_sorts_at(tokens, column) for column in inner))
 
@@ -79,7 +80,7 @@ class ValueOrigins:
         number = Decimal(repr(value) if "float" in self._sorts or self._only else f"{value:.15g}")
         if math.isinf(value) or abs(value) >= SHORT_INT:
             return number
-        return EXACT.add(number, Decimal((0, (0,), -min(self._places, 100))))
+        return EXACT.add(number, Decimal((0, (0,), -min(self._places, 100))))  # adds 0.00, which pads the places
 
 
 def _has_star(tokens: Sequence[SqlToken]) -> bool:

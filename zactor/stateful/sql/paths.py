@@ -109,7 +109,7 @@ class PathCheck:
             places, index = self._places_at(tokens, end + 1, depth + 1)
             end = behind(tokens, end)
             if index != end - 1:
-                is_path = token_at(tokens, index).text == "," and index == end - 3
+                is_path = token_at(tokens, index).text == "," and index == end - 3  # the path is one token before `)`
                 places = _further(places, self._steps_of(tokens[index + 1]) if is_path else None)
         else:
             places = self._named(token.name, depth)

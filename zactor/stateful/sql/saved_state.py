@@ -55,7 +55,7 @@ class SavedState:
         folders = [name for name in self._sharded if _node_of(name) == node]
         for file in self._files:
             if _node_of(file.path) == (node if folders else DURABLE):
-                for _ in content_of(self._folder, file):
+                for _ in content_of(self._folder, file):  # raises if the file is damaged
                     await asyncio.sleep(0)
         try:
             pages = self._of_shards(node, folders, request) if folders else self._of_actors(node, request)

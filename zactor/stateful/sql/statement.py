@@ -179,6 +179,7 @@ class SqlStatement:
             before = token_at(item, len(item) - 2)
             follows_a_value = before.sort in _ENDS_OF_VALUES or before.text == ")"
             has_alias = follows_a_value and last.sort in ("word", "quoted", "text")
+            # The last case is `name` or `table.name`. The empty text of `NO_TOKEN` is in "." too.
             is_named = (has_alias and last.keyword not in ("end", "null")) or (len(item) <= 3 and before.text in ".")
             name = last.content if is_named else "".join(token.sql for token in item).strip()
             origins = self._aliases.setdefault(name.lower(), [])

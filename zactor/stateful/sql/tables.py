@@ -93,7 +93,7 @@ class LoadedTable:
         every = {name.lower() for name in attributes}
         taken = {"key"}
         names = {}
-        for attribute in sorted(attributes, reverse=True):
+        for attribute in sorted(attributes, reverse=True):  # lower case goes first, and keeps its name
             name = attribute
             number = 1
             while name.lower() in taken or (number > 1 and name.lower() in every):
@@ -174,6 +174,7 @@ class LoadedTable:
         return setting in self._started or setting in self._doubtful
 
     def _add_column(self, attribute: str) -> None:
+        # The cell `cN` belongs to the Nth entry of `columns`. All readers of the loaded table rely on that order.
         self._database.execute(f"alter table {self._loaded} add column c{len(self.columns)}")
         self.columns[attribute] = SqlColumn()
 
@@ -205,7 +206,7 @@ class LoadedTable:
         for entity in page.entities:
             plan = plans[entity.form]
             plan.values.rows = entity.rows or {}
-            plan.values.is_outdated = plan.is_outdated
+            plan.values.is_outdated = plan.is_outdated  # `read` may set this while the row is made
             try:
                 if self.request.table in plan.unknown:
                     yield [entity.key, *plan.blank_row[1:]]

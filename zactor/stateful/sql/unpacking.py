@@ -52,7 +52,7 @@ class StoredValues:
 
     def read(self, stored: Any) -> Any:
         """Return a value that `decode_any` has returned, without its tags. See `zactor.values.stored`."""
-        if stored.__class__ is not list:
+        if stored.__class__ is not list:  # only a value with a tag is a list
             return stored
         tag, first, *rest = stored
         name = tag.data

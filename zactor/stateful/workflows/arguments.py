@@ -137,7 +137,7 @@ class StepCall:
         copier = _Copier(type(workflow).__module__, workflow)
         self._function, self._values, self._named = copier.copy_call(function, values, named)
         self._outside = copier.passed_on
-        self._cell_names = copier.copied_cells
+        self._cell_names = copier.copied_cells  # so each attempt shares and copies the same objects
         self.streams = copier.streams
 
     def for_attempt(self, workflow: Actor) -> _Call:
@@ -238,7 +238,7 @@ class _Copier:
         self._function = function
         function = self._copy_other(function) if function.__class__ is FunctionType else self._copy(function)
         own_values = []
-        for self._name, value in enumerate(values):
+        for self._name, value in enumerate(values):  # `_copy_iterator` names a stream by `_name`
             own_values.append(self._copy(value))
         own_named = {}
         for name, value in named.items():
@@ -382,7 +382,7 @@ class _Copier:
 
     def _is_outside(self, value: Any) -> bool:
         """Return whether an object is there without the run. No replay makes such an object, so a copy is no help."""
-        if self._workflow is None:
+        if self._workflow is None:  # a copier for an attempt follows the first copier
             return id(value) in self.passed_on
         names = getattr(sys.modules.get(type(value).__module__), "__dict__", {})
         is_outside = id(value) in self._named_outside or id(value) in map(id, list(names.values()))

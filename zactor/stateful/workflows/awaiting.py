@@ -313,15 +313,15 @@ async def _joined(execution: Execution, parts: list[Promise], count: int, *, end
 def _promises(execution: Execution, method: str, awaitables: tuple[Awaitable[object], ...]) -> list[Promise]:
     if execution.is_closed:
         for each in awaitables:
-            getattr(each, "close", bool)()
-        return [Promise(execution)]
+            getattr(each, "close", bool)()  # else Python warns of a coroutine that was never awaited
+        return [Promise(execution)]  # never settled: its await ends the task
     for each in awaitables:
         if not (isinstance(each, Promise | asyncio.Future) or inspect.iscoroutine(each)):
             hint = f"write self.{method}(*items)" if isinstance(each, Iterable) else "give it to self.step"
             raise TypeError(
                 f"self.{method} takes coroutines, tasks and what self returns, not a {type(each).__name__}: {hint}"
             )
-    unique = {id(each): each for each in awaitables}
+    unique = {id(each): each for each in awaitables}  # a coroutine that is given twice gets one task
     made = {name: each if isinstance(each, Promise) else _branch(execution, each) for name, each in unique.items()}
     return [made[id(each)] for each in awaitables]
 

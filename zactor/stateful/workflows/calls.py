@@ -308,6 +308,7 @@ class RunCalls:
             recorded = command
         else:
             is_same = recorded.name == command.name and recorded.function == command.function
+            # `_take_as_changed` renames `recorded` in place, so that `Execution` finds the two commands equal.
             if is_same or self._take_as_changed(command, call, real, recorded):
                 if self.purpose != "run":
                     self._look_at_arguments(command, call, real, number, recorded)
@@ -316,7 +317,7 @@ class RunCalls:
         if sort > ASK:
             return ""
         mark = crc32c(recorded.name.encode()) if recorded.key_mark is None else recorded.key_mark
-        return f"{self._nonce}{mark ^ self._origin_mark:08x}{number:04x}"
+        return f"{self._nonce}{mark ^ self._origin_mark:08x}{number:04x}"  # `entities/whatif.py` slices this form
 
     def _take_as_changed(self, command: RunCommand, call: Call, real: RealCall | None, recorded: RunCommand) -> bool:
         """Return whether a command is `recorded` under a former name, or as a script has stored it."""
@@ -352,6 +353,7 @@ class RunCalls:
         command.function = f"{function.__module__ or 'builtins'}."
         command.arguments = fingerprint
         command.result_type = plain_result_type(function).checksum
+        # This must equal the mark of `_new_key_mark`, since a restored run may repeat the step by either way.
         command.key_mark = crc32c(f"{self._address} {command.function}{command.name}".encode() + fingerprint)
         return True
 

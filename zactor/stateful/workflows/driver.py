@@ -144,9 +144,9 @@ class RunDriver:
         self.run = RunState(entity, context)
         self._effects = RunEffects(self.run)
         self._arrivals = Backlog()
-        self._goes_on = False
-        self._is_reloaded = False
-        self._is_retry = False
+        self._goes_on = False  # `take` has to load the run and advance once more
+        self._is_reloaded = False  # `_watch` then acts as the watchdog
+        self._is_retry = False  # an operator has asked, so `_fail` may try another way
         self._overdue: tuple[int, ...] = ()  # the numbers of commands whose timeouts count last
 
     # --- inputs
@@ -402,10 +402,10 @@ class RunDriver:
             else:
                 self._watch(execution, due, is_watchdog)
                 return
-            if run.execution is None:
+            if run.execution is None:  # the run was parked, has ended, or is to be replayed
                 break
         if run.header.status == RUNNING and not self._goes_on:
-            run.set_alarm(run.now_ns)
+            run.set_alarm(run.now_ns)  # the timer brings the remaining turns
 
     def _turn_of(self, execution: Execution, arrival: RunArrival) -> RunTurn | None:
         """Return the turn for an arrival, or None if the arrival is outdated."""
@@ -467,7 +467,7 @@ class RunDriver:
                 turn.outcome = outcome_of(type(run.entity), main.value, main.error)
             elif execution.cleanups:
                 execution = self._look_ahead(execution, turn)
-                if execution.main is not main:
+                if execution.main is not main:  # the look ahead has failed: fail before the cleanups have any effect
                     raise execution.main.error  # type: ignore[misc,union-attr]
             row = row_of(execution, turn)
             if encoded := encoded_outputs(execution):
@@ -598,9 +598,11 @@ class RunDriver:
             return
         if execution.loop.uses_asyncio:
             trial = new_execution(run.entity, run.context.name, run.header.nonce)
+            # `take_back_error` may add to `execution.new_errors`, which `call_of_error` and `reopen` read.
             take_back_error(execution, error, list(run.attributes[HISTORY].values()), trial)
             trial.close()
         cause = execution.call_of_error(error)
+        # `reopen` rewrites rows of the history and the arrivals, also if the run is parked below.
         is_reopened = cause is not None and reopen(execution, cause, run.attributes[HISTORY], self._arrivals)
         is_full = isinstance(error, HistoryFull | TurnFull)
         may_cancel = is_full if self._has_rules_of_0_4() else run.header.is_cancelled

@@ -178,17 +178,17 @@ class Execution:
         self.calls = RunCalls(workflow, address, nonce)
         self.is_live = False
         self.is_closed = False
-        self._is_unloaded = False
+        self._is_unloaded = False  # `close` was called; Python's own cleanup sets only `is_closed`
         self.is_for_queries = False  # no turn may follow on its replay
         self.is_cancelled = False  # its code has got `Cancelled`
         self.has_returned = False  # the user's `run` is over, and tasks may be left
         self.has_ended = False  # all tasks are over, too, and the run waits for the steps that nobody has awaited
         self.now_ns = 0
         self.turns = 0
-        self.numbers = 0
-        self.length = 0
+        self.numbers = 0  # the number of the next command
+        self.length = 0  # entries of the history: commands and failed attempts
         self.size = 0
-        self.exits = 0
+        self.exits = 0  # exceptions that were raised to end the code, up to `EXITS_MAX`
         self.main: Branch | None = None
         self.spans: ReplayedCode | None = None  # for the spans that the user's code opens, if the run has a trace
         self.woken: CommandPromise | None = None  # the last one that has got its result
@@ -217,7 +217,7 @@ class Execution:
         self._commands: list[RunCommand] = []  # of this turn
         self._recorded: list[RunCommand] = []  # of the row that is replayed
         self._marks: list[str] = []  # of the same
-        self._given = 0
+        self._given = 0  # commands of this turn, without marks: the index into `_recorded`
         self._patches: dict[str, bool] = {}
         self._rng: random.Random | None = None
 
@@ -521,13 +521,13 @@ class Execution:
         self.length += 1
         self._commands.append(command)
         sort = command.sort
-        if sort <= RECEIVE:
+        if sort <= RECEIVE:  # a step, an ask, a sleep or a `receive`, by the order in `history.py`
             self.open[promise.number] = promise
             if command.span_ns != NO_TIME:
                 promise.due_ns = self.now_ns + command.span_ns
             if self.new_errors and command.name != TIMEOUT and self._is_cleaning_up():
                 self.cleanups.append(promise)
-        if sort <= ASK:
+        if sort <= ASK:  # a step or an ask
             self.keyed[promise.key] = promise
             if ":" not in command.target:  # an entity answers whatever happens
                 self.in_flight[promise] = None

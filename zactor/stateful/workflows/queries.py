@@ -107,7 +107,7 @@ def _begin(entity: Actor, context: Entity) -> RunHeader:
     header = read_header(attributes[HEADER])
     if header.status == RUNNING and not attributes[HISTORY]:
         driver = RunDriver(entity)
-        header = driver.run.header
+        header = driver.run.header  # `take` changes this header in place
         for _ in range(TURNS_MAX):
             if header.status == RUNNING and not attributes[HISTORY]:
                 driver.take()
@@ -133,7 +133,7 @@ def _replay_ended(make: Callable[[], Execution], rows: list[bytes], status: str)
     execution = make()
     execution.calls.purpose = "check"
     changed = _replay(execution, rows[:-1], rows[-1:]).calls.changed_arguments
-    if changed:
+    if changed:  # a second replay tells new arguments from those that differ each time
         execution.close()
         execution = make()
         execution.calls.purpose = "check"

@@ -168,11 +168,11 @@ class AnswerBundles:
     def release(self, effects: list[Effect], answer: Callable[..., None]) -> None:
         """Carry out committed effects in order. Effects that call `answer` are bundled where possible."""
         for mail, function, values in effects:
-            if function == answer:
+            if function == answer:  # not `is`: each access makes a new bound method
                 ask, value, error = values
                 if error is None and ask.__class__ is RemoteAsk and self._add(ask, mail.root, value):
                     continue
-                self._post()
+                self._post()  # the earlier answers must leave first
             self._kernel.run_for(mail, function, *values)
         self._post()
 

@@ -177,7 +177,7 @@ class NodeRoutes:
         if routed.wait is not None:
             kernel.settle(routed.wait, value, error)
         elif error is not None:
-            kernel.handled -= 1
+            kernel.handled -= 1  # the router's `take` has counted it as handled
             reason = "unhandled" if isinstance(error, Unhandled | Forbidden) else "stopped"
             kernel.dead_letter(reason, routed.mail, self.name + routed.place)
         if self.waiters and self.count <= NODE_MESSAGES_MAX >> 1 and left <= KEY_MESSAGES_MAX >> 1:
@@ -233,7 +233,7 @@ class NodeRoutes:
     def search(self) -> None:
         """Look for a leader that is missing."""
         if not self._lost_ns:
-            self._lost_ns = self.kernel.now_ns or 1
+            self._lost_ns = self.kernel.now_ns or 1  # 0 means that no leader is missing
             self._ask_all()
             self.look_within(LOOK_NS_MIN)
 
@@ -246,7 +246,7 @@ class NodeRoutes:
 
     def _look(self, due_ns: int) -> None:
         """Resume the routes that have messages, ask for missing or silent leaders, and plan the next look."""
-        if due_ns != self._look_ns:
+        if due_ns != self._look_ns:  # an earlier look has replaced this one
             return
         self._look_ns = 0
         now_ns = self.kernel.now_ns
@@ -394,6 +394,7 @@ class ShardRoute:
         routed.route = self
         place = routed.place
         count = self._in_session.get(place, 0)
+        # The limit is for keys only: a node without keys has the place "".
         if count >= KEY_WINDOW and place and routed.sort != TOLD:
             self._backlogs.setdefault(place, OrderedDict())[routed] = None
             return
@@ -449,7 +450,7 @@ class ShardRoute:
     def close(self) -> None:
         """Send nothing more: other routes take over the messages."""
         self.leader = None
-        self._round += 1
+        self._round += 1  # late answers then belong to an old round
         self.messages = {}
 
     def rest_ns(self, now_ns: int) -> int:
@@ -497,7 +498,7 @@ class ShardRoute:
                 self._node.fail(routed, ActorStopped("its shard has dropped the session in which this was asked"))
         if self._forgotten:
             self._session = ""
-            self._session_time_min = int(self._forgotten[1:12], 16) + 1
+            self._session_time_min = int(self._forgotten[1:12], 16) + 1  # the time in the id: see `_new_session`
             self._forgotten = ""
         self._unsent = deque(self.messages.values())
         self._send_soon()
@@ -596,6 +597,7 @@ class ShardRoute:
             return False
         cell.outstanding += len(calls)
         lowest = next(iter(self._ordered), 0)
+        # The receiver numbers the calls from the id of the letter, so the attempts above need consecutive ids.
         lane.post_calls(leader.name, kernel.sequence, kernel.hlc, CallBundle(self._session, lowest, calls))
         kernel.peers.touch(link)
         return True

@@ -82,7 +82,7 @@ class ShardRouter:
             kernel.waits.watch_deadline(deadline_ns)
         mail = Mail(message, number, 0, number, kernel.hlc, cell, wait, 0, kernel.current.trace)
         routed = RoutedMessage(mail, wait, node, place, slot_of(key), ASKED, ())
-        wait.value = routed
+        wait.value = routed  # for `expire`, until the answer replaces it
         kernel.handled += 1
         node.add(routed)
         return wait
@@ -112,7 +112,7 @@ class ShardRouter:
         kernel.handled += 1
         routed = RoutedMessage(mail, wait, node, place, slot, sort, given)
         if wait is not None:
-            wait.value = routed
+            wait.value = routed  # for `expire`, until the answer replaces it
             wait.target = Ref(target.name, self._routing.cell)  # its answer comes from within this process
             if message.__class__ is IsDurable:
                 kernel.settle(wait, None, None)

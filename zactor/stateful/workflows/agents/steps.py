@@ -103,6 +103,7 @@ class _BoundOperation:
         tool = params.name if isinstance(operation.operation_id, ToolsetCallToolId) else ""
         name = self._step_name(tool)
         usage_before = copy.deepcopy(context.usage)
+        # This call is never made: it only copies `deps` now, and again for each attempt.
         kept_deps = StepCall(workflow, _attempt, (context.deps,), {}, step_options(0, 1, 1))
         options = options_for(operation.config_role, tool)
         unapproved = []

@@ -126,6 +126,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         self.thread = get_ident()
         outer = self._enter()
         try:
+            # Stored histories rely on this order: another order would give a replay's commands other numbers.
             for entry in ready:  # the list grows meanwhile
                 if self.failure is not None:
                     break
@@ -145,7 +146,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
                     self.stop_spinning()
         finally:
             self.thread = 0
-            ready.clear()
+            ready.clear()  # not earlier: `CancelOrder` keeps indexes, and `ending.py` reads `ready[-1]`
             self._leave(outer)
 
     def _enter(self) -> _Outer:
@@ -284,29 +285,30 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
             task.set_name(name)
         _register_task(task)
         self.note_task(task, maker)
+        # A given context may be entered already, and then `Context.run` would raise.
         if eager_start and context is None and not self.is_unloaded:
             self._begin_at_once(task)
         return task
 
     def _begin_at_once(self, task: LoopTask) -> None:
-        self.ready.pop()
+        self.ready.pop()  # `LoopTask.__init__` has queued the task last, so `note_task` must queue nothing
         parent = self.task
         outer = self._enter()
         try:
             task.context.run(task.advance)
         finally:
             self._leave(outer)
-            self.task = parent
+            self.task = parent  # `advance` has left None
 
     def _next_given(self, maker: FrameType, asked: Any) -> object:
         """Return the coroutine for the next task of an `as_completed`."""
-        if self._given_order is None or not self._given_order.left:
+        if self._given_order is None or not self._given_order.left:  # the last call has used up its list
             self._given_order = GivenOrder(maker)
         if not self._given_order.is_known:
             self.check_unknown_order()
             return asked
         if asked.__name__ == WRAPPER_NAME:
-            asked.close()
+            asked.close()  # `given` gets a new wrapper, and nobody awaits this one
         given = self._given_order.left.pop()
         return given if asyncio.iscoroutine(given) else as_coroutine(given)
 
@@ -333,7 +335,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         caller = sys._getframe(1)
         if caller.f_code is _GATHERING_INIT:
             gathering = caller.f_locals["self"]
-            gathering.__class__ = NumberedGathering
+            gathering.__class__ = NumberedGathering  # `gather` has no hook for the class of its future
             gathering.number = self._next_future()
         elif caller.f_code.co_name in _WAITS_FOR_THREAD:
             raise self.refusal("a thread")

@@ -167,7 +167,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         loop.last_task += 1
         self.number = loop.last_task
         loop.tasks[self.number] = self
-        loop.ready.append(self)
+        loop.ready.append(self)  # last: `DrivenLoop._begin_at_once` pops this entry
 
     # --- for the loop
     def advance(self) -> None:
@@ -246,7 +246,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
         else:
             NumberedFuture.set_exception(self, error)
         if self.on_end is not None:
-            self._log_traceback = False
+            self._log_traceback = False  # `on_end` takes the error, so the error counts as read
             self.on_end(value, error)
             self.on_end = None
 
@@ -311,7 +311,7 @@ class LoopTask(NumberedFuture, asyncio.Task[Any]):
     # --- the rest of `asyncio.Task`
     def exception(self) -> BaseException | None:
         """Return the task's error. An error that asyncio only inspects or drops does not count as read."""
-        if self._log_traceback:
+        if self._log_traceback:  # asyncio's flag for an error that nobody has read
             is_read = self._loop.note_reading(self, sys._getframe(1))
             if not is_read:
                 return self._exception
