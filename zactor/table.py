@@ -79,7 +79,7 @@ class Table(MutableMapping[K, V]):
         row = self._rows.pop(key)
         self._open.pop(key, None)
         _, encoded_key, _ = row
-        if encoded_key:
+        if encoded_key:  # else the row was never stored, so there is nothing to remove or to restore
             self._before[key] = row
 
     def __contains__(self, key: object) -> bool:
@@ -136,7 +136,7 @@ def changed_rows(table: Table[K, Any], dumps: Callable[[Any], bytes] = dumps) ->
     for key, value in table._open.items():
         number, encoded_key, before = table._rows[key]
         if not encoded_key:
-            encoded_key = encoded(key) if key.__class__ is int else dumps(key)
+            encoded_key = encoded(key) if key.__class__ is int else dumps(key)  # a fast path, with the same bytes
         content = encoded(value) if value.__class__ is bytes else dumps(value)
         if (size := len(encoded_key) + len(content)) > ROW_SIZE_MAX:
             raise TooLarge(f"the row {key!r:.60} has {size:,} bytes, and at most {ROW_SIZE_MAX:,} are kept: split it")
@@ -151,7 +151,7 @@ def settle(table: Table[K, Any], changed: dict[K, Row]) -> Iterable[Row]:
     Return the rows that were removed since the last `settle`.
     """
     table._rows.update(changed)
-    removed = table._before.values()
+    removed = table._before.values()  # a view, so `_before` is replaced and not cleared
     table._before = {}
     table._open = {}
     return removed

@@ -42,7 +42,7 @@ class StageClients:
         self._clients: list[StageAsyncClient] = []
         self._variables: dict[str, str] = {}  # the variables that were set for apps
         self._undo = contextlib.ExitStack()
-        self.of_test = StageClient(self, stage._outside._cell())
+        self.of_test = StageClient(self, stage._outside._cell())  # last, since it calls `connect`
 
     def app(self, node: str) -> StageApp:
         """Return the app of a `gateway.asgi` node. Raises ValueError for another node, `UserError` without httpx."""
@@ -110,7 +110,7 @@ class StageClients:
             stage._advance(left_s, is_enough)
             if condition() or not self.loop.uses_real_world:
                 break
-            time.sleep(LOOK_S)
+            time.sleep(LOOK_S)  # an app's sockets or threads need real time, so virtual time keeps the real pace
             self.loop.run_until_idle()
             stage._advance(LOOK_S, condition)
         return condition()
@@ -178,7 +178,7 @@ class StageAsyncClient(AsyncClient):
         self.connection = _StageConnection(cell, book)
         self._joined = self.connection
         self._loop = loop
-        self._place = threading.get_ident(), aio._forks
+        self._place = threading.get_ident(), aio._forks  # `AsyncClient` checks by this that a call is in its thread
         self._pid = os.getpid()
         assert isinstance(cell.actor, Listener), "it is a probe"
         cell.actor.on_notice = self._watches.notify

@@ -87,15 +87,16 @@ class Stage(RunCalls):
 
     def __init__(self, backend: Callable[[Stage, StageStory], StageBackend]) -> None:
         self._story = StageStory()
+        # By instance: the class, settings and links that `add` has got. The nodes of a topology have no entry.
         self._kinds: dict[str, tuple[type[Actor], dict[str, Any], dict[str, Any]]] = {}
         self._waiting: dict[str, list[Instance]] = {}  # by process: added, and not started yet
         self._processes: list[Process] = []
         self._sharded: dict[str, list[Instance]] = {}  # the nodes with keys or copies
         self._environments: dict[str, dict[str, str]] = {}  # of the instances of topologies
-        self._subscriptions: dict[str, dict[str, Interests]] = {}
+        self._subscriptions: dict[str, dict[str, Interests]] = {}  # by subscriber, and then by publisher
         self._libraries = InTurns(is_simulated=True, echoes=True)
         self._is_running = False
-        self._escapes: list[str] = []
+        self._escapes: list[str] = []  # `__enter__` puts the list of `guard` here, which the guard fills
         self._logs_debug: set[str] = set()  # the nodes whose processes keep debug events
         self._clients: StageClients | None = None  # made on first use, since most tests need no event loop
         self._unasked = UnaskedFailures()
@@ -221,7 +222,7 @@ class Stage(RunCalls):
             return
         first = len(self._processes) + 1
         waiting = self._waiting
-        self._waiting = {}
+        self._waiting = {}  # before time passes, so that a nested `begin` returns at once
         added = [
             Process(name, number, "ipc", tuple(instances))
             for number, (name, instances) in enumerate(waiting.items(), first)
@@ -495,7 +496,7 @@ class Stage(RunCalls):
             while not enough():
                 at_ns = heap.next_ns()
                 if at_ns is None or (end_ns is not None and at_ns > end_ns):
-                    heap.now_ns = max(heap.now_ns, end_ns or 0)
+                    heap.now_ns = max(heap.now_ns, end_ns or 0)  # the rest of the span passes without an event
                     break
                 heap.step()
                 if not heap.events & LOOK_MASK and is_storm():

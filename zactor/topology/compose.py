@@ -64,7 +64,7 @@ class Composer:
 
     def __init__(self, report: Diagnostics) -> None:
         self._report = report
-        self._open: list[Path] = []
+        self._open: list[Path] = []  # the chain of includes that is being read; the topology's own file is first
         self._count = 0
         self._size = 0  # the number of values that variables were replaced by
 
@@ -203,7 +203,7 @@ class Composer:
 
         def fill(found: re.Match[str]) -> str:
             if found[1]:
-                return found[0][1:]
+                return found[0][1:]  # `$${name}` becomes `${name}`
             value = variables[found[2]].value
             if isinstance(value, list | dict) or value is None:
                 self._report.add(tree.at, path, f"{found[2]} is {word(value)}, which has no place within a text")
@@ -301,7 +301,7 @@ def _moved(tree: SourceTree, folder: Path) -> SourceTree:
     def moved_file(name: str) -> str:
         return name if name[:1] in ("", "/", "~") else os.path.normpath(folder / name)
 
-    files = [["env_file"], ["files"]]
+    files = [["env_file"], ["files"]]  # a new key of `read.py` that names a file or a class needs an entry here
     files += [[group, name, "env_file"] for group in ("nodes", "processes") for name in tree.entries(group)]
     classes = [["sim", key] for key in ("workload", "judges", "settles")]
     for name, node in tree.entries("nodes").items():

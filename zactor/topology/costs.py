@@ -53,7 +53,7 @@ def _of_copies(topology: Topology, name: str) -> Iterator[str]:
     if not sharding or sharding.copies == 1:
         return
     copies = sharding.copies
-    fatal = (sharding.copies + 1) // 2
+    fatal = (sharding.copies + 1) // 2  # the fewest losses that leave no majority
     stops = "stops some of its shards" if topology.nodes[name].keyed else "stops it"
     if fatal == 1:
         yield f"2 copies need each other: the loss of one process {stops}; write `copies: 3`"

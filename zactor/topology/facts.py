@@ -30,7 +30,7 @@ def with_facts(
     nodes: dict[str, NodeSpec], kinds: dict[str, type[Actor]], placed: dict[str, NodeConfig]
 ) -> dict[str, NodeSpec]:
     """Return the nodes with what their classes declare, such as `durable`. Raises `UserError` if a class fails."""
-    of_kind = {kind: _of_kind(kind) for kind in set(kinds.values())}
+    of_kind = {kind: _of_kind(kind) for kind in set(kinds.values())}  # the keys of each result are fields of `NodeSpec`
     return {
         name: msgspec.structs.replace(
             node, **of_kind[kinds[name]] | _of_node(kinds[name], placed[name]) | _of_sharding(node)
@@ -59,7 +59,7 @@ def _of_kind(kind: type[Actor]) -> dict[str, Any]:
     types = {name: setting.type for name, setting in about.settings.items()}
 
     def declared(name: str) -> Any:
-        return None if name in types else getattr(kind, name, None)
+        return None if name in types else getattr(kind, name, None)  # a setting of that name declares nothing
 
     return {
         "durable": msgspec.UNSET if kind._durability is None else kind._durability.version,

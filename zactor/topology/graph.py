@@ -151,7 +151,7 @@ def _layers(topology: Topology) -> list[list[str]]:
     depth = dict.fromkeys(targets, 0)
     for name in reversed(order):
         for target in targets[name]:
-            if place[target] > place[name]:
+            if place[target] > place[name]:  # any other link closes a cycle
                 depth[target] = max(depth[target], depth[name] + 1)
     layers: list[list[str]] = [[] for _ in range(max(depth.values()) + 1)]
     for name in targets:

@@ -113,7 +113,7 @@ class Links:
         self, node: NodeSpec, role: str, message: str, hint: str = "", *, index: int | None = None, of_key: bool = False
     ) -> None:
         steps: tuple[str | int, ...] = (node.name, "links", role)
-        if index is not None and self._tree.follow(*steps, index) is not None:
+        if index is not None and self._tree.follow(*steps, index) is not None:  # a single target needs no list
             steps = (*steps, index)
         self._report.add(self._tree.place(*steps, of_key=of_key), join("nodes", *steps), message, hint)
 

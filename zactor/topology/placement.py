@@ -161,7 +161,7 @@ def with_replicas(topology: Topology, counts: dict[str, int]) -> Topology:
     before = topology.processes_by_name()
     of_node = {each.node: process for process in topology.processes for each in process.instances}
     for index, process in enumerate(placed):
-        like = before.get(process.name) or of_node[process.instances[0].node]
+        like = before.get(process.name) or of_node[process.instances[0].node]  # a new process is like one of its node
         placed[index] = msgspec.structs.replace(process, env=like.env, environment=like.environment)
     hosts = {process.name: process.host for process in topology.processes}
     processes = with_clocks(
@@ -213,7 +213,7 @@ def _instances(nodes: dict[str, NodeSpec], folder: str) -> Iterator[Instance]:
             linked = [target for targets in links.values() for target in targets]
             overflow = {target: said for target in linked if (said := nodes[node_name(target)].overflow)}
             topics = Topics(wanted[name], subscribers[name], node.keep)
-            pubsub = msgspec.UNSET if topics == Topics() else topics
+            pubsub = msgspec.UNSET if topics == Topics() else topics  # defaults stay out of the JSON: see `Instance`
             within_ns = msgspec.UNSET if node.stop_timeout_ns == STOP_TIMEOUT_NS else node.stop_timeout_ns
             yield Instance(
                 name=name,
@@ -274,5 +274,6 @@ def _is_alone(process: Process) -> bool:
 def _on_host(process: Process, host: str, topology: Topology) -> Process:
     zone = zone_of(host, topology.hosts[host])
     nodes = topology.nodes
+    # `in_zone` fills only the settings that are missing, so the former zone has to go first.
     written = [replace(each, settings=nodes.get(each.node, each).settings) for each in process.instances]
     return replace(process, host=host, instances=tuple(in_zone(each, zone, nodes) for each in written))

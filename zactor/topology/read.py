@@ -129,7 +129,7 @@ def read(
     tree = composed(text, path, overrides or {}, report)
     folder = Path(os.path.abspath(path)).parent
     written = _Reader(report, folder).topology(tree)
-    nodes = written.nodes
+    nodes = written.nodes  # the same dict: `_inline` and `_placed` rely on the changes that are made to it below
     node_tree = tree.get("nodes") or tree
     counted = {name: node for name, node in nodes.items() if name not in written.uncounted}
     homes = placement.check_groups(written.groups, counted, tree, report)
@@ -142,14 +142,15 @@ def read(
     for name, kind in kinds.items():
         nodes[name] = with_sharding(nodes[name], kind, node_tree, report, lists_purges=lists_purges)
         if name in counted:
-            counted[name] = nodes[name]
+            counted[name] = nodes[name]  # links are checked against `counted`, and depend on the sharding
         written_settings = node_tree.follow(name, "settings")
         where = join("nodes", name, "settings")
+        # `fill` puts the secrets into the settings, and rewrites their references in `tree` for `as_one`.
         if sources := secrets.fill(kind, nodes[name].settings, written_settings, where, environments[name]):
             nodes[name] = msgspec.structs.replace(nodes[name], sources=sources)
         if secrets.written:
             nodes[name] = msgspec.structs.replace(nodes[name], written_secrets=tuple(secrets.written))
-    placed = check.check_nodes(nodes, counted, kinds, node_tree, report)
+    placed = check.check_nodes(nodes, counted, kinds, node_tree, report)  # also adds links to both dicts
     clock = _clock(tree, counted, nodes, folder, report)
     clock_settings = _clock_settings(tree, report)
     trials = TrialReader(report, counted, nodes, folder, written.hosts)
@@ -480,7 +481,7 @@ class _Reader:
             stop_timeout_ns=stop_timeout_ns or STOP_TIMEOUT_NS,
             env=env,
             was=was or "",
-            sharding=msgspec.convert(sharding, Sharding),
+            sharding=msgspec.convert(sharding, Sharding),  # `with_sharding` corrects it when the class is known
         )
 
     def _restart(self, tree: SourceTree, path: str) -> Restart | None:

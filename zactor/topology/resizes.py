@@ -69,7 +69,7 @@ def resizes(before: Topology, after: Topology, leaving: Collection[str] = ()) ->
     coming. Raises `UserError` if a node is renamed while actors leave its circle, since the node could be asked under
     neither name.
     """
-    asked = {}
+    asked = {}  # by the name of a node in `after`: its name in `before`
     for name, node in after.nodes.items():
         old = before.nodes.get(name) or before.nodes.get(node.was)
         if node.asked and old is not None and state_kind(old) == state_kind(node):
@@ -132,6 +132,7 @@ def widened(base: Topology, other: Topology, guests: Collection[str], asked: Col
     """
     there = placed(base).keys() | set(guests)
     present = set(map(node_name, there))
+    # A link to a sharded node has the name of the node, and not of an instance.
     there |= {name for name in present if _is_sharded(name, base if name in base.nodes else other)}
     guest_nodes = set(map(node_name, guests)) - {CLOCK}
     nodes = dict(base.nodes)
@@ -162,7 +163,7 @@ def widened(base: Topology, other: Topology, guests: Collection[str], asked: Col
 
 def _crew_for(name: str, host: str, crews: dict[str, Process]) -> str:
     """Return the name of the process on `host` that runs an actor for the time of a change: `name`, or `name-guest`."""
-    if list(crews) == ["inline"]:
+    if list(crews) == ["inline"]:  # the name is `placement.INLINE`
         return "inline"
     return name if name not in crews or crews[name].host == host else f"{name}-guest"
 

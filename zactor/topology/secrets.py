@@ -37,6 +37,7 @@ class SecretReader:
         self._environments = environments
         self._overrides = overrides
         self._piped = piped
+        # A value in quotes has lost its quotes in the tree, so it differs from its text here.
         self._unquoted = {line.partition("=")[2] for lines in overrides.values() for line in lines}
         self.written: list[Steps] = []
         """The paths of the secrets that the last `fill` has found written out, or piped in."""
@@ -112,7 +113,7 @@ class SecretReader:
             raise UserError("expected a secret: {env: NAME}, {file: PATH}, or a text")
         if way == "env":
             return SecretSource(steps, variable=named.value)
-        if named.at.file:
+        if named.at.file:  # an included file or an override: the topology's own file has no name here
             named.value = self._from_folder(named.value, self._base(named.at))
             named.at = Position(1, 1)  # an alias may lead here again, and the path must not be moved twice
         return SecretSource(steps, file=named.value)

@@ -36,7 +36,7 @@ SHARDING_KEYS = (*_COUNTS, *SPAN_KEYS, ERASE_WITHIN)
 
 
 class _Misfit(NamedTuple):
-    key: str
+    key: str  # the key at which the error is shown, or "" for the name of the node
     text: str
     hint: str
 

@@ -52,7 +52,7 @@ def _warn_of_hidden(
 ) -> None:
     """Add a notice for each module of the user that an installed module hides."""
     places: dict[str, str] = {}  # the first node by each text
-    first_nodes = {file: name for name in reversed(files) for file in files[name]}
+    first_nodes = {file: name for name in reversed(files) for file in files[name]}  # reversed, so the first node wins
     for file, node in first_nodes.items():
         places |= dict.fromkeys(clashes.hidden(file), node)
     for node, instance in first.items():

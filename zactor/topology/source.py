@@ -266,7 +266,7 @@ class _Builder:
         if known is None:
             self._complain(f"there is no finished anchor {self._word(anchor)} before this alias")
             return False
-        return self._add(known, None)
+        return self._add(known, None)  # no copy, so a change in place shows at each alias
 
     def _start(self, value: list[SourceTree] | dict[str, SourceTree], anchor: str | None) -> bool:
         if self._wants_key():
@@ -303,7 +303,7 @@ class _Builder:
             if into.kept:
                 into.tree.value[into.key] = tree
                 into.tree.keys[into.key] = into.key_at
-            into.key = None
+            into.key = None  # `_wants_key` is true again
         return True
 
 

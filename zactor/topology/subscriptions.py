@@ -105,6 +105,7 @@ def subscriptions_of(node: NodeSpec, instance: str, nodes: dict[str, NodeSpec]) 
     for source, patterns in node.subscribe.items():
         publisher, _, topic = source.partition(".")
         names = nodes[publisher].instances() if publisher in nodes else [publisher]
+        # As in links, a node's own name means its other replicas. `sensor/1` may subscribe to itself.
         for name in (each for each in names if each != instance or publisher != node.name):
             found[name] = (*found.get(name, ()), *(Interest(topic, pattern) for pattern in patterns))
     return found

@@ -64,11 +64,11 @@ def steps_of(
         if group is None and len(waiting) > 1:  # a ring: its nodes may be able to restart together
             waiting[:2] = [waiting[0] | waiting[1]]
             continue
-        group = group or waiting[0]
+        group = group or waiting[0]  # even an unsafe last group changes; `passing` reports its messages
         passing += [each for each in order.unknown(done, group) if each not in known]
         waiting.remove(group)
         done |= group
-        if waiting:
+        if waiting:  # the last step is added below, with `wanted` itself
             reached = order.instances_in(group)
             later = [name for name in left if name not in reached]
             steps.append(DeployStep(order.after(done), [name for name in left if name in reached], later))
@@ -83,7 +83,7 @@ class _Order:
         self, running: Topology, wanted: Topology, changes: Collection[NodeChange], old: Interfaces, new: Interfaces
     ) -> None:
         self._starting = dict.fromkeys(each.node for each in changes if each.sign in "+~")
-        self._relinked = {each.node for each in changes if each.sign == "="}
+        self._relinked = {each.node for each in changes if each.sign == "="}  # these go on without a restart
         self._running = running
         self._wanted = wanted
         self._old = old
@@ -193,7 +193,7 @@ class _Order:
                     yield each.node, NodeVersion(interface, self._wanted.nodes[each.node].links)
         for process in self._running.processes:
             for each in process.instances if process.name not in done else ():
-                is_there = process.name not in group or each.node in rolling
+                is_there = process.name not in group or each.node in rolling  # else old code stops before new starts
                 if is_there and each.name in self._old and each.node in self._running.nodes:
                     yield each.node, NodeVersion(self._old[each.name], self._running.nodes[each.node].links)
 
@@ -252,6 +252,7 @@ def waves_of(topology: Topology, names: Collection[str]) -> list[list[str]]:
         return [list(names)]
     # A sender reaches all nodes that its receivers reach, so a sender never has a lower rank.
     nodes = set(map(node_name, names))
+    # With an equal count, a rolling node comes before a sender that does not roll.
     ranks = {node: (len(_reached_from(topology, node) & rolling), node not in rolling) for node in nodes}
     waves: dict[tuple[int, bool], list[str]] = {}
     for process in topology.cut_to(names):

@@ -42,6 +42,7 @@ def removed_modules(store: ReleaseStore, running: Topology, code: KeptCode | Non
         return []
     old_paths = {path for old in _other_codes(store, running, code) for path in old.files}
     lost = {_stem(path) for path in old_paths if not code.has(path)}
+    # A module may have become a package, or a package a module.
     lost -= {stem for stem in lost if code.has(f"{stem}.py") or code.has_folder(stem)}
     if not lost:
         return []
@@ -60,7 +61,7 @@ def _is_lost(wanted: Import, path: str, lost: set[str]) -> bool:
     if not wanted.module or wanted.place.is_conditional:
         return False
     parents = Path(path).parents
-    folders = parents[wanted.level - 1 : wanted.level] if wanted.level else parents
+    folders = parents[wanted.level - 1 : wanted.level] if wanted.level else parents  # `level` counts the dots
     return any(os.path.join(folder, *wanted.module.split(".")) in lost for folder in folders)
 
 

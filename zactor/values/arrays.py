@@ -101,7 +101,7 @@ def from_plain(annotation: Any, plain: Any) -> Any:
         return _nested(plain)
     if "piece" not in plain:
         return array_of(plain, plain.get("data"))
-    placeholder = _placeholder_class()(0)
+    placeholder = _placeholder_class()(0)  # an empty array, since msgspec checks the class of its hook's result
     placeholder.header = plain
     return placeholder
 
@@ -139,7 +139,7 @@ def _from_lists(annotation: Any, plain: Any) -> Any:
     declared = [each for part in typing.get_args(annotation)[1:] for each in typing.get_args(part)]
     try:
         dtype = np.dtype(declared[0]) if declared and declared[0] in np.sctypeDict.values() else None
-        array = np.array(plain, dtype=object)
+        array = np.array(plain, dtype=object)  # only for the checks: else numpy would turn `[1, "a"]` into texts
         kinds = set(map(type, array.flat))
         if not _SCALARS.issuperset(kinds) or (str in kinds and len(kinds) > 1):
             raise ValueError("its lists have equal lengths, and only numbers or only texts")

@@ -48,7 +48,7 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
     finally:
         current_piece.reset(token)
     if nested.size:
-        pieces = (*pieces, nested)
+        pieces = (*pieces, nested)  # always the last piece: `put_together` looks there
     if not pieces:
         return body, ()
     size = sum(map(len, pieces))
@@ -109,6 +109,7 @@ def put_together(
         current_piece.reset(token)
     if places:
         blobs = arranged(blobs, places)
+    # A user's text may have set `has_nested`, so the last piece goes only if it is one too many.
     elif has_nested and len(blobs) == len(bulk_fields(value.__class__)) + 1 and not arrays.is_array(value):
         blobs = blobs[:-1]
     return unsplit(value, blobs)
@@ -142,7 +143,7 @@ def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
     """Return the packed body of a value, and a piece for each field that is bulk."""
     kind = value.__class__
     if kind is bytes and len(value) > LETTER_BYTES:
-        return b"", (value,)
+        return b"", (value,)  # `unsplit` knows this form by a `bytes` with one piece
     fields = bulk_fields(kind)
     if not fields:
         if kind.__name__ == "ndarray" and value.nbytes > LETTER_BYTES and _is_declared(kind, known_as):

@@ -178,7 +178,7 @@ class Migration:
         self.needs_upgrade = False
         self._is_stale = False  # the last value has a field that is unknown to both the old shape and the class
         self.key_misfit = ""
-        self._gone: dict[tuple[type, str], _GoneField] = {}
+        self._gone: dict[tuple[type, str], _GoneField] = {}  # of all values that were read: `read` does not reset it
 
     def read(self, content: bytes, *other: Any) -> Any:
         """Decode a stored value with the present classes. `other` is that of `stored.loads`. Raises ValueError."""
@@ -293,7 +293,7 @@ class Migration:
         gone = {name: item for name, item in stored.fields.items() if name not in kept and name not in new_names}
         attributes = (stored.more or {}).get("attributes", {})
         missing = [name for name in shape.fields if name not in present and name not in attributes]
-        is_dump = is_model(kind) and stored.more is None
+        is_dump = is_model(kind) and stored.more is None  # a model that is stored by its fields always has `more`
         if is_dump:
             gone = {name: item for name, item in gone.items() if name not in models.keys_beside_fields(kind)}
         if shape.sort == "open model":
@@ -400,7 +400,7 @@ def _default_text(kind: Any, name: str) -> str:
     """Return `, default=...` for the `field(...)` in a hint, if the field has a constant plain default; else ""."""
     with contextlib.suppress(Exception):  # the field has no default, or its factory raises
         default = classes.defaults_of(kind)[name]({})
-        if default.__class__ in PLAIN and default == classes.defaults_of(kind)[name]({}):
+        if default.__class__ in PLAIN and default == classes.defaults_of(kind)[name]({}):  # a factory may vary
             return f", default={default!r}"
     return ""
 
@@ -420,7 +420,7 @@ def _member_names(shape: Shape, value: Any) -> list[str]:
     names = [name for name, each in shape.members.items() if each == content]
     if names or shape.sort != "flag":
         return names
-    bits = {loads(each): name for name, each in reversed(shape.members.items())}
+    bits = {loads(each): name for name, each in reversed(shape.members.items())}  # a name wins over its aliases
     return [name for bit, name in bits.items() if bit.bit_count() == 1 and bit & value]
 
 

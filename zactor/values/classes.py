@@ -62,7 +62,7 @@ def class_named(module: str, name: str) -> type | None:
         try:
             found = importlib.import_module(module)
         except ModuleNotFoundError as problem:
-            if not f"{module}.".startswith(f"{problem.name}."):
+            if not f"{module}.".startswith(f"{problem.name}."):  # the module exists, and one of its own imports fails
                 raise
     head, bracket, arguments = name.partition("[")  # pydantic names a generic model `Page[Item]`
     *outer, last = head.split(".")
@@ -386,7 +386,7 @@ def base_value(value: Any) -> Any:
     if base is uuid.UUID:
         return uuid.UUID(int=value.int)
     if base in (str, int, float):
-        return base.__getnewargs__(value)[0]
+        return base.__getnewargs__(value)[0]  # `base(value)` would call the subclass's `__str__` or `__int__`
     return str(value) if base is PurePath else base(value)
 
 

@@ -40,7 +40,7 @@ def same(one: Any, other: Any) -> bool:
     if kind is str or kind is int:
         return bool(one == other)
     if kind is float or kind is decimal.Decimal:
-        return str(one) == str(other)
+        return str(one) == str(other)  # unlike `==`, this finds NaN equal, and tells -0.0 from 0.0 and 1.10 from 1.1
     if isinstance(one, datetime.datetime | datetime.time):
         return one.isoformat() == other.isoformat() and (one.fold, zone_of(one)) == (other.fold, zone_of(other))
     if field_names(kind) is not None and not isinstance(one, enum.Enum):
@@ -55,7 +55,7 @@ def same(one: Any, other: Any) -> bool:
     if isinstance(one, list | tuple | deque):
         return len(one) == len(other) and all(map(same, one, other))
     if isinstance(one, set | frozenset):
-        theirs = {each: each for each in other}
+        theirs = {each: each for each in other}  # finds the equal item, which may have another class
         return one == other and all(same(each, theirs[each]) for each in one)
     if is_array_type(kind) and not one.dtype.hasobject:
         return bool((one.dtype, one.shape, one.tobytes()) == (other.dtype, other.shape, other.tobytes()))

@@ -87,7 +87,11 @@ class WrongValueError(Exception):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Converter:
-    """Converts plain values to declared types."""
+    """Converts plain values to declared types.
+
+    There are two callers. `words.typed` serves settings and commands: the input is written, and errors may be
+    tolerated. `contracts/inputs.py` serves gateways: the input is not written, and no error is tolerated.
+    """
 
     is_written: bool = True
     """Whether a person has written the value. A person may write `inf` and `5s` for a float and a `timedelta`, name a
@@ -105,16 +109,16 @@ class Converter:
         """Convert a plain value to a type. Raises `WrongValueError`, and all else that a user's validator raises."""
         traits = _traits_of(annotation)
         try:
-            if traits.is_standard:
+            if traits.is_standard:  # such as `bool | str` or `list[int]`: msgspec converts the whole value
                 try:
                     return self._by_msgspec(annotation, plain, path, has_words=self.is_written and traits.has_words)
                 except WrongValueError as wrong:
                     if _ANY_KEY not in wrong.path[len(path) :] or len(plain) > SEARCHED_MAX:
                         raise
                     # msgspec has not named the key of the wrong item. Going through the items finds the key.
-            return traits.convert(self, annotation, plain, path)
+            return traits.convert(self, annotation, plain, path)  # the method that `_traits_of` has chosen
         except WrongValueError as wrong:
-            if traits.was_checked:
+            if traits.was_checked:  # 0.4.0 has refused this, too; each part has tolerated its own errors
                 raise
             return self._in_spite_of(wrong, annotation, plain)
 
@@ -146,7 +150,7 @@ class Converter:
         errors: list[WrongValueError] = []
         for is_tolerant in (False,) if self.tolerated is None else (False, True):  # a type that fits exactly wins
             for arm in others:
-                tolerated: list[WrongValueError] = []
+                tolerated: list[WrongValueError] = []  # one for each trial, so a type that fails leaves no warning
                 trial = dataclasses.replace(self, tolerated=tolerated if is_tolerant else None)
                 try:
                     if len(tags) > 1:
@@ -274,6 +278,7 @@ class Converter:
                 return adapter.validate_python(self.value(_without_rules(annotation), plain, path))
             if self.is_written:
                 plain = _PartMapper(self._for_pydantic, self._known_keys).mapped(annotation, plain, path)
+            # A gateway takes a quantity such as "5s", although its input is not written by a person.
             elif isinstance(plain, str) and not plain.isdigit() and _traits_of(annotation).unit is not None:
                 plain = self._from_words(annotation, plain, path)
             elif self.has_decimals:
@@ -387,6 +392,7 @@ class _PartMapper:
             return self.mapped(others[0], plain, path)
         for arm in others:
             with contextlib.suppress(WrongValueError):
+                # Only a trial, to choose the type. A mapper has no flags, so the trial has the most lenient ones.
                 Converter(tolerated=[]).value(arm, plain)
                 return self.mapped(arm, plain, path)
         return floats(plain)
@@ -569,7 +575,7 @@ def _traits_of(annotation: Any) -> _Traits:
     kind = resolved(annotation)
     own = class_of(kind)
     unit = unit_in(annotation)
-    convert = Converter._single
+    convert = Converter._single  # the first match below wins: a model or a union may have rules, too
     if rules.has_rules(annotation) or rules.is_checked_dataclass(kind):
         convert = Converter._with_rules
     elif union_arms(kind) != (kind,):
@@ -582,5 +588,6 @@ def _traits_of(annotation: Any) -> _Traits:
         convert = Converter._collection
     is_standard = _is_standard(annotation)
     parts = types_in(annotation) if is_standard else [kind]
+    # A standard type reaches `_from_words` only by this list, so a type with a new word belongs here.
     has_words = unit is not None or any(each in (float, Decimal, datetime.timedelta) for each in parts)
     return _Traits(own, unit, is_standard, has_words, _was_checked(annotation), convert)

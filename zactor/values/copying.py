@@ -90,7 +90,7 @@ def _copied(value: Any, mode: _Mode) -> Any:
         if _FIXED.issuperset(map(type, value)):
             return kind(value)
         items = [_copied(item, mode) for item in value]
-        is_immutable = kind.__hash__ is not None and all(map(operator.is_, items, value))
+        is_immutable = kind.__hash__ is not None and all(map(operator.is_, items, value))  # only tuple and frozenset
         return value if is_immutable else kind(items)
     if kind in (dict, OrderedDict, Counter, defaultdict):
         if _FIXED.issuperset(map(type, value)) and _FIXED.issuperset(map(type, value.values())):

@@ -107,7 +107,10 @@ def digest_of_argument(value: Any, seed: int, around: Surroundings) -> int:
 
 
 def _flat_form(value: Any) -> Any:
-    """Return quickly what stands for a plain value, or a flat list or dataclass, in a fingerprint; else `_NOT_FLAT`."""
+    """Return quickly what stands for a plain value, or a flat list or dataclass, in a fingerprint; else `_NOT_FLAT`.
+
+    Each form must equal that of `_Digester._form`, since a replay may compute the same digest there.
+    """
     kind = value.__class__
     if kind in PLAIN:
         return value
@@ -166,7 +169,7 @@ class _Digester:
         # By `id`: a value and its form. Holding the value keeps its `id` from being used again.
         self._known: dict[int, tuple[Any, Any]] = {}
         self._resources: set[int] = set()  # by `id`
-        self._resource_count = 0
+        self._resource_count = 0  # grows whenever a resource is met, by which `_attributes` notices one within
         self._open_objects = 0  # objects whose attributes are being read
         self.renamed: dict[Any, tuple[str, ...]] = {}
         self.with_defaults: dict[type, dict[str, None]] = {}
@@ -184,7 +187,7 @@ class _Digester:
             return self._text(value) if kind is str and (self._secrets or not value.isascii()) else value
         identity = id(value)
         if identity not in self._known:
-            self._known[identity] = value, _CYCLE
+            self._known[identity] = value, _CYCLE  # a part that leads back to this value gets this form
             parts = self._parts(value)
             if parts is _RESOURCE:
                 self._resources.add(identity)

@@ -219,6 +219,7 @@ def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
 def _by_fields(kind: Any, plain: Any, *, is_trial: bool) -> tuple[Any, list[str], list[str]]:
     """Rebuild a model field by field. Also return the dump's unknown keys, and the fields that the dump lacks."""
     fields, left = _fields(kind, plain, is_trial=is_trial)
+    # `made` keeps the entries of `left` only for a model that allows extra values.
     return made(kind, left | fields), list(left), [name for name in kind.model_fields if name not in fields]
 
 
@@ -302,7 +303,7 @@ def field_adapter(kind: Any, name: str) -> Any:
     import pydantic
 
     field = kind.model_fields[name]
-    whole = typing.cast("Any", typing.Annotated)[field.annotation, *field.metadata, None]
+    whole = typing.cast("Any", typing.Annotated)[field.annotation, *field.metadata, None]  # `Annotated` needs one item
     # The list is needed, since pydantic refuses a configuration for a type that is itself a model or a dataclass.
     in_list: Any = types.GenericAlias(list, whole)
     return pydantic.TypeAdapter(in_list, config={"arbitrary_types_allowed": True})

@@ -248,7 +248,7 @@ class _PackBuilder:
         own = class_of(kind)
         usual = concrete(kind)  # the class that the reader makes
         packs = [self._of(each) for each in (pair_types(kind) if usual is dict else item_types(kind, 1))]
-        is_fixed = usual is tuple and len(item_types(kind, 0)) > 0
+        is_fixed = usual is tuple and len(item_types(kind, 0)) > 0  # only `tuple[A, B]` has types for 0 items
         pack_key = packs[0] or unchanged
         pack_item = packs[-1] or unchanged
         is_plain = not any(packs)
@@ -422,6 +422,7 @@ def _condition(annotation: Any, value: str, names: dict[str, Any], is_plain: Cal
     def for_all(type_: Any, items: str) -> str:
         return "True" if is_plain(type_) else f"all([{part(type_, f'item{depth}')} for item{depth} in {items}])"
 
+    # Each condition repeats a test of `_PackBuilder`. A value that passes never reaches its pack function.
     if is_plain(annotation):
         return "True"
     kind = resolved(annotation, (Duration,))

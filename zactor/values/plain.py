@@ -53,6 +53,7 @@ TYPES: dict[str, type] = {
 """The types that a `TYPED` extension names. The names are stored and sent, and an older reader refuses a new one.
 
 A new type without parts also goes into `EXACT`. Unless msgspec knows it, `plain_of` and `simple_of` must convert it.
+For durable state and recordings it goes into `stored.EXACT_CLASSES`, too. A fingerprint has the `str()` of its values.
 """
 
 EXACT = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, PurePath, Secret)
@@ -111,7 +112,7 @@ def plain_of(value: Any) -> Any:
         return dump_of(value)
     if isinstance(value, int | float):  # a subclass
         number = int(value) if isinstance(value, int) else float(value)
-        if value == number or number != number:
+        if value == number or number != number:  # NaN equals nothing
             return number
     elif is_scalar_of_library(value):
         item = value.item()
@@ -237,9 +238,10 @@ def exactly(value: Any, other: Pack | None = None) -> Any:
         return other(value)  # a key would become an extension, which has no hash if the reader cannot decode it
     if kind is dict:
         return mapping_of([(exactly(key, other), exactly(item, other)) for key, item in value.items()])
+    # A subclass, or a time with a named zone, goes to `other`: the lines below would lose its class or its zone.
     if other is not None and kind not in (tuple, set, frozenset) and not _is_standard(value):
         return other(value)
-    name = next((_NAMES[base] for base in kind.__mro__ if base in _NAMES), None)
+    name = next((_NAMES[base] for base in kind.__mro__ if base in _NAMES), None)  # nearest: a datetime is a date
     if name is None:
         return value
     if isinstance(value, tuple | set | frozenset):

@@ -225,6 +225,7 @@ class ValueReader:
         kind = resolved(annotation)
         if first not in _ARRAYS and first not in _MAPS:
             value = self.in_c(Any)(body)  # type: ignore[misc]
+            # A long number or a standard type. The decoder in C has not checked it against the declared limits.
             if first in _EXTENSIONS and getattr(msgspec.msgpack.decode(body), "code", None) not in OBJECTS:
                 return value if decode is None else _converted(value, annotation)
             if fits(kind, value):
@@ -292,7 +293,7 @@ def _is_instance(value: Any, kind: Any) -> bool:
 
 def is_beyond_c(problem: ValidationError) -> bool:
     """Return whether the decoder in C has failed at a value that may be valid: an extension, or `True` for a number."""
-    text = str(problem)
+    text = str(problem)  # the error has only a text, so this and `read` rely on msgspec's wording
     return "got `ext`" in text or ("got `bool`" in text and ("int" in text or "float" in text))
 
 

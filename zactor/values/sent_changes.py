@@ -187,7 +187,7 @@ class _ChangedReader:
                 if type_text(annotation) == old_type or fits(annotation, item):
                     raise
                 fields[field] = item  # the migration refuses this value, and names the field and both types
-        return self._migration.make(StoredObject(module, name, fields, {}), own)
+        return self._migration.make(StoredObject(module, name, fields, {}), own)  # `more=None` would mean a dump
 
     def _is_unchanged(self, kind: Any) -> bool:
         """Return whether a class and all classes within it still have their old shapes."""
@@ -218,6 +218,7 @@ def _fields_of_struct(kind: Any, plain: Any, old: Shape) -> dict[str, Any]:
     """Return the fields of a struct, a dataclass or a named tuple by their old names."""
     tag = tag_of(kind)
     if isinstance(plain, list | tuple):
+        # An array has no names, so this relies on the order of the fields in the stored shape.
         return dict(zip(old.fields, plain if tag is None else plain[1:], strict=False))
     if not isinstance(plain, dict):
         raise _OtherType(f"is no {kind.__name__}")

@@ -64,9 +64,10 @@ TAG = 6
 _SEQUENCES: dict[str, Any] = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 _MAPPINGS: dict[str, Any] = {kind.__name__: kind for kind in (dict, Counter, OrderedDict)}
 _FACTORIES: dict[str, Any] = _SEQUENCES | _MAPPINGS | {kind.__name__: kind for kind in (int, float, str, bool, deque)}
+# Each tag is stored, and needs a branch in `_unpacked` or an entry in `_SIMPLE`.
 _OTHERS = ("deque", "defaultdict", "bytearray", "ref", "class", "other", "object", "time", "dump", "unset", "array")
 _TAGS = {name: Ext(TAG, name.encode()) for name in (*_SEQUENCES, *_MAPPINGS, *_OTHERS)}
-_OBJECT = re.compile(rb"\x06(?:class|object)")
+_OBJECT = re.compile(rb"\x06(?:class|object)")  # the bytes of two tags: 6 is `TAG`. `has_objects` has them, too.
 _KEYS = frozenset((str, int, bytes))
 EXACT_CLASSES = frozenset((datetime.date, datetime.timedelta, decimal.Decimal, uuid.UUID, type(Path()), Secret))
 
@@ -174,7 +175,7 @@ class ValueWriter:
             return value
         if kind in (dict, Counter, OrderedDict):
             return _TAGS[kind.__name__], self._each(value), self._each(value.values())
-        if kind is list or kind is tuple:
+        if kind is list or kind is tuple:  # never without a tag: `_unpacked` takes each array for a tagged value
             return _TAGS[kind.__name__], self._each(value)
         if kind is set or kind is frozenset:
             return _TAGS[kind.__name__], sorted(self._each(value), key=encoded)
@@ -214,7 +215,7 @@ class ValueWriter:
             return _TAGS["object"], *self._name(kind), self._packed(self._secret(value.get_secret_value())), {}
         if arrays.is_array(value):
             if self._is_sent:
-                return _TAGS["array"], arrays.as_sent(value), False
+                return _TAGS["array"], arrays.as_sent(value), False  # a received array is not writeable
             return _TAGS["array"], arrays.as_map(value), value.flags.writeable
         if classes.can_be_derived(value):
             more = self._packed_more(self._attributes(value))
@@ -264,7 +265,7 @@ class ValueWriter:
             with contextlib.suppress(Exception):  # the model's own serializers and validators may handle that field
                 plain = models.dump_of(value)
                 if same(models.from_stored_dump(kind, plain), value):
-                    return _TAGS["class"], *self._name(kind), self._packed(plain)
+                    return _TAGS["class"], *self._name(kind), self._packed(plain)  # no `more`: that marks a dump
             raise
         finally:
             self._marks_members = marked
@@ -274,7 +275,7 @@ class ValueWriter:
         return {"attributes": self._fields(value.__class__, attributes)} if attributes else {}
 
     def _packed_more(self, more: dict[str, Any]) -> Any:
-        return (_TAGS["dict"], list(more), list(more.values())) if more else more
+        return (_TAGS["dict"], list(more), list(more.values())) if more else more  # the values are packed already
 
     def _fields(self, kind: Any, fields: dict[str, Any]) -> Any:
         if PLAIN.issuperset(map(type, fields.values())):

@@ -24,7 +24,7 @@ def zone_of(time: Time) -> Zone | None:
     if (offset := zone.utcoffset(None)) is not None:
         return ("pendulum" if library == "pendulum" else "fixed"), offset // _MICROSECOND
     if library == "pytz":
-        return library, (zone.zone, zone._utcoffset // _MICROSECOND, zone._tzname)
+        return library, (zone.zone, zone._utcoffset // _MICROSECOND, zone._tzname)  # `_zone` finds the object by these
     if library == "dateutil" and "/zoneinfo/" in getattr(zone, "_filename", ""):
         return library, zone._filename.rpartition("/zoneinfo/")[2]
     return None

@@ -104,7 +104,7 @@ class _KeyCheck:
             fitting = [arm for arm in arms if may_fit(arm, value)]
             suitable = fitting or [arm for arm in arms if keys_in(arm)]
             found = [self.misfit(arm, value) for arm in suitable]
-            return found[0] if found and all(found) else ""
+            return found[0] if found and all(found) else ""  # one type without a wrong key is enough
         if is_typed_dict(own):
             return self._of_dict(kind, value) if isinstance(value, dict) else ""
         if not (isinstance(own, type) and _arguments_of(kind)):  # the shape of a class has the keys in its fields

@@ -38,7 +38,7 @@ from zactor.values.shapes import Ref, arms_of, bare, is_struct, names_of, unit_o
 from zactor.values.text import readable
 from zactor.values.times import has_text
 
-_STORED_KEY = "zactor.value"
+_STORED_KEY = "zactor.value"  # `topology/secrets.py` has the same text
 """A mapping with only this key holds a setting in the stored form, in hexadecimal digits: see `for_topology`."""
 
 _QUANTITIES: dict[Callable[[object], int], str] = {parse_size: "size", parse_duration: "duration"}

@@ -178,6 +178,7 @@ def _line(text: str) -> str:
 
 
 def _width(text: str) -> int:
+    # A monospace character has about 7.3 pixels at the font size 12 of `as_svg`.
     return round(7.3 * sum(2 if unicodedata.east_asian_width(each) in "WF" else 1 for each in text))
 
 

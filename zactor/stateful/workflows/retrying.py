@@ -122,13 +122,15 @@ def take_back_error(execution: Execution, error: BaseException, rows: list[bytes
         return
     unread = (execution.call_of_error(task._exception, may_be_old=True) for task in execution.unread_failures())
     steps = [each for each in (cause, *unread) if each is not None and _is_same_line(each, cause)]
+    # A failed step maps to the index of the turn that brought its error, which is also the index of the row.
     indexes = {step: execution.failed[step] for step in steps if not isinstance(step.error, Refused)}
     for index in indexes.values():
         if index < len(rows):  # else the error came in the present turn, which has no row
+            # The code has given a command in that turn, so something has followed from the error. A mark is no call.
             if any(not each.name.startswith(WRITER_MARK) for each in read_turn(rows[index]).commands):
                 return
             rows[index] = _as_failed_attempt(execution, rows[index])
-    trial.calls.purpose = "check"
+    trial.calls.purpose = "check"  # only a check fills `changed_arguments`
     try:
         trial.replay(rows)
     except RunDiffers:
@@ -165,7 +167,7 @@ def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[
     """
     failed = execution.unseen_errors | execution.new_errors
     alike = {each.key for each in (*failed, *execution.keyed.values()) if _is_same_line(each, cause)}
-    reopened = set()
+    reopened = set()  # the keys of the calls that are made again
     for step, index in failed.items():
         is_stored = index < execution.turns - 1  # the last turn parks the run, and has no row
         if is_stored and step.key in alike and step.command.sort == STEP and not isinstance(step.error, Refused):
@@ -181,13 +183,13 @@ def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[
         reopened.add(arrival.message.key)
         return AskAgainArrival(arrival.message.key) if isinstance(arrival, AnswerArrival) else None
 
-    backlog.replace(without_failure)
+    backlog.replace(without_failure)  # the driver has put the arrival of the failed turn back into the backlog
     return cause.key in reopened
 
 
 def _may_repeat(arrival: StepArrival | AnswerArrival, cause: CommandPromise) -> bool:
     """Return whether an arrival is the failure of an ask without effect, or of a step that was not refused."""
     if isinstance(arrival, AnswerArrival):
-        return arrival.message.value is None and arrival.message.failure[0] in _UNDONE
+        return arrival.message.value is None and arrival.message.failure[0] in _UNDONE  # the failure's wire name
     ended = arrival.message
     return cause.command.sort == STEP and ended.has_failed and not isinstance(error_from(ended.body), Refused)

@@ -111,11 +111,11 @@ class RunLoop(DrivenLoop):
     execution: Execution
     module: str
 
-    earliest_s = 0.0
-    failure_place = ""
+    earliest_s = 0.0  # the due time of a timer that rounding has woken early
+    failure_place = ""  # the user's line for `retrying.place_of_failure`; `turns.py` sets it, too
     warnings: tuple[()] | list[RunWarning] = ()  # of this turn
     new_errors: tuple[()] | list[Future[Any]] = ()  # the tasks and futures that have failed in this turn
-    _checked_primitive = 0
+    _checked_primitive = 0  # the `id` of the last lock, event or queue that has passed the check
     _has_warned_of_lock = False
 
     # --- time
@@ -150,7 +150,7 @@ class RunLoop(DrivenLoop):
             return timer
         if not self.uses_asyncio:
             self.begin_asyncio()
-        name = "" if asyncio_function(caller) == "sleep" else TIMEOUT
+        name = "" if asyncio_function(caller) == "sleep" else TIMEOUT  # `retrying.is_timeout` reads this name
         command = RunCommand(SLEEP, name, "", self.place_of(caller), span_ns("the delay", round(delay_s, 6)))
         timer.sleep = self.execution.command(command, None)
         timer.sleep.add_waiter(timer)
@@ -253,7 +253,7 @@ class RunLoop(DrivenLoop):
         begun = None if self.task is None else _begun_argument(self.task)
         if begun is None or self._has_warned_of_lock:
             return
-        self._has_warned_of_lock = self.execution.is_live
+        self._has_warned_of_lock = self.execution.is_live  # a replay logs nothing, so it does not count
         because = f"`{begun.command}` has begun before its task waits for the {type(lock).__name__}"
         fix = "make that call within the `async with`"
         self.warn("lock_without_effect", because=because, place=begun.command.place, fix=fix)

@@ -165,7 +165,7 @@ class RunState:
         lot = f"{context.name} {self.now_ns} {self.header.nonce} {context.rng().getrandbits(64)}"
         self.header.nonce = _digest(lot)
         if seed:
-            self.header.nonce = f"{_digest(f'{seed} {context.key}')} {self.header.nonce}"
+            self.header.nonce = f"{_digest(f'{seed} {context.key}')} {self.header.nonce}"  # see `history.key_prefix`
         self.table(HISTORY).clear()
 
     def forget_end(self) -> None:
@@ -180,7 +180,7 @@ class RunState:
         self.set_alarm(0)
         for name in (SIGNALS, ARRIVALS, LOSSES):
             self.attributes.pop(name, None)
-        self.header = RunHeader(nonce=self.header.nonce, signals=self.header.signals)
+        self.header = RunHeader(nonce=self.header.nonce, signals=self.header.signals)  # for `renew` and `now_ns`
         self.values.forget()
 
     def park(self, error: BaseException | None, because: str, place: str, step_key: str = "") -> None:
@@ -216,7 +216,7 @@ class RunState:
 
     def park_for(self, differs: RunDiffers) -> None:
         """Park the run for a difference between code and history."""
-        self.park(differs, f"{DIFFERS}{differs}", differs.place)
+        self.park(differs, f"{DIFFERS}{differs}", differs.place)  # `checking.py` knows such a run by `DIFFERS`
 
     def accept_result(self, execution: Execution, number: int) -> None:
         """Give a command the present type of its result, since the present code has made that result."""
@@ -346,6 +346,7 @@ class RunState:
         message = runner.message_to_queue(context.name, step.command.name, step.key, step.details.limit)
         if message is None:
             return False
+        # `unqueue_step` and `limit_in` split this row at the space.
         self.table(QUEUED)[step.key] = f"{context.timers.after_permit(message)} {message.limit}"
         context.effect(runner.drop_queued, step.key)
         return True
@@ -369,7 +370,7 @@ class RunState:
         if QUEUED in self.attributes:
             return limit_in(next(iter(self.attributes[QUEUED].values())))
         cell = self.context.cell
-        limits = ["", *linked_limits(cell).values()]
+        limits = ["", *linked_limits(cell).values()]  # a recording has an index of this list, and 0 means no limit
         if limits == [""]:
             return ""
         limit = self.context.step_runner().gate.awaited_limit(self.context.name)

@@ -60,7 +60,7 @@ class ViewMaker(msgspec.Struct):
 
     def copy_attribute(self, name: str, value: object) -> Any:
         """Return the view's value for an attribute of the run."""
-        if name == "_execution":
+        if name == "_execution":  # the methods of `Workflow` give their commands to this attribute
             return _ReadOnlyExecution(self.execution)
         about = describe(self.execution.workflow.__class__)
         if name == "_cell" or name in about.links or name in about.topics:

@@ -104,7 +104,7 @@ def outcome_of(workflow: Any, value: Any, error: BaseException | None) -> bytes:
     if error is None:
         for kind in workflow._first:
             if kind.answer not in (None, type(None)) and len(workflow._first) == 1:
-                answer_of("", kind, value)
+                answer_of("", kind, value)  # only a check: it raises if no caller could get this answer
         return stored_value(value, f"the result of {workflow.__name__}.run")
     if isinstance(error, Refused):
         return stored_error(error)
@@ -118,7 +118,7 @@ def outcome_of(workflow: Any, value: Any, error: BaseException | None) -> bytes:
 def row_of(execution: Execution, turn: RunTurn) -> bytes:
     """Encode a turn. Raises `TurnFull` and `HistoryFull`. The turn that ends a history always has room there."""
     row = stored(turn)
-    if len(row) > ROW_SIZE_MAX - 16:
+    if len(row) > ROW_SIZE_MAX - 16:  # the table also counts the row's key, and the header of the bytes
         raise row_full(len(row))
     size_max = RESULTS_SIZE_MAX + RESERVE_SIZE if execution.is_cancelled else RESULTS_SIZE_MAX
     if execution.size + len(row) > size_max and not (execution.main and execution.main.is_done):
@@ -164,7 +164,7 @@ def count_outputs(execution: Execution, encoded: dict[int, WrappedValue], sent: 
             value = encoded[promise.number]
             size = len(value.body) + (len(value.layout) + ASK_OVERHEAD if command.sort == ASK else 0)
             if not together.add(command.target, size):
-                has_room = False
+                has_room = False  # not raised yet: a turn that is too large by itself must not be repeated
             if not alone.add(command.target, size):
                 execution.loop.failure_place = command.place
                 raise outbox_full(command.target)

@@ -154,6 +154,7 @@ class Workflow(Actor):
     signals: ClassVar[tuple[type[Message[Any]], ...]] = ()
     """Signals besides those that the code names in its calls of `receive`."""
 
+    # The packages `entities`, `holds` and `sql` find the next attributes by name, on the class of a node.
     _entity_size_max: ClassVar[int] = RUN_SIZE_MAX
     _run_columns: ClassVar[WorkflowColumns] = WorkflowColumns()
     _has_late_alarm = staticmethod(has_late_alarm)
@@ -331,7 +332,7 @@ class Workflow(Actor):
                 hint = f"give it a class of messages, and write `signals = ({name},)` in {type(self).__name__}"
                 raise TypeError(f"{name} is not known as a signal of {type(self).__name__}: {hint}")
         time_ns = NO_TIME if timeout_s is None else span_ns("timeout_s", timeout_s)
-        name = " | ".join(sorted(each.__name__ for each in kinds))
+        name = " | ".join(sorted(each.__name__ for each in kinds))  # stored, so `A | B` must equal `B | A`
         command = RunCommand(RECEIVE, name, "", _caller(self), time_ns)
         return self._execution.command(command, {each.wire for each in kinds}, Call(kinds))
 
@@ -461,7 +462,7 @@ for _name in _REFUSED:
 
 def _caller(workflow: Workflow) -> str:
     """Return the user's line that has called a method of `Workflow`, maybe through a library."""
-    frame = sys._getframe(2)
+    frame = sys._getframe(2)  # so a method of `Workflow` has to call this function directly
     path = frame.f_code.co_filename
     if file := file_of_user(path, frame.f_globals.get("__name__", ""), workflow.__module__):
         return f"{file}:{frame.f_lineno}"
