@@ -82,10 +82,10 @@ class _InputSearch:
     def __init__(self, messages: Iterator[Any]) -> None:
         self.waits = False
         self.is_tied = False
-        self._seen: dict[int, Any] = {id(messages): messages}
+        self._seen: dict[int, Any] = {id(messages): messages}  # keeps each object alive, so no id is used twice
         self._due: deque[tuple[Any, int]] = deque([(messages, 0)])
         self._names = dict.fromkeys(("__call__", "__getitem__", "__init__", "__iter__", "__next__"))
-        self._namespaces: list[Mapping[str, Any]] = []
+        self._namespaces: list[Mapping[str, Any]] = []  # code that is visited later may name more of their members
 
     def run(self) -> None:
         """Visit the objects, and set `waits` if any may block. Stop at one that works only in the caller's thread."""
@@ -128,7 +128,7 @@ class _InputSearch:
         if module == "zactor.clients.blocking_map":  # the answers of another `map`, which reads its own input
             self.waits = True
             self.is_tied = frame.f_locals["in_thread"] is False
-            return [frame.f_locals["messages"]]
+            return [frame.f_locals["messages"]]  # this name and "in_thread" are parameters of `blocking_map`
         if f"{module}.".startswith(_WAITING_MODULES):
             self.waits = True
             return []
@@ -157,7 +157,7 @@ class _InputSearch:
 
 
 def _imported_by(code: types.CodeType) -> list[str]:
-    if _IMPORT not in code.co_code[::2]:
+    if _IMPORT not in code.co_code[::2]:  # each second byte is an opcode; this spares most code the disassembly
         return []
     return [each.argval for each in dis.get_instructions(code) if each.opcode == _IMPORT]
 

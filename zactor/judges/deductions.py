@@ -45,16 +45,16 @@ def shown_of_appends(
     pieces = Counter(appends.values())
     ids = {piece: number for number, piece in appends.items() if pieces[piece] == 1}
     needs: dict[int, Any] = {}
-    makes: dict[int, tuple[Any, ...]] = dict.fromkeys(appends, ())
+    makes: dict[int, tuple[Any, ...]] = dict.fromkeys(appends, ())  # stays () if no read has seen the piece
     for value in dict.fromkeys(values):
         spans = [] if value is None else _spans_of_pieces(value, wholes, pieces)
         if spans is None or any(value[begin:end] not in ids for begin, end in spans):
             return CallFacts(needs=needs)  # this read may have seen any call
         for begin, end in spans:
             number = ids[value[begin:end]]
-            needs[number] = value[:begin] or None
+            needs[number] = value[:begin] or None  # None is the state of a key without a value
             makes[number] = (value[:end],)
-    seen = {*values, *needs.values()}
+    seen = {*values, *needs.values()}  # the second pass over `values`, so a generator would not do
     unseen = {number for number, value in puts.items() if value not in seen}
     unseen |= {number for number, states in makes.items() if not states}
     return CallFacts(absent=unseen & set(optional), needs=needs, makes=makes)
@@ -71,7 +71,7 @@ def _spans_of_pieces(value: Any, wholes: Collection[Any], pieces: Collection[Any
     ways = [1]  # by `end`: the number of compositions of `value[:end]`
     begins = [-1]  # by `end`: where the last piece of `value[:end]` begins, or -1
     empty = value[:0]
-    if empty in wholes:
+    if empty in wholes:  # an empty put or piece could be part of any value, so no composition is the only one
         ways[0] += 1
     if empty in pieces:
         ways[0] += 1
@@ -161,7 +161,7 @@ def shown_of_names(items: Sequence[SearchItem]) -> CallFacts:
     writers = (item for item in items if item.call.function not in ("get", "list"))
     guards = {item.id: partial(_removes_no_needed_value, readers, item.call) for item in writers}
     alike = {
-        item.id: structs.replace(item.call, arguments=(item.call.arguments[0], ...))
+        item.id: structs.replace(item.call, arguments=(item.call.arguments[0], ...))  # `...` is any unread value
         for item in items
         if item.call.function in ("put", "create") and item.call.arguments[1] not in readers
     }

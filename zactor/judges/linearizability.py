@@ -97,7 +97,7 @@ def judge_order(
     parts = builder.parts(operations)
     searches = {name: builder.search(part) for name, part in parts.items()}
     refuted, unfinished, _ = take_turns(searches, steps_max)
-    for name in unfinished if refuted is None else [refuted]:
+    for name in unfinished if refuted is None else [refuted]:  # a few operations may refute an unfinished part
         evidence = builder.evidence(parts[name], searches[name].blocked(), steps_max)
         if evidence or name == refuted:
             return _violation(name, parts[name], evidence or tuple(parts[name]), criterion)
@@ -232,7 +232,7 @@ class _SearchBuilder:
             call = _told_apart(operation.call) if self._are_mixed else operation.call
             if free and call.known:
                 call = msgspec.structs.replace(call, result=None, known=False)
-            start = -1 if free else rank[self._start(operation)]
+            start = -1 if free else rank[self._start(operation)]  # `chains` knows a free call by this -1
             end = NEVER if optional else rank[_end(operation)]
             items.append((operation.client, SearchItem(operation.id, call, start, end, only_reads)))
         items.sort(key=lambda each: each[1].start)

@@ -174,7 +174,7 @@ class LinearizationSearch:
         states: States | None = None,
         shown: CallFacts = NOTHING_SHOWN,
     ) -> None:
-        self._chains = [(*chain, _END_OF_CHAIN) for chain in chains]
+        self._chains = [(*chain, _END_OF_CHAIN) for chain in chains]  # so a finished chain has a head, too
         self._step = step
         self._ordered = ordered
 
@@ -229,7 +229,7 @@ class LinearizationSearch:
             except Exception as error:
                 raise blame(error, item.call) from error
             if found is None:
-                self._readers.clear()
+                self._readers.clear()  # without readers, `_moves` never applies rule 3
                 return False
             if item.only_reads:
                 (self._read[item.id],) = found
@@ -313,7 +313,7 @@ class LinearizationSearch:
         else:
             required_progress += self._weights[index]
         used_before = self._used_before.setdefault((required_progress, state), [])
-        if any(not other & ~used for other in used_before):
+        if any(not other & ~used for other in used_before):  # `other` is a subset of `used`
             return True
         if len(used_before) < LEAST_MAX:
             used_before.append(used)
@@ -386,6 +386,7 @@ class LinearizationSearch:
             if head.only_reads:
                 return [(index, state)]  # rule 1
             if after != state:
+                # A write with `needs` is itself counted as a reader of the state, and must not wait for itself.
                 is_last_reader = needs is not _NOTHING and self._readers[state] == 1
                 if not must_stay or is_last_reader:
                     moves.append((index, after))
@@ -401,7 +402,7 @@ def _weights(chains: Sequence[Sequence[SearchItem]]) -> list[int]:
     weight = 1
     for chain in chains:
         weights.append(weight)
-        weight *= len(chain)
+        weight *= len(chain)  # with `_END_OF_CHAIN`, the length is the number of possible positions
     return weights
 
 

@@ -29,7 +29,7 @@ Level: TypeAlias = Literal["debug", "info", "warning", "error"]
 LEVELS = ("debug", "info", "warning", "error")
 
 _digest = functools.lru_cache(1024)(digest_of)
-_origin = functools.lru_cache(1024)(lambda origin: format_id(origin << SEQUENCE_BITS)[:-1])
+_origin = functools.lru_cache(1024)(lambda origin: format_id(origin << SEQUENCE_BITS)[:-1])  # without the sequence "0"
 _SEQUENCE = (1 << SEQUENCE_BITS) - 1
 
 

@@ -396,7 +396,7 @@ class Kernel:
         began_ns = world.now_ns()
         self.now_ns = began_ns
         now_ns = began_ns
-        self.armed = True
+        self.armed = True  # nobody needs to wake the world during the pass: `more` reports the new work
         wall_ns = world.wall_ns()
         stamp = wall_ns & hlc.WALL_MASK
         if stamp > self.hlc:
@@ -432,7 +432,7 @@ class Kernel:
         if routes:
             self.routing.flush()
         if (queue or self.held.touched) and self.hooks.can_be_killed:
-            self.held.look()
+            self.held.look()  # before the flush: the bound must be in the log before acknowledgements leave
         peers = self.peers
         released = self.sharing.released
         if released:  # before the flush, so that a release shares the frame of the answer
@@ -455,7 +455,7 @@ class Kernel:
 
     def _turn(self, cell: Cell) -> int:
         """Feed an actor, and queue the actor again if inputs are left. Return the time at the end."""
-        self.hlc += 1
+        self.hlc += 1  # each turn has a stamp of its own, by which `topics/publishing.py` tells turns apart
         if self.tap is not None:
             self.tap.is_new_turn = True
         handled_before = cell.handled
@@ -497,7 +497,7 @@ class Kernel:
         if (has_mail or cell.tasks or dispatcher is not None or cell.deferred is not None) and self.hooks.can_be_killed:
             self.held.touched[cell] = None
         if has_deferred or cell.commands or cell.inputs or ((has_mail or cell.due) and not cell.held):
-            self.queue.append(cell)
+            self.queue.append(cell)  # not by `schedule`, since `cell.queued` has stayed True during the turn
         else:
             cell.queued = False
         return now_ns
@@ -634,7 +634,7 @@ class Kernel:
                 shown -= 1
             budget -= 1
             wait, value, error = cell.inputs.popleft()
-            cell.handled += 1
+            cell.handled += 1  # so that `on_turn_end` follows; `self.handled` counts only messages
             if wait is None:  # the end of a `disk.commit`, which no handler awaits
                 synced(self, cell, value, error)
                 continue

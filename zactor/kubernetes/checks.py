@@ -84,6 +84,7 @@ def of_volumes(made: Manifests, classes: list[Object], volumes: Sequence[Object]
     marks = {each["metadata"]["name"]: each["metadata"].get("annotations", {}) for each in classes}
     defaults = [each.get(mark) for each in marks.values() for mark in (DEFAULT_CLASS, OLDER_DEFAULT_CLASS)]
     wanted = made.options.storage_class
+    # "" is a volume without a claim. The others are the names that Kubernetes gives the claims of our pods.
     ours = ("", *(f"state-{each.name}-{index}" for each in made.sets for index in range(len(each.processes))))
     by_hand = any(
         each["spec"].get("storageClassName", "") == wanted and each["spec"].get("claimRef", {}).get("name", "") in ours
@@ -129,6 +130,7 @@ def _down(applied: Object, pods: dict[str, Object], *, is_replaced: bool) -> lis
     names = [f"{applied['metadata']['name']}-{index}" for index in range(applied["spec"]["replicas"])]
     down = [name for name in names if name not in pods or not is_ready(pods[name])]
     old, new = (applied.get("status", {}).get(key) for key in ("currentRevision", "updateRevision"))
+    # An update goes down from the highest pod. It is stuck at those that have the new revision and are not ready.
     while is_replaced and old != new and down and down[-1] == names.pop() and down[-1] in pods:
         if pods[down[-1]]["metadata"].get("labels", {}).get("controller-revision-hash") != new:
             break

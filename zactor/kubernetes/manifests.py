@@ -113,11 +113,11 @@ class Manifests:
         try:
             self.sets = layout.sets_of(topology)
         except UserError as problem:
-            warnings_of([Gap(str(problem)), *self._mounts.gaps])
+            warnings_of([Gap(str(problem)), *self._mounts.gaps])  # raises, with a line for each further problem
             raise
         self.quorums = layout.quorums_of(topology)
         self._gateways = {each.component: gateways_of(each.processes[0], topology) for each in self.sets}
-        self._digest_key = b""
+        self._digest_key = b""  # set by `files`, before `_pod` reads it
         far = [gap for each in self.sets for gap in unreachable(each, topology)]
         self.warnings = warnings_of([*self._mounts.gaps, *far, *self._too_large()])
 
@@ -269,12 +269,13 @@ class Manifests:
         nodes = {each.node for each in instances}
         anywhere = list(map(_lasting, instances))
         reads = SETUP in self.topology.env.values or any(map(may_read_data, nodes_of(instances, self.topology)))
+        # `_pod` takes the digest of `own`. So a further element, or another order, replaces the pods of all users.
         own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances, self.topology if reads else None).name]
         own += filter(None, (pods.processes[0].environment, self._mounts.keys_of(nodes)))
         grace_s = int(seconds_to_stop(instances)) + GRACE_S
         is_drained = any(drainers_of(process, self.topology) for process in pods.processes)
         if is_drained or any(each.sharding for each in instances):
-            grace_s += math.ceil(pods.processes[0].stop_timeout_ns / 1e9)
+            grace_s += math.ceil(pods.processes[0].stop_timeout_ns / 1e9)  # the pod drains first: see `pod.py`
         pod = self._pod(pods.component, command, container, own, nodes, grace_s)
         pod["spec"] |= self._apart(pods.component)
         claim = {
@@ -385,7 +386,7 @@ class Manifests:
             "POD": "metadata.name",
             "NAMESPACE": "metadata.namespace",
             "ADDRESS": "status.podIP",
-            "ZONE": "spec.nodeName",
+            "ZONE": "spec.nodeName",  # each computer counts as a zone, so the copies of a shard avoid each other
         }
         values = {"ZACTOR_LAUNCHER": self.name(LAUNCHER), "ZACTOR_DIR": STATE, "HOME": TEMPORARY}
         return [
@@ -423,7 +424,7 @@ def _resources(asked: Resources, limit_bytes: int) -> Object:
 
 
 def _quantity(size_bytes: int) -> str:
-    mebibytes = -(-size_bytes >> 20)
+    mebibytes = -(-size_bytes >> 20)  # rounded up
     return f"{mebibytes}Mi" if mebibytes % 1024 else f"{mebibytes >> 10}Gi"
 
 

@@ -40,9 +40,9 @@ class Mounts:
         self.gaps = [*shipping.gaps(shipment, topology.nodes.values(), topology), *_only_here(shipment, topology)]
         self.gaps += shipping.unset(shipment, topology.processes, is_certain=True)
         public, private = self._divided()
-        shared = set(shipment.files)
+        shared = set(shipment.files)  # before `_keys_of` adds the files that only a gateway's pods get
         keys = {name: list(self._keys_of(node, shipment, public)) for name, node in topology.nodes.items()}
-        sources = shipment.sources()
+        sources = shipment.sources()  # after `_keys_of`, whose files may move the root
         root = shipment.root
         secret = {each for each in shipment.data if self._is_secret(each, shipment.files[each])}.union(*keys.values())
         names = {path: str(path.relative_to(root)) for path in sorted(shipment.files)}
@@ -127,7 +127,7 @@ class Mounts:
         return (
             path in shipping.secret_files(self._topology)
             or path.name.startswith(".env")
-            or not path.stat().st_mode & 0o044
+            or not path.stat().st_mode & 0o044  # only the owner may read it
             or any(secret.encode(errors="replace") in content for secret in self._secrets)
         )
 

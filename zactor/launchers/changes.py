@@ -67,10 +67,11 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
         if running.peer_timeout_ns != wanted.peer_timeout_ns:
             ends = (format_duration(each.peer_timeout_ns) for each in (running, wanted))
             texts.append(f"peer_timeout {' -> '.join(ends)}")
+        # The texts also decide: a node restarts exactly if it has a text. `releases.store.is_same` relies on them, too.
         changes += [NodeChange("~", name, text) for text in texts]
         if not texts and name in idle:
             changes.append(NodeChange("+", name, f"starts again ({idle[name]})"))
-        elif not texts and old.links != instance.links:
+        elif not texts and old.links != instance.links:  # without a text, only links that follow can differ
             following |= dict.fromkeys(NodeChange("=", instance.node, text) for text in _followed(old, instance))
     return [*changes, *following]
 
@@ -240,6 +241,7 @@ def _recording(process: Process) -> str:
 
 
 def _of_instance(before: Instance, after: Instance, secrets: Collection[str]) -> Iterator[str]:
+    # A new field of `Instance` needs a text here. Otherwise a change of the field restarts no node.
     if before.kind != after.kind:
         yield f"kind {before.kind} -> {after.kind}"
     elif before.kind.startswith(".") and before.folder != after.folder:

@@ -80,7 +80,7 @@ class Dispatcher:
         offered = min(len(mailbox), max(budget, self.batch_max))
         handler, count = self._next(mailbox)
         if not count:
-            self._blocked_at = len(mailbox)
+            self._blocked_at = len(mailbox)  # else `has_work` would ask for one idle turn after another
             return
         if kernel.tap is not None:
             kernel.tap.mail(cell, offered)
@@ -162,7 +162,7 @@ class Dispatcher:
         cell = self._cell
         self.count += count
         cell.capacity -= count
-        if cell.mailbox.__class__ is not tuple and not cell.waiters:
+        if cell.mailbox.__class__ is not tuple and not cell.waiters:  # else the fast path must stay closed
             cell.limit = cell.capacity
 
     def _begin_queued(self) -> None:
@@ -219,7 +219,7 @@ class Dispatcher:
 
     def _hold_place(self, handler: Handler, mail: Mail) -> None:
         """Take a place for the handler that was just begun, unless that handler has ended already."""
-        task = next(reversed(self._cell.tasks or ()), None)
+        task = next(reversed(self._cell.tasks or ()), None)  # a handler that has just suspended is the last task
         if task is None or task.mail is not mail:
             return
         name = handler.function.__qualname__
@@ -313,7 +313,7 @@ class Dispatcher:
             whole = _as_one(mails)
             whole.trace = first.trace
             assert isinstance(whole.ask, BatchAsk)
-            whole.ask.mails = [mail for mail in mails if mail.id in promised]
+            whole.ask.mails = [mail for mail in mails if mail.id in promised]  # those that are not answered yet
             kernel.life.failed(cell, whole, error, "handler")
         return first
 

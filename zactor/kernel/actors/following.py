@@ -35,6 +35,7 @@ class Following:
             for role, names in links.get(cell.name.partition("/")[0], {}).items():
                 link = describe(cell.kind).links.get(role)
                 if link is not None and link.follow:
+                    # The replicas share one entry, which may name this replica. Only a link to itself keeps that name.
                     has_itself = any(ref.name == cell.name for ref in _refs(cell.given.get(role)))
                     self.change(cell.name, role, [name for name in names if has_itself or name != cell.name])
 
@@ -46,6 +47,7 @@ class Following:
         if not link.follow:
             raise TypeError(f"{cell.kind.__name__}.{role} does not follow; declare it with link(follow=True)")
         before = {ref.name: ref for ref in _refs(cell.given.get(role))}
+        # A link that needs exactly one target keeps the old target if the book has none.
         if list(before) == list(names) or not (names or link.many or link.optional):
             return
         # A new replica overflows as the other replicas of its node do.
@@ -55,7 +57,7 @@ class Following:
         )
         cell.given = cell.given | {role: _value(cell, role, refs)}
         cell.linked = tuple(dict.fromkeys((*(cell.linked or ()), *names)))
-        if cell.actor is None:
+        if cell.actor is None:  # the next object gets its links from `cell.given`
             return
         added = [each for each in names if each not in before]
         staying = set(names)
@@ -68,7 +70,7 @@ class Following:
             removed=tuple(Ref(each) for each in before if each not in staying),
             dropping=tuple(ref.name for ref in refs if ref.drop),
         )
-        kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, name))
+        kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, name))  # `Kernel._take_due` fills in the ids and the stamp
 
     def apply(self, cell: Cell, notice: LinkChanged) -> LinkChanged:
         """Set the attribute of the link, in the actor's turn. Return the notice with the same refs as the attribute."""

@@ -274,6 +274,7 @@ class Lifecycle:
         if target is cell:
             cell.state = "stopping"
             cell.held = True
+        # Launchers tell a node's own end by this text, and by "failed: " in `_supervise`: see `stopping.OWN_ENDS`.
         self._kernel.direct(target, "stop", "stopped by itself" if target is cell else f"stopped by {cell.name}")
 
     def stop_now(self, cell: Cell, because: str) -> None:
@@ -305,7 +306,7 @@ class Lifecycle:
         kernel.current = NOTHING
         begin(kernel, cell, self._on_stop(cell, coroutine), ON_STOP, busy=True, variables=cell.variables)
         kernel.current = before
-        if cell.state != "stopped":
+        if cell.state != "stopped":  # an `on_stop` that did not wait has ended within `begin`
             kernel.waits.at(kernel.world.now_ns() + left_ns, lambda: kernel.direct(cell, "cancel", ON_STOP.id))
 
     async def _on_stop(self, cell: Cell, coroutine: Awaitable[object]) -> None:
@@ -349,7 +350,7 @@ class Lifecycle:
         left = cell.mailbox if cell.dispatcher is None and cell.deferred is None else list(cell.waiting_mail())
         if cell.bytes:
             self._kernel.free(cell, cell.bytes)
-        cell.limit = 0
+        cell.limit = 0  # refs may keep this cell, and their senders must not append to its mailbox
         cell.mailbox = ()
         cell.held = True
         cell.dispatcher = None
@@ -413,7 +414,7 @@ class Lifecycle:
         self._kernel.log("error", cell, "on_stop_failed", fields)
         text = f"{cell.name}: its on_stop raised {fields['error']}"
         self._kernel.hooks.on_unasked_failure(cell.name, type(error), text, fields["traceback"])
-        if cell in self._kernel.stopping.stops:
+        if cell in self._kernel.stopping.stops:  # `_remove` reports the reason in `leaving`, also after a plain `def`
             self.leaving[cell] = f"{UNFINISHED}its on_stop raised {readable(fields['error'])}"
 
     # --- the end of an object, at a stop or a restart
@@ -583,12 +584,12 @@ class Lifecycle:
         self._abandon(cell, ActorFailed(f"{cell.name}: {because}"))
         cell.state = "restarting"
         cell.held = True
-        cell.spawned = 0
+        cell.spawned = 0  # the names repeat, so `_revive` waits until the old children have gone
         cell.commands = deque((command, reason) for command, reason in cell.commands or () if command == "stop")
         if cell.actor is not None:
             cell.actor._cell = None  # type: ignore[assignment]
         cell.actor = None
-        cell.generation += 1
+        cell.generation += 1  # `Waits` then keeps the old object's sync from the new object
         self._kernel.watching.notify(cell.name, Down(ref=Ref(cell.name), reason=readable(because), final=False))
         if cell.parent is None:
             self._kernel.hooks.on_state(cell.name, "restarting", because)
@@ -656,7 +657,7 @@ def _is_awaited(mail: Mail, is_asked: bool | None) -> bool:
 def _is_told_by_another(cell: Cell, mail: Mail) -> bool:
     """Return whether a message is another actor's tell. An actor's own message may start a loop that never ends."""
     is_from_here = isinstance(mail.sender, Cell) and mail.sender is not cell
-    return mail.ask is None and (mail.size > 0 or is_from_here)
+    return mail.ask is None and (mail.size > 0 or is_from_here)  # only mail from another process has a size
 
 
 def _copy_of(kind: type[Actor], given: dict[str, object]) -> dict[str, object]:

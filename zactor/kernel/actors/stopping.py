@@ -74,13 +74,13 @@ def waves(receivers: Mapping[str, Iterable[str]]) -> list[list[str]]:
         name: [each for each in dict.fromkeys(targets) if each != name and each in receivers]
         for name, targets in receivers.items()
     }
-    first = _peel(onward)
+    first = _peel(onward)  # also removes these names from `onward`
     backward: dict[str, list[str]] = {name: [] for name in onward}
     for name, targets in onward.items():
         for target in targets:
             backward[target].append(name)
     last = _peel(backward)
-    in_cycles = [list(backward)] if backward else []
+    in_cycles = [list(backward)] if backward else []  # the names that neither `_peel` has removed
     return [*first, *in_cycles, *reversed(last)]
 
 
@@ -118,7 +118,7 @@ class _Backlog:
     def waits(self) -> bool:
         """Return whether some of the messages were not begun."""
         cell = self.cell
-        heads = list(islice(cell.mailbox, 1))
+        heads = list(islice(cell.mailbox, 1))  # newer messages stand behind the backlog, so the heads are enough
         if cell.dispatcher is not None:
             heads += cell.dispatcher.heads()
         if cell.deferred is not None:  # its messages leave the mailbox and return, so they may stand anywhere
@@ -220,7 +220,7 @@ class _NodeStop:
             return f"{UNFINISHED}{_messages(left)} left, and {cut}" if left else UNFINISHED + cut
         if not left:
             return self.because
-        if not self._backlogs:
+        if not self._backlogs:  # no timeout: `goes_on` has given up an actor that could not work
             return f"{UNFINISHED}it was not ready, and {_messages(left)} left"
         after = f"after {format_duration(self._mail_ns)}; raise its stop_timeout"
         for each in self._backlogs:

@@ -114,7 +114,7 @@ def _notify(kernel: Kernel, cell: Cell, wait: Wait, notify: Callable[[Wait], Non
 def ask_now(kernel: Kernel, cell: Cell) -> None:
     """At the end of a turn, send the asks of `ask_soon`. An error is raised where the answer is awaited."""
     while cell.soon:
-        wait, make, timeout_ns, kernel.current = cell.soon.popleft()
+        wait, make, timeout_ns, kernel.current = cell.soon.popleft()  # the cause is that of `ask_soon`
         try:
             asked = None if wait.done else make()
             if asked is not None:
@@ -174,7 +174,7 @@ def begin(
     task = Task(cell, coroutine, mail, busy, wait, variables)
     if cell.tasks is None:
         cell.tasks = {}
-    cell.tasks[task] = None
+    cell.tasks[task] = None  # callers find the new task as the last key: see `Dispatcher._hold_place`
     cell.held = cell.held or busy
     ask = mail.ask
     if ask is not None:
@@ -214,7 +214,7 @@ def go_on(
             if wait.target.cell is cell or not cycles.looking:
                 cycles.suspended(cell, wait)
     except BaseException as ended:  # a coroutine returns by raising StopIteration
-        _ended(kernel, cell, task)
+        _ended(kernel, cell, task)  # first: a restart or a stop below closes all tasks that are still listed
         try:
             if isinstance(ended, StopIteration):
                 _returned(kernel, cell, mail, ended.value)

@@ -100,7 +100,7 @@ class Waits:
     def wake(self, cell: Cell, notify: Callable[[Wait], None]) -> None:
         """Call `notify` in the next turn of a cell that is not recorded. This uses no token, as replays need."""
         wait = Wait(cell, _NO_TOKEN, notify=notify)
-        self._kernel.pending[_NO_TOKEN] = wait
+        self._kernel.pending[_NO_TOKEN] = wait  # only for `settle`, which removes the entry at once
         cell.outstanding += 1
         self._kernel.settle(wait, None, None)
 
@@ -141,13 +141,13 @@ class Waits:
     def every(self, cell: Cell, span_ns: int, message: Message[object]) -> int:
         """Set a repeating timer. The messages have no cause, since a common trace would never end."""
         token = self.after(cell, span_ns, message)
-        self.timers[token] = _Timer(cell, NOTHING)
+        self.timers[token] = _Timer(cell, NOTHING)  # `NOTHING` tells `_deliver` that no message waits
         self._periods[token] = span_ns, detached(message)
         return token
 
     def by_cron(self, cell: Cell, cron: Cron, message: Message[object]) -> int:
         """Set a timer that repeats by the calendar."""
-        token = self.every(cell, 0, message)
+        token = self.every(cell, 0, message)  # due at once, so that `_postpone` plans the real time
         self.timers[token].cron = cron
         self.hold_until(token, next_time_ns(cron, self._kernel.world.wall_ns()))
         return token
@@ -223,7 +223,7 @@ class Waits:
     def _sweep(self) -> None:
         """Remove cancelled timers from the heap when there are many of them. Else they would stay until their time."""
         if len(self.heap) > 64 + 4 * len(self.timers):
-            self.heap[:] = [
+            self.heap[:] = [  # in place, since `fire` may be going through this list
                 (when_ns, order, action)
                 for when_ns, order, action in self.heap
                 if callable(action) or action in self.timers
@@ -291,7 +291,7 @@ class Waits:
                     self._kernel.settle(wait, None, None)
             else:
                 self._kernel.push_due(cell, mail)
-        self.alarm_ns = ALARM_STALE
+        self.alarm_ns = ALARM_STALE  # below all times, so `at` sets no alarm for the rest of the pass
 
     def set_alarm(self) -> None:
         """Ask the world for a pass at the time of the earliest timer."""
@@ -427,7 +427,7 @@ class Waits:
             if sync.write_id is not None or (error is not None and not sync.waits):
                 if cell.inputs is None:
                     cell.inputs = deque()
-                cell.inputs.append((None, sync.write_id, error))
+                cell.inputs.append((None, sync.write_id, error))  # without a `Wait`, the turn calls `tasks.synced`
                 self._kernel.schedule(cell)
         if error is not None:
             self._kernel.life.end(cell, f"{cell.name}: a sync failed: {error}")

@@ -104,7 +104,7 @@ def ask(
         wait.flags = flags | cell.ask_flags
     kernel.pending[number] = wait
     cell.outstanding += 1
-    if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
+    if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:  # 0 means that no check is planned
         kernel.waits.watch_deadline(deadline_ns)
     root = current.root or number
     trace = current.trace
@@ -167,7 +167,7 @@ def ask_soon(
     kernel: Kernel, cell: Cell, make: Callable[[], tuple[Ref[Any], Message[object]] | None], timeout_ns: int
 ) -> Wait:
     """Promise an ask for the end of this turn. `tasks.ask_now` then calls `make` for the target and the message."""
-    wait = Wait(cell, 0)
+    wait = Wait(cell, 0)  # not in `Kernel.pending` until `ask` gives the `Wait` an id
     if cell.soon is None:
         cell.soon = deque()
     cell.soon.append((wait, partial(copy_context().run, make), timeout_ns, kernel.current))
@@ -195,7 +195,7 @@ def answer(
     if ask is None:
         return
     if cell.laters is not None:
-        cell.laters.pop(ask.id, None)
+        cell.laters.pop(ask.id, None)  # else the end of the actor would answer this ask again
     if error is not None:
         # A traceback would keep the actor, its messages and its Laters in memory as long as the asker keeps the error.
         error.__traceback__ = None

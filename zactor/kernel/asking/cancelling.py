@@ -64,7 +64,7 @@ def cancel_ask(kernel: Kernel, wait: Wait, withdraws: bool = True) -> None:
 
     The tap sees no output, so the kernel may call this outside of a turn.
     """
-    withdraws = withdraws or wait.deadline_ns >= ENDLESS_NS
+    withdraws = withdraws or wait.deadline_ns >= ENDLESS_NS  # no deadline would ever end such an ask
     if wait.target is not None and not given_up(kernel, wait.target.name, wait.id, "", withdraws):
         kernel.mailroom.cancel_ask(wait, withdraws)
 
@@ -78,7 +78,7 @@ def post_cancel(kernel: Kernel, wait: Wait, withdraws: bool) -> None:
     if (withdraws or not wait.flags & JOB) and kernel.peers.withdraw_large(wait, TAKEN_BACK):
         kernel.settle(wait, None, NotBegun(f"{format_id(wait.id)} was taken back before {target.name} began"))
         return
-    if not withdraws:
+    if not withdraws:  # the body of a `$cancel` is None if the asker is gone, and True if the ask is withdrawn
         kernel.mailroom.post_control(link, "$cancel", target.name, asker, None, wait.id)
         return
     # The letter follows its ask on the same lane: on control it could arrive first, and find nothing to cancel.
@@ -127,7 +127,7 @@ def given_up(kernel: Kernel, name: str, ask_id: int, process: str, withdraws: bo
         return (withdraws or dispatcher is not None) and take_out(kernel, cell, ask_id, process, withdraws)
     if ask.process != process or ask.__class__ is BatchAsk or (ask.flags & JOB and not withdraws):
         return False
-    if withdraws:
+    if withdraws:  # `_acknowledge` answers only the asks with this flag
         ask.flags |= WITHDRAWN
     kernel.direct(cell, "cancel", ask_id)
     return True
@@ -170,7 +170,7 @@ def process_gone(kernel: Kernel, process: str) -> None:
             numbers += cell.dispatcher.batches
         for ask_id in numbers:
             given_up(kernel, cell.name, ask_id, process)
-        if cell.bytes and cell.kind._durability is None:
+        if cell.bytes and cell.kind._durability is None:  # without bytes, no mail of another process waits
             for mail in [mail for mail in cell.waiting_mail() if mail.ask and mail.ask.process == process]:
                 if _is_only_for_its_asker(cell, mail):
                     take_out(kernel, cell, mail.id, process)
@@ -263,7 +263,7 @@ def _handler_ended(kernel: Kernel, mail: Mail, left: Wait, release: Callable[[],
         begin(kernel, left.cell, _after(left, finish), without_ask(mail), False)
         kernel.current = current
         assert left.cell.tasks, "the thread has not ended"
-        next(reversed(left.cell.tasks)).is_handler = False
+        next(reversed(left.cell.tasks)).is_handler = False  # the task that `begin` has just added
         return
     if not left.done and release is not None and isinstance(left.operation, Call):
         kernel.waits.at(kernel.now_ns, partial(_abort, kernel, left))  # after this turn, so that a replay leaves it out

@@ -69,7 +69,7 @@ def forward(
         deadline_ns = parent.deadline_ns
         depth = parent.depth + 1
         flags = SHIELDED | (parent.flags & PASSED_FLAGS)
-    number = kernel.sequence + 1
+    number = kernel.sequence + 1  # not used up yet: if the fast path fails, `ask` takes this id
     wait = Wait(cell, number, deadline_ns, target, parent, depth, message, flags)
     if link is not None and target.cell is None and post_ask(kernel, link, wait, mail, now_ns):
         kernel.sequence = number
@@ -127,7 +127,7 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
     lane.last_ask = number
     if batch.size >= FRAME_BYTES:
         lane.close()
-    if not count:
+    if not count:  # the first letter of a frame plans the flush
         kernel.peers.touch(link)
     return True
 
@@ -151,7 +151,7 @@ def post_answer(kernel: Kernel, cell: Cell, ask: RemoteAsk, answer: Opaque) -> b
         batch.add(kind, "", cell.name, ask.id, cause.id, cause.root, kernel.hlc, body, None, (), LETTER_BYTES, load)
     except Exception:  # the ordinary path uses the bulk lane, or tells the asker why it gets no answer
         return False
-    lane.controls += 1
+    lane.controls += 1  # as `Lane.post` does: an answer does not count among `Lane.messages`
     if batch.count >= lane.letters_max or batch.size >= FRAME_BYTES:
         lane.close()
     if link not in kernel.peers.due:

@@ -30,7 +30,7 @@ JOB_DEADLINE_NS = ENDLESS_NS // 2
 FAILED = "failed"
 """The reason of a dead letter whose work has failed, and for whose error nobody has waited."""
 
-_NONE = Opaque(name="", body=msgspec.Raw(b"\xc0"))
+_NONE = Opaque(name="", body=msgspec.Raw(b"\xc0"))  # msgpack's nil: the answer that says "accepted"
 
 _REASONS: tuple[tuple[type[BaseException], str], ...] = (
     (Overloaded, "full"),
@@ -88,12 +88,13 @@ def accept(kernel: Kernel, cell: Cell, later: Later[Any]) -> bool:
         kernel.answer_later(cell, mail.ask, _NONE, None)
     flags = JOB | PATIENT | (SHIELDED if is_shielded(mail) else 0)
     job = JobAsk(JobAsk.NOBODY, mail.id, JOB_DEADLINE_NS, (), flags=flags, mail=mail)
+    # The same mail, with the job as its ask. So the `Later` answers the job, and `forward` passes its flags on.
     later.mail = Mail(mail.message, mail.id, mail.cause, mail.root, mail.hlc, mail.sender, job, mail.size, mail.trace)
     if cell.laters is None:
         cell.laters = {}
     cell.laters[mail.id] = job
     counts = kernel.jobs
-    counts.held += 1
+    counts.held += 1  # `asks.answer` subtracts the job again
     if counts.held > counts.held_max and kernel.ledger.is_on:
         counts.raise_bound()
     return True
@@ -116,7 +117,7 @@ def unheard(kernel: Kernel, cell: Cell, mail: Mail, error: BaseException, *, is_
         fields = {"error": str(error), "to": sender_name(mail), "message_id": format_id(mail.id)}
         kernel.world.log("info", cell.name, "refused", fields)
         return
-    kernel.handled -= 1
+    kernel.handled -= 1  # a turn has counted the message as handled, and `Kernel.books` must not have it twice
     reason = next((reason for kind, reason in _REASONS if isinstance(error, kind)), FAILED)
     kernel.dead_letter(reason, without_ask(mail), cell.name)
     if is_job:

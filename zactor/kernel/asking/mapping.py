@@ -215,7 +215,7 @@ class TaskWindow:
             is_suspect = isinstance(error, WorkerLost) or task.attempts == self.options.retries
             if is_suspect and not (self._suspects and self._suspects[0] is task):
                 self._suspects.append(task)
-                if len(self._suspects) > 1:
+                if len(self._suspects) > 1:  # `_finish` of the suspect before it sends this task
                     return True
         else:
             return False
@@ -418,7 +418,7 @@ class _ActorTransport:
         return PlainInput(window, messages)
 
     def news(self) -> Wait:
-        self._news = Wait(self._cell, 0)
+        self._news = Wait(self._cell, 0)  # not in `Kernel.pending`, so only `wake` ends it
         return self._news
 
     def wake(self) -> None:

@@ -195,7 +195,7 @@ class FrameBuilder:
     def fold(self) -> None:
         """Write the collected bodies into the last letter."""
         count = len(self.bodies)
-        letter = self.letters[-1]
+        letter = self.letters[-1]  # the bytes below rely on the order of the fields of `wire.Letter`
         if letter[0] == _NINE:  # it becomes an array of thirteen: no blobs, no load, the count, and the bodies
             parts = (b"\x9d", letter[1:], b"\x00\xc0", encode(count), _COUNTS[count], *self.bodies)
         else:  # it ends with a trace context, and has two bytes for its count of 0 and its empty array of bodies
@@ -215,7 +215,7 @@ class FrameBuilder:
             self.fold()
         letters = self.letters
         known = len(self.names)
-        if known != self._head_names:
+        if known != self._head_names:  # the names stay from frame to frame and only grow, so their count is enough
             self._head = encode(list(self.names))
             self._head_names = known
         # Joined now and not when it is sent: a flood that waits is faster in large pieces than in many small ones.
@@ -384,7 +384,7 @@ class Lane:
         large_pieces: tuple[bytes, ...] = ()
         if blobs and (isinstance(blobs, SharedPieces) or is_large(body, blobs)):
             large_pieces = blobs
-            blobs = (b"",) * len(blobs)
+            blobs = (b"",) * len(blobs)  # the letter needs only their number; `_close_large` adds the pieces
             if batch.letters:
                 self.close()
         elif blobs:  # `is_large` does not know the envelope
@@ -447,7 +447,7 @@ class Lane:
             self._closed_messages -= closed.messages
             self._closed_bytes -= closed.size
             if departure.has_begun:
-                departure.abandon()
+                departure.abandon()  # the receiver has the first fragments, and the next frame tells it to drop them
                 self.frames.append(ClosedFrame(EMPTY, [], 0, 0, closed.last_ask, 0, departure))
         return withdrawn
 
@@ -480,7 +480,7 @@ class Lane:
     def close(self) -> None:
         """Move the open frame behind the closed frames."""
         self.keep(self._sealed(), is_last=True)
-        self.quota = 0
+        self.quota = 0  # the outbox has grown, so the next message has to check whether it is full
         if self.letters_max < FRAME_LETTERS:
             self.letters_max *= 2
 

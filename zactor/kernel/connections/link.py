@@ -300,7 +300,7 @@ class PeerLink:
         self.reads_objects = reads_objects
         self.heard_ns = now_ns
         self.sources.add(source)
-        secret = self.us.secret if self.rights is None else ""
+        secret = self.us.secret if self.rights is None else ""  # a client with a client key must not learn it
         welcome = greeting(self.session, "$welcome", Welcome(secret, self.life, protocol, reads_objects))
         events += [SessionBegun(self.is_client), ControlFrame(welcome, source if self.is_client else "")]
         hello = self.greet(now_ns)  # acknowledgements will be sent back, at least
@@ -344,7 +344,7 @@ class PeerLink:
     def _end(self, event: str, because: str, *, stays: bool | None = None) -> SessionLost:
         """End the session by that event. Messages for a process that never greeted stay, unless `stays` is False."""
         stays = self.theirs == NEW if stays is None else stays
-        lanes = self.counted_lanes()
+        lanes = self.counted_lanes()  # before `_begin_session` replaces the lanes and the sources
         sources = self.sources
         waiters = []
         waiting = 0
@@ -510,7 +510,7 @@ class PeerLink:
             and not self._needs_checks()
             and lane.has_capacity()
         ):
-            lane.quota = lane.letters_max - 1
+            lane.quota = lane.letters_max - 1  # the last letter has to pass `Lane.post`, which closes the frame
 
     def hold(self) -> None:
         """Close the fast path of `tell`, so that the next message gets all checks of `Mailroom.deliver`."""
@@ -612,7 +612,7 @@ class PeerLink:
             lane.post(wire, target, sender, (id, cause, root, hlc), body, ask, (), trace, is_message=True)
         except Exception:  # `post` raises it again with the reason
             return 0
-        if batch.letters:
+        if batch.letters:  # else `post` has closed the frame, and there is no letter to share
             batch.next = id + 1
             batch.like = like
         return count
@@ -713,7 +713,7 @@ class PeerLink:
         for lane in lanes:
             lane.granted = lane.received
             lane.withheld_bytes = 0
-        self.owed = max(self.owed, OWED_MAX)
+        self.owed = max(self.owed, OWED_MAX)  # so the next `flush` acknowledges even without a letter
         return True
 
     # --- frames in
@@ -738,7 +738,7 @@ class PeerLink:
         if theirs == LEAVING or self.ours == PARTING:
             self.needs_flush = True
         sequence = frame.sequence
-        if not sequence:
+        if not sequence:  # a frame with only acknowledgements
             return None
         if sequence != lane.received + 1:
             return REPEATED if sequence <= lane.received else GAP

@@ -116,7 +116,7 @@ class Rights(msgspec.Struct, frozen=True):
             return f"a client does not speak as {sender}"
         wire = kind.partition("#")[0]
         chain = () if letter.ask is None else letter.ask.chain
-        if wire == WhoLeads.wire:
+        if wire == WhoLeads.wire:  # any right is enough, so this comes before the refusal of built-in messages
             return "" if self.concern(target) else self.refusal("ask", target)
         is_open = wire in FOR_PROGRAMS or wire in FOR_ERASERS or wire in (FOR_QUERIES, READ_FEED)
         if (kind.startswith(BUILT_IN) and not is_open) or wire in FOR_OPERATORS:
@@ -148,7 +148,7 @@ def _is_of_a_session(chain: Chain) -> bool:
 
 def _may_use(owner: str, session: str, number: int) -> bool:
     """Return whether a client may use a session. Number 0 has an idempotency key."""
-    return number > 0 or session.startswith(f"$-{owner} ")
+    return number > 0 or session.startswith(f"$-{owner} ")  # `$-` is `PREFIX` of `durable/idempotency.py`
 
 
 @functools.lru_cache(maxsize=NAMES_MAX)

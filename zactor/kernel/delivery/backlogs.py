@@ -196,7 +196,7 @@ class Backlogs:
     def _count(self, reader: _Reader) -> None:
         share_bytes = reader.share_bytes
         unsent_bytes = reader.unsent_bytes
-        reader.count()
+        reader.count()  # call it only here, since the sums below follow by differences
         self._share_bytes += reader.share_bytes - share_bytes
         if reader.link.is_client:
             self._passing_bytes += reader.unsent_bytes - unsent_bytes
@@ -212,7 +212,7 @@ class Backlogs:
     def _check_if_full(self) -> None:
         for reader in self.readers.values():
             self._count(reader)
-        self._is_full = self._share_bytes > FULL_BYTES - SHARE_BYTES // 2
+        self._is_full = self._share_bytes > FULL_BYTES - SHARE_BYTES // 2  # lower than in `answered`: hysteresis
         if self._is_full:
             self._kernel.waits.at(self._kernel.world.now_ns() + FULL_LOOK_NS, self._check_if_full)
         else:

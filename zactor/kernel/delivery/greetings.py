@@ -49,7 +49,7 @@ class Greetings:
     def on_book(self) -> None:
         """Check the waiting HELLOs against a new book."""
         early = self._early
-        self._early = {}
+        self._early = {}  # a new table, since `_on_hello` may put a HELLO back
         for source, hello in early.values():
             self._on_hello(source, hello, is_late=True)
 
@@ -78,7 +78,7 @@ class Greetings:
             welcome = self._welcome_in(letter) if kind == "$welcome" else None
             because, superseded = _refusal(letter) if kind == "$goaway" else ("", False)
             events = link.hear_answer(source, kind, frame.session, welcome, because, self._kernel.world.now_ns())
-            if superseded and events:
+            if superseded and events:  # without events, the GOAWAY belongs to an earlier session
                 self._kernel.life.end(None, f"{link.process} says: {because}; this is {self._peers.us.incarnation}")
         if events is None or link is None:
             self._peers.note_rejection(source, "frame out of place", f"{kind}, which nobody awaits")
@@ -145,7 +145,7 @@ class Greetings:
         link.key_format = hello.key_format
         if not link.is_client:
             self._peers.busy.readers[process] = hello.reads_busy
-        self._peers.carry_out(source, link, events, again=False)
+        self._peers.carry_out(source, link, events, again=False)  # the events have our own HELLO, if one is due
         return True
 
     def _protocol_with(self, source: str, frame: Frame, hello: Hello) -> int:

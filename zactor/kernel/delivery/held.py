@@ -50,6 +50,7 @@ class HeldMessages:
         self._remembered = 0  # the messages that actors keep outside of their mailboxes
         self._peak = 0  # the highest estimate since the last `settle`
         self._has_moved = False  # an actor with a count has had a turn since then
+        # A sort of messages is (class, sender, whether it is a tell). `_is_loss` adds to this set.
         self._harmless: set[tuple[type, object, bool]] = set()  # sorts of messages that their senders repeat
         self._newest: dict[Cell, int] = {}  # the id up to which a mailbox has only such messages
 
@@ -118,7 +119,7 @@ class HeldMessages:
             return bool(tasks or cell.waiting_count())
         for task in tasks:
             mail = task.mail
-            if task.is_handler and mail.id and mail.sender is not cell and self._is_loss(mail):
+            if task.is_handler and mail.id and mail.sender is not cell and self._is_loss(mail):  # `on_start` has id 0
                 return True
         if cell.mailbox:
             if len(self._newest) > REMEMBERED_MAX:
@@ -172,7 +173,7 @@ class HeldMessages:
         if at_most != self.at_most:
             self.at_most = at_most
             fields = {"at_most": at_most, "incarnation": self._kernel.incarnation}
-            self._kernel.world.log("info", "", "messages_held", fields)
+            self._kernel.world.log("info", "", "messages_held", fields)  # read by `debug/dead_letters.py`
 
 
 def _batch_max(cell: Cell) -> int:

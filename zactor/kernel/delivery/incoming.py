@@ -89,6 +89,7 @@ class IncomingMail:
             bulk = tuple(blobs[pieces : pieces + letter.blobs]) if letter.blobs else ()
             pieces += letter.blobs
             is_mail = self._take_letter(link, names, letter, size, bulk)
+            # `_take_alike` relies on the first message, which has opened the mailbox and queued the actor.
             if letter.count and not (is_mail and self._take_alike(link, names, letter, size)):
                 self._take_each(link, names, letter, size)
         if pieces < len(blobs):
@@ -364,7 +365,7 @@ class IncomingMail:
             except IndexError:  # `take` reports it
                 because = ""
             if because:
-                del pieces[first : first + letter.blobs]
+                del pieces[first : first + letter.blobs]  # `take` gives the pieces to the letters by position
                 self._forbid(link, rights, (kind, target, sender), letter, size, because)
             else:
                 first += letter.blobs

@@ -209,7 +209,7 @@ class DeadLetterCounts:
         link = kernel.peers.link_to(target)
         if reason == "peer lost" and link is not None and link.process in kernel.peers.warned_of and not link.is_over:
             return "info"
-        has_parted = link is not None and (
+        has_parted = link is not None and (  # the text comes from `Peers._part`
             link.is_leaving or (link.is_over and link.because == f"{link.process} has stopped")
         )
         is_stopping = kernel.stopping.stops or (
@@ -220,10 +220,10 @@ class DeadLetterCounts:
     def flush(self) -> None:
         """Log the sums."""
         kernel = self._kernel
-        kernel.publishing.settle()
+        kernel.publishing.settle()  # first, since it adds the dropped published messages to the sums
         sums = self._sums
         self._sums = {}
-        totals = kernel.dead.copy()
+        totals = kernel.dead.copy()  # each event has a running total, so begin at the count before these sums
         for (reason, *_), (count, _) in sums.items():
             totals[reason] -= count
         for (reason, kind, sender, target), (count, number) in sums.items():

@@ -79,7 +79,7 @@ class Mailroom:
         cell = target.cell
         if cell is None or cell.state == "stopped":
             cell = kernel.cells.get(target.name)
-            target.cell = cell
+            target.cell = cell  # kept in the ref, for the fast paths
         if wait is not None and wait.depth > CHAIN_LENGTH_MAX:
             kernel.dead_letter("cycle", mail, target.name, AskCycle(f"asks nested {wait.depth} deep: {target.name}"))
             return None
@@ -172,7 +172,7 @@ class Mailroom:
                     return f"the outbox for process {link.process} is full"
                 lane = link.lanes[BULK]
                 if wait is not None:
-                    wait.flags |= LARGE_ASK
+                    wait.flags |= LARGE_ASK  # so that `lane_of_ask` finds this lane after a loss or a cancellation
             blobs: tuple[bytes, ...] = ()
             if pieces:
                 blobs = kernel.sharing.blobs_for([link], body, pieces) if lane.number == BULK else copied_pieces(pieces)
@@ -198,7 +198,7 @@ class Mailroom:
 
     def _find_peer(self, target: Ref[Any]) -> PeerLink | None:
         if len(target.name) <= NAME_LENGTH_MAX:  # no actor has a longer name, and a frame with it would be refused
-            target.peer = self._kernel.peers.link_to(target.name)
+            target.peer = self._kernel.peers.link_to(target.name)  # an answer counts only if it comes by this link
         link: PeerLink | None = target.peer
         return link
 
@@ -254,7 +254,7 @@ class Mailroom:
         for lane in link.lanes:
             if lane.waiters and not lane.full():
                 waiters = lane.waiters
-                lane.waiters = deque()
+                lane.waiters = deque()  # `deliver` refuses while senders wait, and `release` may queue them again
                 self.release(waiters)
 
     # --- capacity
@@ -315,7 +315,7 @@ class Mailroom:
     def release(self, waiters: deque[WaitingSender]) -> None:
         """Try again to deliver the messages of waiting senders. A sender whose target is still full waits on."""
         for wait, target, mail in waiters:
-            if wait.id not in self._kernel.pending:
+            if wait.id not in self._kernel.pending:  # the sender has stopped or restarted
                 self._kernel.dead_letter("stopped", mail, target.name)
                 continue
             try:

@@ -134,7 +134,7 @@ class Peers:
         self._report_change()
         if links:
             self._kernel.following.on_book(links)
-        self.greetings.on_book()
+        self.greetings.on_book()  # the waiting HELLOs need the links that `_read_entry` has made
 
     def _report_change(self) -> None:
         for function in list(self._kernel.routing.on_change.values()):
@@ -301,7 +301,7 @@ class Peers:
         if kernel.hooks.logged_hlc:
             self.heartbeats.share_logged_stamp()
         due = self.due
-        self.due = {}
+        self.due = {}  # a link that is touched within this loop is flushed in the next pass
         for link in due:
             kernel.shipped += link.flush(send, kernel.now_ns)
             if kernel.backlogs.readers:
@@ -429,7 +429,7 @@ class Peers:
 
     def lose(self, link: PeerLink, because: str, *, final: bool = False, again: bool = True) -> None:
         """End the session with a process. `final`: the process never returns. `again`: greet for a new session."""
-        is_parting = self.leaving or link.is_leaving
+        is_parting = self.leaving or link.is_leaving  # read first: the end of the session changes the link's state
         lost = link.close(because) if final else link.lose(because)
         if lost is not None:
             self._lost(link, lost, final=final, again=again and not final, is_parting=is_parting)
@@ -450,6 +450,7 @@ class Peers:
             self._count_losses(link, lost, asks, is_parting=is_parting)
         for wait in asks:
             assert wait.target is not None
+            # A lane sends its asks in the order of their ids. `link.lanes` may be those of the next session by now.
             sent = "sent" if wait.id <= lost.lanes[lane_of_ask(wait)].asked else "not sent"
             kernel.settle(wait, None, ConnectionLost(f"{wait.target.name}: {because}", sent))
         if lost.stays:  # the process never greeted, so the outbox is kept, without the asks that have just failed
@@ -529,7 +530,7 @@ class Peers:
 
         for lane in link.lanes:
             lane.renewed_ns = now_ns
-            if lane.last_ask <= lane.asked:
+            if lane.last_ask <= lane.asked:  # no ask waits in this lane
                 continue
             for kind, target, sender, letter in lane.renew(left_ns):
                 message = Opaque(name=kind, body=letter.body)
@@ -584,7 +585,7 @@ class Peers:
         if link.say_bye(kernel.hlc):
             kernel.shipped += link.flush(self.ship, kernel.now_ns)
         if link.has_parted():
-            stops = f"{link.process} has stopped"
+            stops = f"{link.process} has stopped"  # `DeadLetterCounts.level` compares with this text
             for wait in self._asks_of(link):
                 kernel.settle(wait, None, ActorStopped(stops))
             self._let_go(link, stops, is_over=True)  # until the next book: a HELLO would get no answer

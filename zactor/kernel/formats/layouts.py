@@ -173,6 +173,7 @@ def _node(annotation: Any, within: tuple[Any, ...]) -> Node:
     if isinstance(annotation, typing.TypeVar) or annotation is Any:
         return "Any"
     if origin in (typing.Union, types.UnionType):
+        # Sorted, so that the order in which the arms are written does not change the mark.
         return ["union", sorted((_node(each, within) for each in arguments), key=repr)]
     if origin is Ref or annotation is Ref:
         return "Ref"
@@ -188,6 +189,7 @@ def _node(annotation: Any, within: tuple[Any, ...]) -> Node:
     if kind in within:
         return kind.__name__
     needed = _needed(kind)
+    # In the order of `_Field`. Other releases read these lists, and durable actors store them: only add at the end.
     fields = [[name, _node(type_, (*within, kind)), was, name in needed] for name, type_, was in fields_of(kind)]
     return ["array" if _is_array(kind) else "object", kind.__name__, fields]
 

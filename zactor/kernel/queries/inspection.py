@@ -53,7 +53,7 @@ INSPECTED_MAX = 1000
 
 def inspect(kernel: Kernel) -> ProcessInspection:
     """Return the counts of messages and refused frames, the state of each link, and the state of each actor."""
-    kernel.ledger.flush()
+    kernel.ledger.flush()  # counts the dropped published messages, and lets the log agree with this report
     cells = [cell for cell in kernel.cells.values() if not cell.name.startswith("@")]
     cells.sort(key=lambda cell: cell.name.count("/") if cell.parent is not None else 0)
     causes = kernel.peers.busy.causes()
@@ -179,7 +179,7 @@ def status(cell: Cell) -> str:
 def _own_status(cell: Cell, actor: Actor | None) -> str:
     if actor is None or cell.kind.status is Actor.status:
         return ""
-    if "status" in cell.kind.__zactor_handler_names__:
+    if "status" in cell.kind.__zactor_handler_names__:  # then `status` is a handler, and not the hook
         return ""
     actor._cell = _SHUT  # between turns nothing can be sent, logged or drawn at random: no recording would have it
     try:

@@ -104,7 +104,7 @@ class StreamInflow:
             self._parts += 1
             self._items += part_in_order.count
             has_large = has_large or part_in_order.is_large
-        if has_large:
+        if has_large:  # the writer ends the stream only after each large part is confirmed
             self._send_credit()
         if self._ready:
             self.on_news()
@@ -211,7 +211,7 @@ class StreamItems(Generic[A]):
 
     def __init__(self, inflow: StreamInflow) -> None:
         self._inflow = inflow
-        self._unread = inflow.unread
+        self._unread = inflow.unread  # the same deque: `check_progress` and `close` of the inflow use it
         self._kind = inflow.wait.message.__class__
         self._failure: Failure | None = None  # the reader's own: a bad item, or `close`
 
@@ -275,7 +275,7 @@ class ActorStream(StreamItems[A]):
             self._failure = self._failure or failure
             return
         except Cancelled:
-            if not self._is_in_block:
+            if not self._is_in_block:  # else `__aexit__` closes the stream
                 self.close()
             raise
         if self._batches.wait is wait and self._failure is None:  # else another handler has taken the same batch
@@ -336,7 +336,7 @@ def _row_of(part: StreamPart) -> list[bytes]:
 
 
 def _part_in(row: list[bytes]) -> StreamPart:
-    count, items, mark, text, *blobs = row
+    count, items, mark, text, *blobs = row  # recordings have such rows, so the order must stay
     return StreamPart(
         0, int.from_bytes(count, "big"), items, tuple(blobs), Layout(mark.decode(), text) if mark else None
     )

@@ -95,7 +95,7 @@ class MissedCount:
     def begin_session(self, published: PublishedSoFar, incarnation: int = 0) -> None:
         """Count what the publisher had for this subscription between its sessions."""
         last = self._last
-        if last is not None and last.life == published.life:
+        if last is not None and last.life == published.life:  # the same process, whose count includes `_known`
             is_exact = last.is_exact and published.is_exact
             self.count += max(0, published.count - self._known) if is_exact else 0
         elif last is not None or self._is_continued:
@@ -103,7 +103,7 @@ class MissedCount:
             has_skipped = last is not None and incarnation > self._incarnation + 1
             is_exact = published.is_exact and not self._has_gap and not has_skipped
             self.count += published.count
-        else:
+        else:  # the first session: messages from before the subscription are no loss
             is_exact = not self._has_gap
         if not is_exact:
             self.uncounted_gaps += 1

@@ -244,6 +244,7 @@ class Publishing:
         if topic.__class__ is not Topic:
             raise TypeError(f"publish takes a topic, such as `readings: Topic[Reading]`, not {topic!r}")
         state = self._states.get(cell.name) or self._state_of(cell)
+        # Unless a subscriber chooses by topic key, one fan-out serves all keys.
         subject = (topic.name, message.__class__, key_of(message) if state.keyed else "")
         fan = state.fans.get(subject) or self._find_fan(cell, state, subject, message)
         value, pieces = (message, ()) if fan.is_plain else take_apart(message)
@@ -370,7 +371,7 @@ class Publishing:
             mail.trace,
             is_message=True,
         )
-        if lane.batch.letters and not blobs:
+        if lane.batch.letters and not blobs:  # `spread` may add to the letter; `fold` needs the trace last
             lane.batch.next = mail.id + 1
             lane.batch.like = (route, mail.hlc, mail.cause, mail.root, mail.trace)
         self._kernel.peers.touch(link)
@@ -447,7 +448,7 @@ class Publishing:
             elif (link := kernel.peers.link_to(name)) is not None:
                 far.setdefault(link, []).append(name)
         for link, there in far.items():
-            lane = Lane(0) if link is None else link.lanes[lane_of(message)]
+            lane = Lane(0) if link is None else link.lanes[lane_of(message)]  # `Lane(0)` never gets a letter
             for audience in audiences(there):
                 route = state.routes.get((kind, audience))
                 if route is None:
@@ -521,6 +522,7 @@ class Publishing:
             state.remove(name)
             return 0
         known = state.subscribers.get(name)
+        # Kept messages that match `had` were sent before. A subscriber that was away may have missed some.
         had = () if known is None or known.is_away or not (known.process or known.sent) else known.interests
         state.set(name, process, interests)
         if after >> SEQUENCE_BITS != self._kernel.sequence >> SEQUENCE_BITS:
@@ -589,6 +591,7 @@ class Publishing:
             kept_count = self.subscribe(publisher, name, link.process, interests, after)
             if link.is_client:
                 count, is_exact = count_matching(self._states[publisher].published, interests)
+                # Without the kept messages that were just sent: the client counts these when they come.
                 published = PublishedSoFar(kernel.sequence >> SEQUENCE_BITS, max(0, count - kept_count), is_exact)
                 kernel.mailroom.post_control(link, PUBLISHED, name, publisher, published)
         if link.is_client:
@@ -610,7 +613,7 @@ class Publishing:
         if state and name not in state.subscribers and state.of_process[link.process] >= most:
             return f"this program has {most} subscriptions at {publisher} already"
         cell = self._kernel.cells.get(publisher)
-        topics = [()] if cell is None else list(describe(cell.kind).topics.values())
+        topics = [()] if cell is None else list(describe(cell.kind).topics.values())  # () allows any class
         published = {kind for kinds in topics for kind in kinds}
         names = sorted({interest_in(kind, "*").message for kind in published})
         for each in interests:
