@@ -35,6 +35,7 @@ def mirror_of(schema: Schema) -> Any:
         return type_of(definitions[name])
 
     def type_of(part: Schema) -> Any:
+        # The schema of bytes has a `pattern` for their base64 text. msgspec refuses a pattern for bytes.
         limits = {option: part[key] for key, option in _LIMITS.items() if key in part and "contentEncoding" not in part}
         return Annotated[bare(part), msgspec.Meta(**limits)] if limits else bare(part)
 
@@ -46,6 +47,7 @@ def mirror_of(schema: Schema) -> Any:
         if "enum" in part:
             return Literal[tuple(part["enum"])]
         if "properties" in part:
+            # A name on the wire need not be an identifier. The order must stay: `message_here` sends a tuple.
             names = {f"field_{index}": name for index, name in enumerate(part["properties"])}
             fields = [field(attribute, part["properties"][name]) for attribute, name in names.items()]
             return msgspec.defstruct(part["title"], fields, rename=names, kw_only=True, forbid_unknown_fields=True)
@@ -66,7 +68,7 @@ def mirror_of(schema: Schema) -> Any:
 
     try:
         mirror = type_of(schema)
-        msgspec.json.Decoder(mirror)
+        msgspec.json.Decoder(mirror)  # msgspec checks the types only when it makes a decoder
     except (TypeError, ValueError, KeyError):  # such as an ambiguous union, or a default of the wrong type
         return None
     return mirror

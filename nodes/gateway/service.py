@@ -174,11 +174,12 @@ class GatewayService:
         try:
             fields = route.decode_json(body) if form == "json" else msgspec.convert(body, route.mirror)
         except (msgspec.DecodeError, UnicodeError, RecursionError) as problem:
-            fields = _read_again(route, body, form, problem)
+            fields = _read_again(route, body, form, problem)  # raises, unless the slower decoder accepts the body
         return _message_of(route, encoded(msgspec.structs.astuple(fields)), (), route.layout)
 
     async def _accepted_by_node(self, route: MessageRoute, content: bytes, form: str) -> WireValue:
         query = AcceptFields(node="", message=route.name, format="json" if form == "json" else "msgpack")
+        # As a `Secret`, the body stays out of recordings. latin-1 turns any bytes into text and back.
         given = {"secret": Secret(content.decode("latin-1"))} if route.contract.holds_secret else {"content": content}
         self._check_running(route)
         try:
@@ -258,7 +259,7 @@ class GatewayService:
 
     async def _arrival(self, route: MessageRoute, sent: Awaitable[None]) -> None:
         await sent
-        await self.client.taken(self.client.book.nodes[route.node], self.timeout_s)
+        await self.client.taken(self.client.book.nodes[route.node], self.timeout_s)  # `sent` does not prove the arrival
 
     def stream(self, route: MessageRoute, message: Opaque) -> tuple[int, Any]:
         """Begin a stream. Return the id of the message, and the reader of its items."""
@@ -375,7 +376,7 @@ def plain_here(route: MessageRoute, output: Opaque) -> Any:
 @functools.lru_cache(maxsize=1024)
 def _fields_in(layout: bytes) -> tuple[list[str], list[str]]:
     """Return the names of all fields in the layout of a struct, and the names of its bulk fields."""
-    fields = msgspec.msgpack.decode(layout)[2]
+    fields = msgspec.msgpack.decode(layout)[2]  # [sort, class name, fields]: `Node` in `kernel/formats/layouts.py`
     return [name for name, *_ in fields], [name for name, kind, *_ in fields if kind == "Bulk"]
 
 

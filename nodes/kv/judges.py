@@ -191,7 +191,7 @@ class KnownChanges:
             self._check_writer(name, value, read)
             if modified > revision:
                 raise Wrong(f"a value of revision {modified}, which revision {revision} cannot have", read)
-        if latest is None:
+        if latest is None:  # the answers reveal only some changes, so the read may be right
             return
         if value is None:
             if latest.value is not None and not self._may_be_gone(name, read, latest.revision):
@@ -308,7 +308,7 @@ def _check_places(operations: Sequence[Operation]) -> None:
     for each in _answered(operations, "list", "watch"):
         if GOES_ON in each.call.arguments and (each.client, each.call.key, each.call.arguments[0]) not in places:
             raise Wrong("a watch went on from a place that this store has never given", each)
-        places.add((each.client, each.call.key, revision_of(each) + 1))
+        places.add((each.client, each.call.key, revision_of(each) + 1))  # the next watch begins after this answer
 
 
 def _check_beginnings(operations: Sequence[Operation], own: Mapping[tuple[str, str], list[Operation]]) -> None:
@@ -319,7 +319,7 @@ def _check_beginnings(operations: Sequence[Operation], own: Mapping[tuple[str, s
             newest = each
         if not begins or each.call.function != "watch_now" or each.completed is None:
             continue
-        first = revision_of(each)
+        first = revision_of(each)  # a `watch_now` ends at its first changes, so this is their revision
         if newest is not None and first <= revision_of(newest):
             raise Wrong(f"a watch from now has revision {first}, which was answered before it began", each, newest)
         for change in own.get((each.client, each.call.key), ()):
@@ -404,4 +404,4 @@ def _counted_once(operations: Sequence[Operation]) -> None:
                 because += f", or up to {doubtful[count.client]} more"
             raise Wrong(because, count, *([before] if before else []))
         last[count.client] = count
-        doubtful[count.client] -= version - least
+        doubtful[count.client] -= version - least  # so many of the unanswered puts were applied

@@ -178,7 +178,7 @@ class Association:
 
         After a `last` response, the request also asks when that response really left.
         """
-        transmit = self._bits(64) | 1
+        transmit = self._bits(64) | 1  # never 0, which in a packet means "no timestamp"
         origin = 0
         receive = 0
         if last is not None:
@@ -205,7 +205,7 @@ class Association:
         is_interleaved = request.receive != 0 and response.origin == request.receive
         if response.origin != request.transmit and not is_interleaved:
             return self._refuse("bogus")  # 9.2, test 2
-        self._open_request = None
+        self._open_request = None  # also if the response is refused below: a second copy is then a duplicate
         # In a loop, each of the two clocks would add the other's error to its own, again and again.
         names_us = self._own_reference_id != 0 and response.reference_id == self._own_reference_id
         self.is_loop = asks_us or (response.stratum > 1 and names_us)
@@ -217,7 +217,7 @@ class Association:
         t2 = to_ns(response.receive, near_ns)
         t3 = to_ns(response.transmit, near_ns)
         if is_interleaved:  # t3 is when the previous response left
-            self._interleaved.append(self._burst[-1]._replace(t3=t3))
+            self._interleaved.append(self._burst[-1]._replace(t3=t3))  # a first request never asks for this mode
         self._burst.append(Exchange(request.t1, t2, t3, t4))
         if self.is_near and len(self._burst) < BURST_COUNTS[self.stamps if self.udp else "zeromq"]:
             self.last = response
@@ -263,6 +263,7 @@ class Association:
         self.reach |= 1
         self.missed = 0
         self._refused_count = 0
+        # Read before `add` below, which moves the estimate.
         before_ns = self.estimator.offset_at(exchange.t4) if self.estimator.is_ready else None
         self.filter.add(exchange, PRECISION_NS)
         event = self.estimator.add(exchange, _distance_ns(response) + PRECISION_NS)

@@ -141,7 +141,7 @@ class NtpClient(Actor):
         await self._gateway.open(ANYWHERE if needs_network else self.listen, self.stamps)
         for name in self._sources:
             self._poll_server(name)
-        self._gateway.flush()
+        self._gateway.flush()  # `say` only queues the datagrams
 
     def _new_association(self, name: str, address: str) -> Association:
         """Return the association for a server, with the poll intervals for an actor or for an external server."""
@@ -221,7 +221,7 @@ class NtpClient(Actor):
         wait_s = 2.0**source.poll
         if source.is_near and not source.estimator.is_ready:
             wait_s = Backoff(RETRY_S, wait_s).at(min(source.missed, POLL_MAX))
-        self._poll_after(wait_s, name)
+        self._poll_after(wait_s, name)  # set before the request, so that a lost response does not end the polls
         self._send(source, source.ask(self.clock.raw_ns()))
 
     def _poll_after(self, wait_s: float, name: str) -> None:
@@ -265,7 +265,7 @@ class NtpClient(Actor):
         taken = {each.udp: each.name for each in self._sources.values() if each is not source}
         address = host.next_address(ips, source.udp, taken)
         if address:
-            del self._lookup_failures[name]
+            del self._lookup_failures[name]  # a Counter ignores a missing key
             if address != source.udp:
                 self.log.info("host_resolved", host=name, address=address)
                 # Another address is another server, to which the old measurements do not apply.
@@ -274,7 +274,7 @@ class NtpClient(Actor):
             return
         if not source.udp:
             source.unresolved = because
-            source.same_as = taken[host.at(ips[0])] if ips else ""
+            source.same_as = taken[host.at(ips[0])] if ips else ""  # `next_address` found all of them taken
             self._poll_after(LOOK_UP_AGAIN.at(min(self._lookup_failures[name], POLL_MAX)), name)
         if not self._lookup_failures[name]:
             because = because or "other servers have all its addresses"
@@ -341,7 +341,7 @@ class NtpClient(Actor):
         for event in events:
             self.log.info(event.name, **event.fields)
         steering = self._system.steering
-        if steering is None or steering is before:
+        if steering is None or steering is before:  # `update` keeps the same object if it accepts no new time
             return
         if self.steers:
             self.clock.steer(steering, is_step=is_step)
@@ -368,7 +368,7 @@ class NtpClient(Actor):
         """Write the drift file if the frequency is well known, so that a restart need not measure the frequency."""
         self._saved_ns = self.now_ns()
         if any(each.estimator.is_frequency_known for each in self._sources.values()):
-            self.disk.write(DRIFT, 0, b"%-20d" % frequency_ppb)
+            self.disk.write(DRIFT, 0, b"%-20d" % frequency_ppb)  # padded, to overwrite a longer number
 
     def on_disk_failed(self, error: Exception) -> None:
         """Warn that the drift file was not saved. The client goes on, and measures the frequency after a restart."""

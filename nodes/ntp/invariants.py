@@ -65,7 +65,7 @@ class StepsAreLogged:
             last_actor, old = self._last.get(name, (None, None))
             self._last[name] = (actor, new)
             self._logged.discard(name)
-            if last_actor is not actor or old is None or new is None:
+            if last_actor is not actor or old is None or new is None:  # a restart or a first estimate is no jump
                 continue
             by_ns = new.time_ns - old.guess(new.raw_ns)
             if abs(by_ns) > STEP_NS and not has_logged:

@@ -46,7 +46,7 @@ class SystemProcess:
         self._agree = agree
         self._quorum = agree  # the number of servers that had to agree in the last selection
         self._system_peer: Association | None = None  # the best survivor, whose stratum and leap indicator count
-        self._last_tallies: dict[str, Tally] = {}
+        self._last_tallies: dict[str, Tally] = {}  # `Association.tally` is overwritten after `_set_tallies`
         self.steering: Steering | None = None
         """The last accepted estimate of the time. None until enough servers have agreed."""
         self.source = ""
@@ -73,13 +73,13 @@ class SystemProcess:
         # 11.2.1 and 11.2.2: selection and cluster.
         selection = select(candidates, self._quorum, len(sources) - len(candidates))
         self._set_tallies(sources, selection, events)
-        self._set_contradictions(sources, candidates if selection is None else [], events)
+        self._set_contradictions(sources, candidates if selection is None else [], events)  # [] clears the old ones
         if selection is None:
             self.refusal = ""
             self._hold(sources, candidates, events)
             return False, events
         peer = self._choose_system_peer(selection, sources)
-        peer.tally = "selected"
+        peer.tally = "selected"  # after `_set_tallies`, which marks the peer as a mere survivor
 
         # 11.2.3: combine.
         offset_ns, frequency = combine(selection.survivors)

@@ -165,7 +165,7 @@ class MultiPaxos:
         self._saved_promise = slots.promised
         self._number = 0  # of the last save
         self._saves: deque[_PendingSave] = deque()
-        self._durable = (slots.promised, slots.arrived)
+        self._durable = (slots.promised, slots.arrived)  # `arrived` holds only for its ballot: see `durable_slot`
 
         # Output, which the actor takes at the end of its turn.
         self.notes: list[tuple[str, dict[str, object]]] = []  # log events with their fields
@@ -286,7 +286,7 @@ class MultiPaxos:
         self.now_ns = now_ns
         if self.leadership is not None or not self.leader:
             return
-        turn_ns = self._turn_ns
+        turn_ns = self._turn_ns  # read before `follow`, which gives the lost leader a turn again
         self.follow("", because=f"{self.leader} has ended, resigned or is out of reach", rule="Made Simple 2.4")
         self._stand_ns = min(self._stand_ns, now_ns + turn_ns)
 
@@ -404,7 +404,7 @@ class MultiPaxos:
         """Return the actions that have collected since the last call. The actor must carry out all of them."""
         if self.leadership is not None:
             self.leadership.send_values()
-        self._look_for_configs()
+        self._look_for_configs()  # before the actor gets the chosen values, which it may then `collect`
         ready = PaxosReady(
             send_now=self._send_now,
             save=self._save(),
@@ -473,6 +473,7 @@ class MultiPaxos:
             because = f"the proposer is too far behind: it asks from slot {message.first_slot} on"
             self.note_promise(source, message, VoterReason(False, because, "a promise has a bounded size"))
             return  # the scout is far behind, and a better informed proposer will run, too
+        # A scout promises its own ballot last (`Scout._promise_too`), so `slots.promised` may still lack that ballot.
         highest = slots.promised if self.scout is None else max(slots.promised, self.scout.ballot)
         if message.ballot < highest:
             because = f"it {'has promised' if highest == slots.promised else 'runs with'} ballot {shown(highest)}"

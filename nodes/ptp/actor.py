@@ -229,7 +229,7 @@ class PtpClock(Actor):
     # --- sending, with the timestamps t1 and t3
     def _do(self, effects: list[Effect]) -> None:
         """Carry out the core's effects, and take one timestamp for each `Sync` or `DelayReq`, however many get it."""
-        departures: dict[int, tuple[Sync | DelayReq, int]] = {}
+        departures: dict[int, tuple[Sync | DelayReq, int]] = {}  # by `id`: the core sends one object to all peers
         for effect in effects:
             if isinstance(effect, Send) and self.interface:
                 assert isinstance(effect.message, PtpMessage)
@@ -281,7 +281,7 @@ class PtpClock(Actor):
     def due(self, message: Due) -> None:
         """Handle a due timer of the protocol: send a periodic message, or act on a master's silence."""
         if self._shell.is_due(message):
-            parent = self._core.parent
+            parent = self._core.parent  # read first: the core may change the master
             now_ns = self.now_ns()
             self._do(self._core.on_timer(message.name, now_ns))
             self._check_progress(parent, now_ns)
@@ -373,7 +373,7 @@ class PtpClock(Actor):
 
         An estimate more than `step_max` from the last accepted estimate is refused, and the port becomes UNCALIBRATED.
         """
-        step = step_between(self._steering or self._published, new)
+        step = step_between(self._steering or self._published, new)  # `_published`: its own time as a master
         was_refused = bool(self._refusal)
         self._refusal = ""
         if step is not None:

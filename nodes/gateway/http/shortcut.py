@@ -75,6 +75,7 @@ class ShortAsk(msgspec.Struct, eq=False):
 
     def on_future(self, future: asyncio.Future[Opaque]) -> None:
         """Send the answer in `future` to the HTTP caller. Leave an error or a large answer to the ordinary path."""
+        # After `release`, the future belongs to another owner, but this callback still comes.
         if self in self.shortcut.asks and (future.exception() or not self._send(future.result())):
             self.shortcut.hand_over(self)
 
@@ -95,7 +96,7 @@ class ShortAsk(msgspec.Struct, eq=False):
             self.connection.answer_shortcut(200, b"%b%bcontent-length: %d\r\n" % (lines, JSON, len(body)), body)
         else:
             return False
-        self.shortcut.asks.remove(self)
+        self.shortcut.asks.remove(self)  # only now: after a False, `hand_over` removes the ask
         self.shortcut.count_request(self.route.label, 204 if self.route.contract.output is None else 200)
         return True
 
@@ -144,10 +145,11 @@ class AskShortcut:
         if route is None or route.decode_json is None or route.is_stream:
             return False
         is_keyed = self._book.sharded.get(node, False)
-        if is_keyed != (key is not None):
+        if is_keyed != (key is not None):  # a missing or needless key is an error
             return False
         try:
             head = connection.shortcut_note
+            # A new book may have revoked the token.
             if head is None or head.pairs != connection.headers or head.book is not self._book:
                 head = connection.shortcut_note = self._admit(connection.headers)
             if head is None or (body and not head.is_json):
@@ -191,7 +193,7 @@ class AskShortcut:
             log_trace(ask.head.headers, ask.path, ask.id)
         if ask.wait is None:
             ask.future.add_done_callback(ask.on_future)
-        elif ask.wait.done:
+        elif ask.wait.done:  # `ask_directly` takes no `notify` for an ask that has ended at once
             self.hand_over(ask)
         else:
             ask.wait.notify = ask.on_result

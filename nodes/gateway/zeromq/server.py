@@ -69,7 +69,7 @@ class ZeroMQServer:
         # set when a client's backlog has left; its streams wait for that
         self._rooms: dict[RouterClient, asyncio.Event] = {}
         self._spans = sidecar.span_maker()
-        self._variables = copy_context()
+        self._variables = copy_context()  # the context variables from before any request: they have no trace
         self._checked_bytes = 0
         self._in_flight = 0
         self._refused = 0
@@ -170,7 +170,7 @@ class ZeroMQServer:
     def _on_message(self, client: RouterClient, frames: list[bytes]) -> None:
         body = frames.pop()
         work = _Work(client, frames)
-        client.work[work] = None
+        client.work[work] = None  # a request is open while it is in this ordered set; only `_end` removes it
         self._in_flight += 1
         self._service.report.requests += 1
         try:
@@ -193,7 +193,7 @@ class ZeroMQServer:
                 raise _overloaded("too many bytes of requests wait for their nodes")
             self._checked_bytes += len(body)
             self._in_task(work, self._check(work, request, rights))
-            work.awaited.add_done_callback(partial(self._checked, len(body)))
+            work.awaited.add_done_callback(partial(self._checked, len(body)))  # also runs if the task never began
         except Exception as problem:  # a bug of ours ends one request, and not those of all clients
             self._fail(work, problem)
 
@@ -214,7 +214,7 @@ class ZeroMQServer:
             return None
         if self._is_stopping:
             raise unavailable("the gateway stops")
-        if len(client.work) > IN_FLIGHT_MAX:
+        if len(client.work) > IN_FLIGHT_MAX:  # `work` includes this request; a cancellation has passed above
             raise _overloaded(f"a connection has at most {IN_FLIGHT_MAX} requests in flight")
         is_behind = client.backlog_bytes > BACKLOG_BYTES_MAX
         if is_behind and self._router is not None and not self._router.pauses_clients:
@@ -245,7 +245,7 @@ class ZeroMQServer:
             return
         service = self._service
         key = request.idempotency_key
-        service.client.set_independent(len(work.client.work) == 1)
+        service.client.set_independent(len(work.client.work) == 1)  # a client's asks in flight must keep their order
         if not request.waits and route.contract.output is not None:
             if not service.catalog.starts_run(route):
                 raise malformed(f"{route.name} starts no workflow, so it takes no option wait")
@@ -263,7 +263,7 @@ class ZeroMQServer:
             self._in_task(work, self._stream(work, route, message))
 
     def _on_answer(self, work: _Work, route: MessageRoute, answer: asyncio.Future[Opaque]) -> None:
-        if answer.cancelled() or work not in work.client.work:
+        if answer.cancelled() or work not in work.client.work:  # the request may have ended before this callback
             return
         try:
             value = plain_here(route, answer.result())
