@@ -45,7 +45,7 @@ class OutputComparison:
         begins = story.turns[0].sequence if story.turns else -1
         # The ids of the recorded messages that the replay has yet to send. Lower ids precede the first turn.
         self._due = deque(sorted(number for number in story.sent if number > begins))
-        self.blanks_used = Secret.blanks_used
+        self.blanks_used = Secret.blanks_used  # a count of the whole process: only its growth in this replay matters
         self.outputs = 0  # the index of the next output that is compared by digest
         self.compared = 0
         self.unknown = 0  # how many outputs could not be compared, because the recording has too little
@@ -61,7 +61,7 @@ class OutputComparison:
             return
         while self._due and self._due[0] < mail.id:
             self._missing(self._due.popleft())
-        if self._due:
+        if self._due:  # the first id is now that of this message
             self._due.popleft()
         if isinstance(known.body, LostValue):
             self.unknown += 1
@@ -135,7 +135,7 @@ class OutputComparison:
         if not answers:
             self.unknown += 1
             return
-        known = answers.pop(0)
+        known = answers.pop(0)  # `look_for_unanswered` reports the answers that are left
         if self._version != VERSION and getattr(ask.message, "wire", "") == f"{BUILT_IN}GetCopy":
             self.unknown += 1  # a copy of a state is in the format of the version that gives it
             return
@@ -150,7 +150,7 @@ class OutputComparison:
             try:
                 known_as = None if ask.message is None else ask.message.answer
                 body, blobs = (value.body, value.blobs) if value.__class__ is Opaque else take_apart(value, known_as)
-                encoded(body)
+                encoded(body)  # only to see whether it raises
             except Exception as problem:  # as in `Mailroom.answer`
                 error = unsendable_answer(cell.name, problem, cell, ask.message)
         if error is None and known.wire != "error":
@@ -167,6 +167,7 @@ class OutputComparison:
             raise Differs(output, recorded_text(known), text_of(value))
         failure = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
         texts = (str(failure)[:10_000], str(failure).rpartition(" (in ")[0])  # earlier versions named no handler
+        # The body of a recorded error begins with its wire name and its text.
         if known.wire != "error" or known.body[0] != failure.wire or known.body[1] not in texts:
             raise Differs(output, recorded_text(known), f"{failure.wire}: {failure}")
         self.compared += 1

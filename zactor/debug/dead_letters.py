@@ -61,7 +61,7 @@ class Losses:
         self._held: dict[tuple[str, int], int] = {}  # the most messages in a process, by its name and incarnation
         self._lives: dict[str, int] = {}  # the last known incarnation of each process that runs
         self._jobs: dict[str, int] = {}  # the most jobs that each process holds
-        self._counts: dict[tuple[str, str], int] = {}
+        self._counts: dict[tuple[str, str], int] = {}  # the last logged total, by process and reason
 
     def __iter__(self) -> Iterator[DeadLetter]:
         for event in self._events:
@@ -118,7 +118,7 @@ class Losses:
         if name == "jobs_held":
             self._jobs[process] = int(event["at_most"])
         elif name in ENDINGS and process == "@launcher":
-            self._take_ending(name, str(event["node"]), str(event.get("because")))
+            self._take_ending(name, str(event["node"]), str(event.get("because")))  # `node` names the process here
         elif name == "process_killed" and process == "@launcher":
             self._died.add(str(event["node"]))
         elif name == "messages_held":
@@ -128,7 +128,7 @@ class Losses:
             self.failed[str(event["node"])] += 1
         elif name == "handler_cut_off":
             self.cut_off[str(event["node"])] += 1
-        elif name == "books":
+        elif name == "books":  # the totals that a process logs at its orderly end
             self._closed.add(process)
             self._jobs.pop(process, None)  # after an orderly end, the dead letters include unfinished jobs
             for reason, count in event["dead_letters"].items():

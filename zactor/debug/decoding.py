@@ -57,7 +57,7 @@ class InputDecoder:
                 raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", "no handler for it")
             own = layout_of(handler.message)
             mark, text = self._layouts.get(fed.wire, ("", b""))
-            mark = MARK + fed.mark if fed.mark else mark
+            mark = MARK + fed.mark if fed.mark else mark  # a letter has the mark of its sender's version
             # A shipped message that has grown by a field with a default names the mark that it had before.
             if mark and mark not in (own.mark, getattr(handler.message, "_former_mark", "")):
                 recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"

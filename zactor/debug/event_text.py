@@ -24,7 +24,7 @@ _NO_FIELDS = HIDDEN | {"level", "node", "event", "traceback"}
 _NO_FIELDS_OF_PRINTED = _NO_FIELDS | {"text", "goes_on"}
 
 _is_word = re.compile(r'[^ "=\n]+').fullmatch
-_clock_of_second = functools.lru_cache(1)(lambda second: clock_of(second * 10**9)[:-3])
+_clock_of_second = functools.lru_cache(1)(lambda second: clock_of(second * 10**9)[:-3])  # without the milliseconds
 
 
 def node_of(event: Event) -> str:
@@ -50,7 +50,7 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> st
         if key not in left_out
     ]
     words = " ".join(pairs)
-    if "_ns=" in words or "_bytes=" in words:
+    if "_ns=" in words or "_bytes=" in words:  # a cheap test, so that most events skip `with_units`
         fields = with_units({key: value for key, value in event.items() if key not in left_out})
         pairs = [
             f"{key}={each if isinstance(each, str) and _is_word(each) else _json(each)}" for key, each in fields.items()

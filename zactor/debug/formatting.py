@@ -41,7 +41,7 @@ class Contents:
     def __init__(self) -> None:
         self.handlers: dict[str, dict[str, Handling]] = {}
         """The handlers by node and wire name. Children's handlers are under "", since heads do not name children."""
-        self._layouts: dict[str, bytes] = {}
+        self._layouts: dict[str, bytes] = {}  # by wire name with a mark; without a mark, the last layout that was added
         self._answers: dict[str, bytes] = {}
         self._machines: dict[str, MachineShapes] = {}  # by node
 
@@ -147,9 +147,9 @@ def error_in(value: Any) -> tuple[str, str] | None:
     """Return the wire name and the text of a decoded error, as a frame or as `freeze` has it. None if it is damaged."""
     if not isinstance(value, list) or not value[2:]:
         return None
-    if len(value) == 3:
+    if len(value) == 3:  # of a frame, which begins with the wire name and the text
         return str(value[0]), str(value[1])
-    sort, _module, name, *_ = value
+    sort, _module, name, *_ = value  # of `freeze`: "error" is a `Failure`, which ends with wire name and text
     return str(value[-2] if sort == "error" else name), str(value[-1])
 
 
@@ -207,12 +207,12 @@ def _envelope_fields(kind: str, value: Any) -> list[ShownField] | None:
 
 def _by_name(value: Any, layout: Any) -> list[tuple[str, Any, Any]] | None:
     """Return the name, value and layout of each field, or None if the value does not fit the layout of a struct."""
-    if layout.__class__ is not list:
+    if layout.__class__ is not list:  # `Node` in `kernel/formats/layouts.py` describes these lists
         return None
     if layout[0] == "array" and value.__class__ is list:
         _, tag, fields, *_ = layout
         extra = len(value) - len(fields)
-        if extra == 0 or (extra == 1 and value[0] == tag):
+        if extra == 0 or (extra == 1 and value[0] == tag):  # a tagged struct has its tag before the fields
             return [(str(name), each, inner) for (name, inner, *_), each in zip(fields, value[extra:], strict=True)]
     if layout[0] == "object" and value.__class__ is dict:
         _, _, fields, *_ = layout
@@ -295,7 +295,7 @@ def _parts(value: Any, layout: Any) -> str:
     if len(fitting) == 1:
         return call_of(*fitting[0])
     inner = item_layout(arms)
-    items = list(value)[: LENGTH_MAX // 2]
+    items = list(value)[: LENGTH_MAX // 2]  # `_text` would cut off further items anyway
     if isinstance(value, dict):
         return f"{{{', '.join(f'{_text(key, None)}: {_text(value[key], inner)}' for key in items)}}}"
     return f"[{', '.join(_text(each, inner) for each in items)}]"

@@ -177,7 +177,7 @@ def gather(
         if belongs(row[_ROW_ID], row[_ROW_ROOT]):
             hop = _take_row(hops, row, entry[ACTOR])
             hop.process = process
-            hop.attempts = 0
+            hop.attempts = 0  # not None: this marks a message to an entity, and `_merge` sets the count
     else:
         for row in each_row(_rows_of(entry)):
             if row.__class__ is list and belongs(row[_ROW_ID], row[_ROW_ROOT]):
@@ -224,7 +224,7 @@ def _take_row(hops: dict[int, Hop], row: list[Any], target: str) -> Hop:
         hop.is_ask = bool(ask)
         if ask:
             _deadline_ns, chain, *_ = ask
-            hop.is_kept = _is_told(chain[:-1])
+            hop.is_kept = _is_told(chain[:-1])  # a row's chain ends with the asker, which a letter's chain lacks
             hop.place = place_in(chain)
     return hop
 
@@ -258,7 +258,7 @@ def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, receiver: s
 
 def _is_told(chain: Any) -> bool:
     """Return whether an ask's `chain` field marks it as a tell between durable actors, which travels as an ask."""
-    if len(chain) != 2:
+    if len(chain) != 2:  # the two links of a numbered ask: see `kernel/asking/numbered.py`
         return False
     sort, _ = chain[1]
     return bool(sort == TOLD)
@@ -311,7 +311,7 @@ def join_attempts(hops: dict[int, Hop]) -> dict[int, int]:
     for number in sorted(hops):
         if hops[number].place is not None:
             attempts.setdefault(hops[number].cause, []).append(hops.pop(number))
-    causes = {hop.cause for hop in hops.values()}
+    causes = {hop.cause for hop in hops.values()}  # without the attempts, which were removed above
     for number, own in attempts.items():
         hop = hops.get(number)
         if hop is None or not hop.wire:

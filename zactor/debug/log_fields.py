@@ -60,9 +60,10 @@ class LogFieldComparison:
         self._report = FieldReport()
         self._added: set[str] = set()  # fields that users' processors have added, such as a time
         self._logged: dict[tuple[str, str, str], deque[Event]] = {}
+        # Rotation may have removed the events before this time.
         self._since_ns = max((start.at_ns for start in log_starts(folder)), default=0)
         node, _, key = address.partition(":") if is_entity else (address, "", "")
-        needle = b'"node":' + msgspec.json.encode(node)[:-1]
+        needle = b'"node":' + msgspec.json.encode(node)[:-1]  # without the closing quote, to match `NODE/0`, too
         with contextlib.suppress(OSError), RunLog(folder) as log:
             for event in log.read(is_last=True, may_fit=lambda line: needle in line):
                 name = str(event.get("node"))

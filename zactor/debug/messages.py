@@ -32,7 +32,7 @@ ROWS = np.dtype(
 )
 ANSWERS = np.dtype([("id", "u8"), ("at", "i8"), ("body", "u8"), ("flags", "u8")])
 
-REFUSED = 64
+REFUSED = 64  # the next bit after the flags of `recording/scan.py`; the column has 8 bits
 """The flag of an ask that ended with an error that is not routine. `FAILED` marks a message whose handler raised."""
 
 BLOCK = 2048
@@ -64,13 +64,13 @@ class Messages:
         self._answer(table, clocks)
         for scan in scans:
             scan.answers = bytearray()
-        self.names = list(self.numbers)
+        self.names = list(self.numbers)  # from here on `names` grows by itself, so `number` must not add a name
         self.entities = EntityRows(scans)
         self.entities.apply(table, self.names)
         _leave_out_viewer(table, self.names)
-        self._sorted_ids = table["id"]
+        self._sorted_ids = table["id"]  # so far the table is sorted by id, which `_time` and `_answer` need
         order = np.argsort(table["sent"], kind="stable")
-        self._by_id = np.empty(len(order), "i4")
+        self._by_id = np.empty(len(order), "i4")  # the row of each entry of `_sorted_ids`
         self._by_id[order] = np.arange(len(order), dtype="i4")
         self._table = _each(list(table), lambda name: table.pop(name)[order])
         table = self._table
@@ -87,7 +87,7 @@ class Messages:
         self.settled = table["settled"]
         self._sent_as = self.kind
         self._open_envelopes()
-        self._has_error = self.flags & REFUSED != 0
+        self._has_error = self.flags & REFUSED != 0  # before `_clear_redirections`: such answers are errors, too
         self._clear_redirections()
 
     def __len__(self) -> int:
@@ -188,6 +188,7 @@ class Messages:
             scan.left = bytearray()
             if len(rows):  # a frame may have been sent several times
                 rows = rows[np.lexsort((rows["id"], rows["target"]))]
+                # `field` reads `parts`, so from now on its columns include these rows.
                 parts.append((file, rows[np.r_[True, (np.diff(rows["id"]) != 0) | (np.diff(rows["target"]) != 0)]]))
         order = np.argsort(field("id"), kind="stable")
         table = _each(list(ROWS.names or ()), lambda name: field(name)[order])

@@ -104,15 +104,15 @@ class Replay:
         self._stop_at = stop_at
         self._debugger = debugger
         self._decoder = InputDecoder(story, about.get("layouts", {}), state)
-        self._result_of = self._decoder.result
+        self._result_of = self._decoder.result  # `WhatIf` replaces this
         self._comparison = self._new_comparison(version)
         self._inputs = 0
         self._turn: Turn | None = None
         self._answers: dict[str, deque[Any]] = {}  # by kind: the recorded immediate results of this turn's calls
         self._caught: Differs | None = None  # a difference that could not be raised where it was found
         self._differing_mail: Mail | None = None
-        self._logged: tuple[str, str, dict[str, Any]] = ("", "", {})
-        self._timers: dict[int, RecordedOutput] = {}
+        self._logged: tuple[str, str, dict[str, Any]] = ("", "", {})  # the event that `output` compares next
+        self._timers: dict[int, RecordedOutput] = {}  # recorded timers of a durable actor, by id, for `input`
         self._failures = Failures()
         self._world = ReplayWorld(on_log, version)
         self._kernel = kernel = Kernel(self._world, process="replay")
@@ -181,7 +181,7 @@ class Replay:
         kernel.log = self._log_event
         kernel.life._spawn = lambda cell: Ref(cell.name)
         kernel.waits.cancel_timer = lambda _cell, _token: self._next_answer("timer_cancelled")[0]
-        self._create = create = kernel.life._create
+        self._create = create = kernel.life._create  # `_boot` needs the original, which takes no recorded result
         dropped = kernel.dropped
 
         def create_child(name: str, *values: Any) -> Cell:
@@ -384,7 +384,7 @@ class Replay:
             kernel.life.failed(cell, NOTHING, thaw(values[0]), "child")
         else:
             self._feed(turn, inputs)
-        kernel.queue.clear()
+        kernel.queue.clear()  # only the recording says when the next turn is
         if self._caught is not None:
             raise self._caught
 
@@ -447,7 +447,7 @@ class Replay:
             if what == "synced":
                 write_id, error, number, cause, root = values
                 self._kernel.waits._disk(cell).synced_cause = Mail(None, number, cause, root, 0, None)
-                values = [None, write_id, thaw(error)]
+                values = [None, write_id, thaw(error)]  # `RecordedInputs` looks for no ask if the id is None
             queue: deque[Any] = cell.inputs
             queue.append(tuple(values))
         elif what == "cancel":
@@ -497,6 +497,7 @@ class Replay:
         """Stand in for `Mailroom.deliver`: compare the message, and repeat a recorded refusal."""
         self._comparison.message(target, mail, self._turn, self._kernel.current.id)
         if mail.id in self._story.routed:
+            # The real router has used up ids and tokens for its attempts. No router runs here.
             self._kernel.sequence, self._kernel.waits.token = self._story.routed[mail.id]
         error = self._refusal("unsent", mail)
         if error is not None:
@@ -532,7 +533,7 @@ class Replay:
         if level == "error" and not is_own and "error" in fields:
             self._failures.add(self._kernel.current, event, fields, is_new=self._comparison.unknown > unknown)
 
-    def output(self, cell: Cell, kind: str, _digest: int) -> None:
+    def output(self, cell: Cell, kind: str, _digest: int) -> None:  # only `events.log` calls this
         level, event, fields = self._logged
         try:
             self._comparison.output(cell, kind, (level, event))
@@ -599,7 +600,7 @@ class Replay:
                 if self._stop_at in (0, *(mail.id for mail in mails_of(self._kernel.current))):
                     if self._debugger is None:
                         raise Stopped
-                    self._stop_at = self._stop_at or -1
+                    self._stop_at = self._stop_at or -1  # no id is -1, so the debugger stops only once
                     break_at(self._debugger, cell.handlers.get(type(own_message(cell, values[0])), handler).function)
                 return handler.function(actor, *values)
 

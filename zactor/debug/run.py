@@ -84,7 +84,7 @@ class RunFolder:
         self.whole_ns = max((clock.times.item(0) for scan, clock in timed if not scan.from_start), default=0)
         """The time from which no ring has overwritten anything."""
         self._watched = _watched(timed)
-        self.messages = Messages(scans, clocks)
+        self.messages = Messages(scans, clocks)  # empties the scans' tables, so the clocks are made before
         self.lines = self._lines()
         self.endings: dict[int, str] = {}
         """The reasons why messages failed or were lost, by their rows."""
@@ -100,7 +100,7 @@ class RunFolder:
         times += self.messages.sent[:1].tolist() + self.messages.sent[-1:].tolist()
         self.first_ns = min(times, default=time.time_ns())
         self.last_ns = max(times, default=time.time_ns())
-        self.gaps.sort()
+        self.gaps.sort()  # the threads of `_scan` append in any order
 
     def track(self, actor: str) -> str:
         """Return the node instance that is this actor or its ancestor; for an entity, the name of its node.
@@ -196,8 +196,9 @@ class RunFolder:
                 stamp = stamp_of(event)
                 at_ns = time_ns(event)
                 true_ns = event.pop(TRUE_NS, None)
+                # This relies on the order of `_OWN`. `*_` also removes the other fields from the event.
                 level, node, process, name, message, *_ = (str(event.pop(key, None) or "") for key in _OWN)
-                if not 0 < stamp < 2**63:
+                if not 0 < stamp < 2**63:  # numpy holds the stamps as int64
                     continue
                 line = LogMark(at_ns, level, node or process, name, message, event)
                 lines.append(line)
@@ -208,7 +209,7 @@ class RunFolder:
         for process, pairs in stamped.items():
             stamps = np.array([stamp for stamp, _ in pairs])
             own_lines = [line for _, line in pairs]
-            for clock in self._clocks.get(process, ()):
+            for clock in self._clocks.get(process, ()):  # oldest first, so a later recording overwrites the time
                 chosen = np.flatnonzero(stamps >= clock.stamps[0])
                 for index, at_ns in zip(chosen.tolist(), clock.of_stamps(stamps[chosen]).tolist(), strict=True):
                     own_lines[index].at_ns = at_ns

@@ -85,7 +85,7 @@ class RunLog:
             if number in self._tails:
                 file.close()
             else:
-                self._tails[number] = _Tail(path.name, file, self._left_out)
+                self._tails[number] = _Tail(path.name, file, self._left_out)  # stays open, so its inode is not reused
         return heapq.merge(*(tail.read(is_last, may_fit) for tail in self._tails.values()), key=stamp_of)
 
     def unfinished(self) -> list[str]:

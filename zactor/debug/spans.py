@@ -68,7 +68,7 @@ class Spans:
         self._nodes = nodes
         self._starts = starts
         self._found: list[Span] = []
-        self._open: dict[tuple[str, str], Span] = {}
+        self._open: dict[tuple[str, str], Span] = {}  # by node and key: "role", "drain", "down", or a fault's text
 
     def read(self, lines: Iterable[LogMark], note: TrialNote) -> list[Span]:
         """Return all spans, in the order in which they began."""
@@ -136,4 +136,4 @@ class Spans:
 
     def _end(self, node: str, key: str, at_ns: int) -> None:
         if (span := self._open.pop((node, key), None)) is not None:
-            span.until_ns = min(span.until_ns or at_ns, at_ns)
+            span.until_ns = min(span.until_ns or at_ns, at_ns)  # `_down` may have set an end already

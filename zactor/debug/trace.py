@@ -235,14 +235,14 @@ class Traces:
             hops = self._gathered(root, wanted)
             if oldest in hops:
                 hops[oldest].earlier = earlier
-        self._lost(hops, root)
+        self._lost(hops, root)  # before `join_attempts`: the logs name each attempt by its own id
         sharded = {each["name"] for each in self.instances() if "sharding" in each}
         for hop in list(hops.values()) if sharded else ():
             if hop.id not in (root, number) and any(is_of_copies(name, sharded) for name in (hop.sender, hop.target)):
                 del hops[hop.id]
         self.known_as = join_attempts(hops)
         for hop in with_copies(hops):
-            hop.explain_error()
+            hop.explain_error()  # after `join_attempts`, which needs a routine error still as a `failure`
         place_stored(hops, root)
         _attach(hops, root, self.known_as.get(number, number) or root)
         return hops
@@ -331,7 +331,7 @@ class Traces:
             if hop.wire and not hop.came and process and hop.attempts is None and not hop.lost:
                 self._mark_missing(hop, process)
             if hop.is_kept and hop.attempts is None and (hop.lost or not hop.came):
-                hop.lost = hop.failure = ""
+                hop.lost = hop.failure = ""  # the sender repeats such a message, so it is not lost
                 hop.came = False
 
     def _mark_missing(self, hop: Hop, process: str) -> None:
@@ -373,6 +373,7 @@ class Traces:
     def _settle(self, file: EntrySearch, hops: dict[int, Hop]) -> None:
         """Set the time and the error of the answer on each hop that is an ask within the process of this recording."""
         for hop in hops.values():
+            # Only a message between processes has `sent_ns`, and a frame has its answer.
             if not hop.is_ask or hop.sent_ns is not None or hop.process != file.head[HEAD_PROCESS]:
                 continue
             for _, entry in file.find(encode(hop.id)):
@@ -392,7 +393,7 @@ def _needles_around(number: int) -> Iterator[bytes]:
     """
     yield encode(number)
     for bits in (8, RUN_BITS):
-        for block in (number, number - (1 << bits)):
+        for block in (number, number - (1 << bits)):  # the run may begin in the block before
             yield encode(block)[: -bits // 8]
 
 

@@ -43,7 +43,7 @@ class _ListedOutputs(OutputComparison):
         self._note = note
         self._calls = {digest for what, digest in story.outputs if what == "operation"}
         self.is_listing = False
-        self.unanswerable: set[int] = set()
+        self.unanswerable: set[int] = set()  # the ids of asks whose recorded answer is to another question
 
     def _list(self, does: str, compare: Callable[..., None], *values: Any) -> None:
         if not self.is_listing:
@@ -150,7 +150,7 @@ class WhatIf(Replay):
         super().input(cell, kind, *values)
         if kind == "timer" and (mail := values[0]).id == self.number:
             own = own_message(cell, mail.message)
-            if own is mail.message:
+            if own is mail.message:  # else the timer is of a durable actor, whose state has the message
                 mail.message = self._replaced(own)
             else:
                 runtime_of(cell).replace_timer_message(mail.message, self._replaced(own))

@@ -48,7 +48,7 @@ class _AfterImport:
         self._is_looking = False
 
     def find_spec(self, name: str, *_: Any) -> ModuleSpec | None:
-        if name != "structlog" or self._is_looking:
+        if name != "structlog" or self._is_looking:  # `importlib.util.find_spec` below asks this finder again
             return None
         self._is_looking = True
         try:
@@ -86,7 +86,7 @@ def _hook() -> None:
         factory.__call__ = _naming(factory.__call__)  # type: ignore[method-assign]
 
 
-_original: Any = None
+_original: Any = None  # never set: `_hook` runs the code of `_process_event` with the globals `disguise`
 
 
 def _process_event(logger: Any, method_name: str, event: Any, event_kw: Fields) -> Any:
@@ -150,7 +150,7 @@ def _end(
     if is_console and not echoes and isinstance(last, _structlog.dev.ConsoleRenderer):
         rendered = None  # rendering would take longer than all the rest
     else:
-        rendered = last(logger, method, dict(fields))
+        rendered = last(logger, method, dict(fields))  # a copy, since a renderer may remove fields
     named = _named(fields, before)
     name = named.get("event", "")
     fields = named if _is_renderer(last) else _named(as_rendered(fields, rendered, str(name)), before)
@@ -204,7 +204,7 @@ def _caller() -> FrameType:
 def before_rendering(text: Any) -> Fields | None:
     """Return the fields from which structlog has just rendered `text`, or None if the text is not from structlog."""
     last = _rendered.get()
-    return last[1] if last is not None and last[0] is text else None
+    return last[1] if last is not None and last[0] is text else None  # an equal text may be of another event
 
 
 def through_formatter(record: logging.LogRecord, formatter: Any) -> Fields | None:
@@ -219,7 +219,7 @@ def through_formatter(record: logging.LogRecord, formatter: Any) -> Fields | Non
         return ""
 
     *processors, last = formatter.processors
-    twin = copy.copy(formatter)
+    twin = copy.copy(formatter)  # other threads may use the user's formatter meanwhile
     twin.processors = (*processors, end)
     twin.format(record)
     return found

@@ -47,7 +47,7 @@ class _Delivery:
         write = self._write
         if write is None:
             return
-        self._write = None
+        self._write = None  # several console handlers may take the record, and `deliver` does at its end
         try:
             fields = _fields_of(record, formatter)
             if "level" in vars(record) and "level" in fields:
@@ -94,13 +94,13 @@ def hook() -> None:
         finally:
             _delivery.reset(token)
         if is_ours:
-            delivery.take(record, None)
+            delivery.take(record, None)  # does nothing if a console handler has taken the record
 
     def take_or_handle(handler: logging.Handler, record: logging.LogRecord) -> Any:
         delivery = _delivery.get()
         if not _writes_to_console(handler):
             return handle(handler, record) if delivery is None or not delivery.is_extra else False
-        if delivery is None or delivery.record is not record:
+        if delivery is None or delivery.record is not record:  # not by way of `deliver`, as from a `QueueListener`
             found = listeners.find()
             if found is None or found.echoes:
                 return handle(handler, record)
@@ -109,7 +109,7 @@ def hook() -> None:
             delivery = _Delivery(record, found.write, echoes=False, is_extra=False)
         passed: Any = handler.filter(record)
         if passed:
-            record = passed if isinstance(passed, logging.LogRecord) else record
+            record = passed if isinstance(passed, logging.LogRecord) else record  # a filter may return another record
             if delivery.echoes and not delivery.is_extra:
                 with listeners.echoing():
                     delivery.take(record, handler.formatter)
