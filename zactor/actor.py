@@ -181,7 +181,7 @@ def _read_class(kind: type[Actor], durable_options: dict[str, Any] | None) -> No
     kind.__zactor_methods__ = None  # if the class is refused, each use of it is refused again
     _keep_names_of_mixins(kind)
     join_hook_names(kind)
-    _collect_handlers(kind)
+    _collect_handlers(kind)  # makes new tables, so `make_durable` below never wraps a handler twice
     kind._has_turn_end = kind.on_turn_end is not Actor.on_turn_end
     kind._description = None  # two caches of `declarations.py`, which a subclass must not inherit
     kind._blank = None
@@ -193,7 +193,7 @@ def _read_class(kind: type[Actor], durable_options: dict[str, Any] | None) -> No
     check_hooks(kind, {name: each for name, each in methods.items() if name not in kind.__zactor_handler_names__})
     check_super_calls(kind, sorted({"on_start", "on_stop", *kind.__zactor_handler_names__}))
     _check_hooks_of_mixins(kind)
-    kind.__zactor_methods__ = methods
+    kind.__zactor_methods__ = methods  # last, when all checks have passed
     kind.__zactor_used__ = None
 
 
@@ -266,9 +266,9 @@ class Actor:
         if "keyed" in options and not any("__init_subclass__" in vars(base) for base in _bases_after_actor(cls)[:-1]):
             raise TypeError(f"{cls.__name__} is keyed, so it has to be durable: write durable=True, keyed=True")
         super().__init_subclass__(**options)
-        bind_overrides(cls)
+        bind_overrides(cls)  # first: the next steps must see each override of a `@method` as a `@method`
         check_method_names(cls, COMMON_NAMES)
-        cls._own_handlers = read_own_handlers(cls, {})
+        cls._own_handlers = read_own_handlers(cls, {})  # as defined: a method that is replaced later keeps its message
         _read_class(cls, chosen if durable else None)
 
     @classmethod
@@ -382,7 +382,7 @@ class Actor:
     def from_checkpoint(self, state: Any) -> None:
         """Restore the result of `checkpoint` in a new object with settings and links. `on_start` is not called."""
         vars(self).update(state)
-        for name in vars(self).keys() & slots_of(type(self)):
+        for name in vars(self).keys() & slots_of(type(self)):  # a slot hides an entry of the same name in `vars`
             object.__setattr__(self, name, vars(self).pop(name))
 
     # --- the context: an actor's only access to the world

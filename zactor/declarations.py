@@ -193,7 +193,7 @@ def read_description(kind: type[Actor]) -> Description:
         if is_read_only or not (declared.parameter or declared.default is not msgspec.UNSET):
             continue  # the object computes it: a property, or `field(init=False)`
         default = declared.value()
-        if name in COMMON_NAMES and _is_method_of_actor(default):
+        if name in COMMON_NAMES and _is_method_of_actor(default):  # `count: int` has inherited `Actor.count`
             default = msgspec.UNSET
         found_link = read_link(name, annotation, default)
         if found_link is not None:
@@ -228,6 +228,7 @@ def _needs_own_default(kind: type[Actor], setting: Setting) -> bool:
     if constructors.is_computed(default):
         return False
     if kind.__zactor_init__ is None or setting.name not in kind.__zactor_init__.passed.values():
+        # Objects can share the default in the class, unless it is mutable: then `copied` returns another object.
         is_in_class = inspect.getattr_static(kind, setting.name, msgspec.UNSET) is default
         return default is msgspec.UNSET or not is_in_class or copied(default, shares_handles=True) is not default
     # A factory runs for each object, within `__init__`. A durable actor would store such a value as state, and then
@@ -287,7 +288,7 @@ def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
             assign = object.__setattr__ if name in passed else setattr
             assign(actor, name, copied(value, shares_handles=True))
     for name, value in given.items():
-        if name in about.durations:
+        if name in about.durations:  # `about` is set, since `given` is not empty
             value = with_durations(value, about.settings[name].type)
         assign = object.__setattr__ if name in passed else setattr
         assign(actor, name, value)
@@ -334,7 +335,7 @@ def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
     if sort is not Ref and sort is not Keyed:
         return None
     options = default if isinstance(default, _LinkOptions) else _LinkOptions()
-    flags = (many, optional, options.drop, options.own, options.follow, sort is Keyed)
+    flags = (many, optional, options.drop, options.own, options.follow, sort is Keyed)  # in `ActorLink`'s order
     return ActorLink(name, _messages_of(ref), *flags, named=_classes_in(ref))
 
 

@@ -68,7 +68,7 @@ def _of_dataclass(name: str, field: dataclasses.Field[Any]) -> ClassField:
 
 
 def _of_attrs(field: Any) -> ClassField:
-    attrs = sys.modules["attr"]
+    attrs = sys.modules["attr"]  # loaded, since it has made this field
     parameter = (getattr(field, "alias", None) or field.name.lstrip("_")) if field.init else ""
     if not isinstance(field.default, attrs.Factory):
         return ClassField(parameter, UNSET if field.default is attrs.NOTHING else field.default)
@@ -84,7 +84,7 @@ def declaration_of(kind: type, name: str) -> ClassField:
         field = own_fields(owner).get(name)
         if isinstance(value, dataclasses.Field):  # the class has no `@dataclass`, or not yet
             return _of_dataclass(name, value)
-        if value is not UNSET and not isinstance(value, MemberDescriptorType):
+        if value is not UNSET and not isinstance(value, MemberDescriptorType):  # the descriptor of a slot is no default
             return ClassField(name, value)
         if field is not None:
             return field
@@ -175,7 +175,7 @@ def read_init(kind: type, names: Collection[str]) -> InitCall | None:
     # By attribute: the class whose `__init__` assigns it before any other use, or else None.
     first_uses: dict[str, type | None] = {name: None for each, name in passed.items() if each not in ignored}
     for use in bytecode.uses_in_init(kind, owners):
-        first_uses.setdefault(use.name, use.owner if use.is_assigned else None)
+        first_uses.setdefault(use.name, use.owner if use.is_assigned else None)  # only the first use counts
     assigned = {name: _place_of_init(owner) for name, owner in first_uses.items() if owner and name in names}
     return InitCall(passed, assigned)
 
@@ -195,6 +195,7 @@ def _parameters_of(owner: type) -> dict[str, inspect.Parameter]:
         parameters = list(signature_of(vars(owner)["__init__"]).parameters.values())
     except (TypeError, ValueError):  # it is written in C
         return {}
+    # In `def __init__(*values)`, the first parameter is more than `self`, and so stays.
     return {each.name: each for place, each in enumerate(parameters) if place or each.kind in _VARIADIC}
 
 

@@ -231,6 +231,7 @@ def _calling_with_fields(entry: Handler, method: ClassMethod) -> Handler:
         return msgspec.structs.replace(entry, function=function, shortcut=None)
     direct = method.function(is_awaited=entry.mode != SYNC)
     function = spreading(direct, kind)
+    # The kernel takes the shortcut only while the handler's `function` is this very object, and no wrapper.
     shortcut = None if has_keywords(kind) else (function, direct)
     return msgspec.structs.replace(entry, function=function, shortcut=shortcut)
 
@@ -260,11 +261,12 @@ def read_handlers(kind: type) -> tuple[dict[type, Handler], frozenset[str]]:
         defined: OwnHandlers = vars(owner).get("_own_handlers", {})
         marked = read_own_handlers(owner, defined)  # a decorator of the class, or a mock, may have replaced some
         for name, (_, declared) in (defined | marked).items():
+            # The name now means this method. The base's handler of that name stays, but no name overrides it.
             names = {message: each for message, each in names.items() if each != name}
             for handler in declared:
                 handlers[handler.message] = handler
                 names[handler.message] = name
-                overrides.pop(handler.message, None)
+                overrides.pop(handler.message, None)  # the overrides so far were for the replaced handler
         for name, member in members_of(owner):
             messages = [message for message, each in names.items() if each == name and name not in marked]
             if not messages or constructors.is_computed(member):
@@ -297,7 +299,7 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
     """
     kind = inherited.message
     mode = ASYNC if method.is_async else SYNC
-    if inherited.mode & INTERLEAVED:
+    if inherited.mode & INTERLEAVED:  # `&`, since the mode may include `WITH_ENVELOPE`
         mode = INTERLEAVED
     if inherited.takes_fields:  # a mock: `bind_overrides` has made a `@method` of each override in a class's body
         return _calling_with_fields(msgspec.structs.replace(inherited, mode=mode), method)
@@ -404,7 +406,7 @@ def _hints_of(method: ClassMethod, function: Any) -> tuple[dict[str, Any], _Retu
     """Return the evaluated annotations of one layer of a method, and the layer's return type."""
     owner = method.owner
     names = getattr(method.written, "__globals__", {}) | getattr(sys.modules.get(owner.__module__), "__dict__", {})
-    names[owner.__name__] = owner
+    names[owner.__name__] = owner  # while the class is being defined, its module lacks the name
     hints = type_hints(function, names, is_needed=_says_type_of_handler)
     exact = type_hints(function, names, include_extras=True, is_needed=_says_type_of_handler)
     missing = inspect.Signature.empty

@@ -104,7 +104,7 @@ def overridden_method(owner: type, name: str) -> MessageMethod | None:
 
 def spreading(function: Callable[..., Any], kind: type[Message[Any]]) -> Callable[..., Any]:
     """Return the handler `(actor, message)` that calls a method with the fields of the message as its arguments."""
-    count = len(kind.__match_args__)
+    count = len(kind.__match_args__)  # msgspec lists only the positional fields there
     keywords = kind.__struct_fields__[count:]  # type: ignore[attr-defined]
     astuple: Any = msgspec.structs.astuple
 
@@ -222,7 +222,7 @@ def _message_class(signature: _Signature, options: MessageOptions) -> type[Messa
     defaults = {each.name: renamed.get(id(each.default), each.default) for each in signature.parameters}
     for name, default in defaults.items():
         signature.check_default(name, default)
-    _give_function_its_defaults(signature, defaults)
+    _give_function_its_defaults(signature, defaults)  # also for an override, which returns below
     if (overridden := overridden_method(signature.owner, signature.name)) is not None:
         return _inherited(signature, overridden, base, options)
 
@@ -245,7 +245,7 @@ def _message_class(signature: _Signature, options: MessageOptions) -> type[Messa
     try:
         struct = make_struct(f"{signature.name}_fields", (msgspec.Struct,), positional, frozen=True)
         struct.former_names = former
-        namespace["__orig_bases__"] = (struct, base)
+        namespace["__orig_bases__"] = (struct, base)  # `MessageType` reads the type of the answer from there
         wire = options.wire or f"{signature.owner.__name__}.{signature.name}"
         made: type[Message[Any]] = make_message(
             signature.name, (struct, class_of(base)), namespace, **options._replace(wire=wire)._asdict()
@@ -439,7 +439,7 @@ def bind_overrides(kind: type) -> None:
         interleave = overridden.interleave and may_wait
         concurrency = overridden.concurrency if may_wait else None
         bound = MessageMethod(member, MessageOptions(), interleave=interleave, concurrency=concurrency)
-        bound.__set_name__(kind, name)
+        bound.__set_name__(kind, name)  # Python calls this only for the attributes in a class's body
         setattr(kind, name, bound)
 
 

@@ -99,7 +99,7 @@ class ClassMethod:
                 count += len(each.args)
                 bound.update(each.keywords)
         parameters = list(signature.parameters.values())
-        if parameters and parameters[0].kind is inspect.Parameter.VAR_POSITIONAL:
+        if parameters and parameters[0].kind is inspect.Parameter.VAR_POSITIONAL:  # `*values` takes `self`, and more
             count = 0
         return signature.replace(parameters=[each for each in parameters[count:] if each.name not in bound])
 
@@ -156,6 +156,7 @@ def _pause_by_actor(layers: list[Any]) -> bool:
         if not type(retrying).__module__.startswith(("tenacity.asyncio", "tenacity._asyncio")):
             continue
         has_retry = True
+        # A `sleep` that the user has chosen stays. So does ours, when the class is read again.
         if getattr(retrying.sleep, "__module__", "").partition(".")[0] in ("tenacity", "asyncio"):
             retrying.sleep = functools.partial(_pause, retrying.sleep)
     return has_retry

@@ -140,7 +140,7 @@ class AsyncClient(AsyncRunCalls):
         try:
             self._look()
             while self._joined is None:
-                if not self._run:
+                if not self._run:  # a run without a book is being started; no run at all has ended
                     raise NotRunning(f"{self._books.name} was stopped before its processes were there")
                 await self._books.wait()
                 self._look()
@@ -159,7 +159,7 @@ class AsyncClient(AsyncRunCalls):
 
         Raises `OutcomeUnknown`, when all is closed, if messages to entities were not committed within 10 seconds.
         """
-        if self._closed or self._joined is None or self._pid != os.getpid():
+        if self._closed or self._joined is None or self._pid != os.getpid():  # after a fork, the parent closes
             return
         self._closed = True
         try:
@@ -267,8 +267,9 @@ class AsyncClient(AsyncRunCalls):
                 check_repeatable(message)
                 if message._may_change:  # the program may change the message before the ask is repeated
                     message = detached(message)
-                first = asyncio.ensure_future(self.ask(target, message, timeout_s))
+                first = asyncio.ensure_future(self.ask(target, message, timeout_s))  # in flight when `ask` returns
                 task = RetriedAskTask(self._ask_again(first, target, message, self.now_ns() + to_ns(timeout_s)))
+                # A task that is cancelled before it begins never awaits `first`. `exception()` stops asyncio's warning.
                 task.add_done_callback(lambda done: first.cancel() if done.cancelled() else done.exception())
                 return task
             wait = connection.kernel.ask(connection.cell, target, message, to_ns(timeout_s))
@@ -607,7 +608,7 @@ class AsyncClient(AsyncRunCalls):
         if process not in peers:
             raise UserError(f"there is no process {process!r}; the processes are {', '.join(sorted(peers))}")
         target: Ref[Any] = Ref(process)
-        target.peer = peers[process]
+        target.peer = peers[process]  # a process is no node, so the kernel could not find it by name
         return self._answer(connection, connection.kernel.ask(connection.cell, target, message, to_ns(timeout_s)))
 
     @property
@@ -668,6 +669,7 @@ class AsyncClient(AsyncRunCalls):
             connection.check(book.rights.needed_for(message.wire, what), name)
         if routed:
             return connection, Ref(name), True
+        # Only zactor's own messages may go to the process of a sharded node, without a key.
         if name in book.sharded and not (name in book.nodes and message.wire.startswith(("zactor.", "$"))):
             raise without_key(name)
         return connection, connection.ref(name), False
@@ -715,7 +717,7 @@ class AsyncClient(AsyncRunCalls):
             self._joined.use(content)
         self._follow_replicas(content)
         self._new_book.set()
-        self._new_book.clear()
+        self._new_book.clear()  # the present waiters still wake; `nodes/files/clients/connect.py` waits here
 
     def _follow_replicas(self, book: Book) -> None:
         """Let subscriptions follow the replicas of their nodes, as far as this program may watch them."""
@@ -735,7 +737,7 @@ class AsyncClient(AsyncRunCalls):
             self._retiring.add(task)
             task.add_done_callback(self._retiring.discard)
         for name in self._watches.nodes():
-            self._joined.watch(name, is_down=True)
+            self._joined.watch(name, is_down=True)  # the end of the old run was a `Down`, so an `Up` is due
         for subscription in self._subscriptions:
             subscription._join(self._joined.kernel)
         if self._platform_calls is not None:
@@ -754,6 +756,7 @@ def _find(topology: str | os.PathLike[str] | Home | Books | None) -> Books:
         return topology
     written = None if topology is None else os.fspath(topology)
     suffixes = (*FILE_SUFFIXES, KEY_SUFFIX)
+    # `written == topology` holds only for a `str`: a `Path` is never the name of a topology.
     if written is None or Path(written).suffix in suffixes or (written == topology and "/" not in written):
         return find_running(written, None, "its NAME or its FILE")[0].books()
     path = Path(written)

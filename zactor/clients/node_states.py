@@ -63,7 +63,7 @@ async def states(client: TopologyClient) -> tuple[list[NodeRow], list[ProcessAns
     for report in reports:  # a peer may know what holds a silent process up
         for process, cause in report.get("busy_peers", {}).items():
             if process in found and found[process].get("state") in SILENT:
-                found[process] = {"state": "hung", "because": cause}
+                found[process] = {"state": "hung", "because": cause}  # only for the rows: `answers` stays as it was
     silences = _silences(reports)
     nodes = client.book.nodes.items()
     return [_row(client, node, process, found[process], silences.get(process)) for node, process in nodes], answers
@@ -71,7 +71,7 @@ async def states(client: TopologyClient) -> tuple[list[NodeRow], list[ProcessAns
 
 def reports_in(answers: Iterable[ProcessAnswer]) -> list[ProcessInspection]:
     """Return the reports of the processes that have answered."""
-    return [each for each in answers if "state" not in each]
+    return [each for each in answers if "state" not in each]  # only a `MissingAnswer` has this key
 
 
 def actor_in(report: ProcessInspection, name: str) -> ActorReport | None:
@@ -96,7 +96,7 @@ async def _answer_of(client: TopologyClient, process: str) -> ProcessAnswer:
     try:
         return await report_of(client, process, ANSWER_S)
     except AskTimeout as problem:
-        if entry.pid is not None and not entry.host and _is_alive(entry.pid):
+        if entry.pid is not None and not entry.host and _is_alive(entry.pid):  # only a local pid can be tested
             return {"state": "hung", "because": f"no answer for {ANSWER_S:g} s"}
         return {"state": "no answer", "because": str(problem)}
     except Failure as problem:

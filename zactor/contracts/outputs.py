@@ -68,6 +68,7 @@ def rendered(value: Any, annotation: Any = Any) -> Any:
         return {_key(rendered(key)): rendered(each, types.get(key, item)) for key, each in value.items()}
     if isinstance(value, list | tuple | set | frozenset | deque):
         declared = _declared(kind, annotation)
+        # `map` ends at the shorter input, so `repeat` keeps items that have no declared type.
         items = chain(types_of(declared).values() or item_types(declared, len(value)), repeat(Any))
         return list(map(rendered, value, items))
     return msgspec.to_builtins(words.plain(value), builtin_types=(bytes,), enc_hook=_as_text)

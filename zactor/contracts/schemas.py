@@ -74,7 +74,7 @@ class Definitions:
         names = (name, name + suffix, *(f"{name}{number}" for number in range(2, len(self.schemas) + 3)))
         free = next(each for each in names if each not in self.schemas)
         self._names[identity] = free
-        self.schemas[free] = {}
+        self.schemas[free] = {}  # takes the name; the caller fills in the schema
         return free, True
 
     def reference(self, name: str) -> Schema:
@@ -149,7 +149,7 @@ class _SchemaWriter:
 
     def __init__(self, root: Any, mode: str) -> None:
         self.definitions = Definitions()
-        self.is_plain = True
+        self.is_plain = True  # each plain form needs a case in `nodes/gateway/mirror.py`
         self._root = root
         self._mode = mode
         self._open: list[Any] = []  # the classes whose fields are being described
@@ -246,6 +246,7 @@ class _SchemaWriter:
             raise TypeError(
                 f"pydantic's Field is no default outside a model: write {field.name}: Annotated[..., Field(...)]"
             )
+        # Another factory may give a new value each time, so only the node can fill in its default.
         default = field.factory() if field.factory in _EMPTY_FACTORIES else field.default
         is_shown = default is not msgspec.NODEFAULT and default is not msgspec.UNSET and not holds_secret(field.type)
         if not is_shown or (isinstance(default, float) and not math.isfinite(default)):

@@ -131,6 +131,7 @@ def running(*places: Path | None) -> list[tuple[Home, LockFile]]:
     for folder in sorted(folders):
         home = Home(folder, folder.name)
         lock = home.running()
+        # The lock of a launcher replaces that of an agent, but never the other way round.
         if lock is not None and (not lock.is_hand or (home.name, lock.run) not in found):
             found[home.name, lock.run] = (home, lock)
         elif lock is None and (lock := home.orphan()) is not None:
@@ -151,7 +152,7 @@ def _noted() -> Iterator[Path]:
                 folder = Path(note.read_text())
             except FileNotFoundError:  # the topology has just stopped
                 continue
-            if folder.exists() or is_held(note.with_name(LOCK)):
+            if folder.exists() or is_held(note.with_name(LOCK)):  # a topology can run on without its home
                 yield folder
             else:
                 shutil.rmtree(note.parent, ignore_errors=True)

@@ -41,7 +41,7 @@ def uses_in_init(kind: type, owners: list[type]) -> Iterator[AttributeUse]:
     counts as a read.
     """
     seen: set[CodeType] = set()
-    waiting = list(owners)
+    waiting = list(owners)  # shared: an `__init__` that another one calls is not visited again at the end
 
     def of_next_init() -> Iterator[AttributeUse]:
         if waiting:
@@ -62,7 +62,7 @@ def uses_in_init(kind: type, owners: list[type]) -> Iterator[AttributeUse]:
                     yield from call
                 calls.clear()
             if each.opname in _ATTRIBUTE_LOADS and each.argval == "__init__":
-                calls.append(of_next_init())
+                calls.append(of_next_init())  # taken as the next in the MRO, whichever base the source names
             elif is_self and each.opname in (*_ATTRIBUTE_LOADS, "STORE_ATTR"):
                 yield AttributeUse(each.argval, each.opname == "STORE_ATTR", owner)
                 calls.append(of_method(inspect.getattr_static(kind, each.argval, None), owner))
@@ -121,6 +121,7 @@ def code_of(member: Any) -> CodeType | None:
 def ignores(function: Any, parameter: str) -> bool:
     """Return whether a function certainly never reads the parameter with this name."""
     code = code_of(function)
+    # A cell variable may be read by an inner function, whose code is not searched.
     if code is None or parameter in code.co_cellvars or not {"locals", "vars"}.isdisjoint(code.co_names):
         return False
     return not any(parameter in _loaded_variables(each) for each in dis.get_instructions(code))

@@ -168,7 +168,7 @@ class _SourceSearch(ast.NodeVisitor):
                 own.add(node.id)
             if isinstance(node, ast.Assign) and self._is_set(node.value):
                 self._sets.update(each.id for each in node.targets if isinstance(each, ast.Name))
-        self._known = {name: value for name, value in outer.items() if name not in own}
+        self._known = {name: value for name, value in outer.items() if name not in own}  # a copy, which imports change
         body = function.body if isinstance(function.body, list) else [function.body]
         if not isinstance(function, ast.Lambda):
             if self._rules.has_steps:
@@ -188,7 +188,7 @@ class _SourceSearch(ast.NodeVisitor):
         else:
             super().visit(node)
 
-    def visit_AnnAssign(self, node: ast.AnnAssign) -> None:
+    def visit_AnnAssign(self, node: ast.AnnAssign) -> None:  # skips the annotation, which calls nothing
         if node.value is not None:
             self.visit(node.value)
 
@@ -246,7 +246,7 @@ class _SourceSearch(ast.NodeVisitor):
         self._judge(node)
 
     def visit_Attribute(self, node: ast.Attribute) -> None:
-        if not self._judge(node):
+        if not self._judge(node):  # in `time.time().hex`, only an inner part can be resolved
             self.visit(node.value)
 
     def _judge(self, node: ast.Name | ast.Attribute) -> bool:
@@ -327,6 +327,7 @@ def step_nodes(function: Function, find: FindCallee, depth: int = DEPTH_MAX) -> 
             callee = Callee(inner[name], False, find) if name in inner else find(call.func)
             if callee is not None and callee.function is not function:
                 found.update(_passed_on(call, callee, depth - 1))
+    # Reading `function.__name__` calls nothing, so it does not count as a use outside of a step.
     labels = {each.value for each in nodes if isinstance(each, ast.Attribute) and each.attr.endswith("name__")}
     uses = [each for each in nodes if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Load)]
     count = 0
@@ -334,7 +335,7 @@ def step_nodes(function: Function, find: FindCallee, depth: int = DEPTH_MAX) -> 
         count = len(found)
         elsewhere = {each.id for each in uses if each not in found and each not in labels}
         names = {each.id for each in uses if each in found} - elsewhere
-        for node in nodes[1:]:
+        for node in nodes[1:]:  # the first node is `function` itself
             found.update(_sources(node, names))
     return found
 
