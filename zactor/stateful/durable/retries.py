@@ -12,7 +12,6 @@ import zlib
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, SupportsFloat
 
-from zactor.stateful.durable.stored_errors import StoredError
 from zactor.stateful.former_rules import replays_rules_of_0_3
 from zactor.units import TimeSpan, to_seconds
 from zactor.values.stored import loads
@@ -122,6 +121,8 @@ def fix_wait(error: RetryAfter, wall_ns: int) -> str:
 
 def pause_after(cell: Cell, options: StepOptions, ended: StepEnded) -> int:
     """Return the nanoseconds between a failed attempt and the next one."""
+    from zactor.stateful.durable.stored_errors import StoredError  # only now: users import this module for `RetryAfter`
+
     usual_ns = options.pause_after(ended.attempt)
     if replays_rules_of_0_3(cell):
         return usual_ns

@@ -11,11 +11,13 @@ import contextlib
 import functools
 import threading
 from collections.abc import Callable, Generator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Cancelled, Overloaded
-from zactor.kernel.cell import Wait
 from zactor.world import StepItems
+
+if TYPE_CHECKING:  # the code of a step imports this module, and needs no kernel
+    from zactor.kernel.cell import Wait
 
 ITEM_OVERHEAD = 512
 WINDOW_SIZE = 1 << 20
