@@ -270,12 +270,12 @@ nodes:
 """
     (tmp_path / "detached").mkdir()
     (tmp_path / "detached" / "t.yaml").write_text(topology)
-    with Launched(tmp_path, topology, "--timeout", "1s") as launched:
+    with Launched(tmp_path, topology, "--timeout", "5s") as launched:
         assert launched.wait() == 1
-    refused = zactor("up", "-d", "--timeout", "1s", "t.yaml", folder=tmp_path / "detached", code=1)
+    refused = zactor("up", "-d", "--timeout", "5s", "t.yaml", folder=tmp_path / "detached", code=1)
 
     for said in (launched.text(), refused.stderr):
-        assert "not ready after 1 s: late waits for its on_start" in said
+        assert "not ready after 5 s: late waits for its on_start" in said
         assert "good" not in said.partition("not ready")[2]
     assert processes_here() == {}
 
