@@ -99,7 +99,7 @@ def test_one_damaged_file_of_one_copy_loses_no_answered_write_while_another_copy
         do(place, "stop box/0 box/1")
         damage(newest(), how, older)
         place.shell("zactor start box/1 box/2 --timeout 3s")
-        do(place, "start box/0")
+        do(place, "start box/0 box/1 box/2")  # on a busy computer, those three seconds end during the checks
         write(5)
     finally:
         is_over.set()
