@@ -120,6 +120,7 @@ class ShardPlacement(PlacementHost):
         self._is_running = False  # all copies have read their folders
         self._opens = False  # as the founder, this process asks the others to open the node
         self._undoes = False  # the copies of a failed founding are being removed
+        self._forgets_loss = False  # the operator has given up the lost folder
         self._plans: dict[int, tuple[int, ...]] = {}  # as the founder: the plan for the last genesis that was drawn
         self._begun: set[int] = set()  # each genesis for which this process has begun to create groups
         self._founded = 0
@@ -432,6 +433,9 @@ class ShardPlacement(PlacementHost):
         if self._is_writing or len(copies) < census.shards or any(copy.is_busy for copy in copies.values()):
             return
         held = census.reports[census.me].held
+        if memory.is_lost and self._forgets_loss:
+            self._remember(replace(memory, is_lost=False))
+            return
         action = "undo" if self._undoes else next_in_founding(memory, census)
         if action == "undo":
             self._undoes = bool(held or memory.genesis)  # until then, a leader elsewhere must get no new copy here
@@ -696,4 +700,5 @@ class ShardPlacement(PlacementHost):
     @on
     def forget_loss(self, message: ForgetLoss) -> None:  # noqa: ARG002
         """Let the node be founded again."""
-        self._remember(replace(self.memory, is_lost=False))
+        self._forgets_loss = True  # a review writes it: a write may be under way, or the disk may be full
+        self._is_changed = True

@@ -1,4 +1,4 @@
-"""What a process says about its node, to callers, `ps`, `up` and `state recover`. Pure: all follows from the census."""
+"""Verdicts on a node's shards, for callers, `ps`, `up` and `state recover`. Pure: all follows from the census."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def trouble_of(census: Census, shard: int) -> str:
     recover = f"zactor state recover {census.node}"
     if "down" in states.values():
         fix = f"start what is missing; if it is gone for good: {recover}"
-    elif any(each.progress >= (0, 0) for each in census.copies_of(shard).values()):  # unreadable files report (-1, 0)
+    elif any(each.progress > (0, 0) for each in census.copies_of(shard).values()):  # as in `plan_recovery`
         fix = f"put the folders back, restore a save, or go on with what is left: {recover}"
     else:
         fix = f"put the folder back, restore a save, or begin it empty: {recover} --empty"

@@ -223,8 +223,8 @@ def test_the_only_copy_is_never_taken_for_an_empty_shard(name):
         cluster.settle()
 
 
-@pytest.mark.extra
-def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request():
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request(is_full):
     with Cluster(1, 1) as cluster:
         cluster.settle()
         cluster.kill("carts/0")
@@ -235,7 +235,12 @@ def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request():
         assert "has lost the folders of carts/0" in cluster.warnings()["carts/0"]["state_lost"]
         for shard in range(4):
             cluster.forget(shard)
+        machine = cluster.sim.machines["carts/0"]
+        capacity_bytes = machine.capacity_bytes
+        machine.capacity_bytes = 0 if is_full else capacity_bytes
         assert cluster.ask(["carts/0"], RecoverShards(may_be_empty=True)) == [("carts begins empty",)]
+        cluster.run(1)
+        machine.capacity_bytes = capacity_bytes
         cluster.settle()
 
 
