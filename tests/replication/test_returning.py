@@ -191,6 +191,19 @@ def test_what_could_not_be_written_is_not_known_and_blocks_no_later_write(member
     assert founding.known.followed == member.stored().followed == ("a", "b")
 
 
+def test_a_log_is_set_aside_although_the_disk_is_full_when_the_mark_is_removed(member: Member, monkeypatch) -> None:
+    member.heard = {"b": peer(leads=True)}
+    founding = member.start()
+    run(founding.inquire())
+    errors = [None, DiskFull("no room")]
+    monkeypatch.setattr(bootstrap, "clear_setback", lambda _actor: Done(None, errors.pop()))
+
+    run(founding.start_over("it differs"))
+    run(founding.remember_followed(("b",)))
+
+    assert (errors, member.timers[-1], member.stored().followed) == ([], Seek(), ("b",))
+
+
 @pytest.mark.parametrize(
     "case", ["nobody leads", "another lineage leads", "it leads, too", "it inquires", "a peer leads"]
 )

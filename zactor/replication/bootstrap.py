@@ -310,7 +310,7 @@ class Founding(Generic[A, R]):
         # A crash before this write leaves the old log valid. After the write, the next start finishes the move.
         await self._when_writable(lambda: set_aside(actor.disk, old, replace(new, aside=aside)))
         await self._when_writable(lambda: finish_setting_aside(actor.disk))
-        await clear_setback(actor)
+        await self._when_writable(lambda: clear_setback(actor))
         self._is_writing = False  # no `finally`: the writes wait out a full disk, and `DiskFailed` ends the process
         actor.after(0.0, Seek())
 
