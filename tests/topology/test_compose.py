@@ -7,6 +7,7 @@ import pytest
 from zactor.errors import UserError
 from zactor.topology import compose, read
 from zactor.topology.diagnostics import TopologyError
+from zactor.topology.environment import SETUP
 from zactor.topology.model import Topology
 
 NODES = """\
@@ -67,6 +68,24 @@ def test_paths_in_an_included_file_are_relative_to_it(folder: Path) -> None:
         "d": "./sub/two.py:Other",
         "e": "./actors_here.py:Greeter",
     }
+
+
+@pytest.mark.parametrize(
+    ("written", "found"),
+    [
+        ("./telemetry.py:setup", "./sub/telemetry.py:setup"),
+        ("./sub/telemetry.py:setup", "./sub/telemetry.py:setup"),  # as 0.4.0 wanted it
+        ("shop.telemetry:setup", "shop.telemetry:setup"),
+    ],
+)
+def test_the_setup_of_an_included_file_is_the_one_beside_it(folder: Path, written: str, found: str) -> None:
+    (folder / "sub").mkdir()
+    for place in (folder, folder / "sub"):
+        (place / "telemetry.py").write_text("def setup(): pass\n")
+
+    topology = load(folder, f"include: sub/more.yaml\n{NODES}", sub__more_yaml=f"setup: '{written}'\n")
+
+    assert topology.env.values[SETUP] == found
 
 
 def test_what_is_wrong_is_shown_in_the_file_where_it_stands(folder: Path) -> None:

@@ -129,7 +129,7 @@ class Composer:
         if not isinstance(found.value, dict):
             self._report.add(found.at, "", f"expected a mapping, found {word(found.value)}")
             return None
-        return self._with_includes(_moved(found, Path(name).parent), path)
+        return self._with_includes(_moved(found, Path(name).parent, path.parent), path)
 
     # --- set
     def _override(self, tree: SourceTree, variables: dict[str, SourceTree], line: str, at: Position) -> SourceTree:
@@ -287,8 +287,11 @@ def _replaced(tree: SourceTree, path: list[str], value: SourceTree, key_at: Posi
     return msgspec.structs.replace(tree, value=entries, keys=keys)
 
 
-def _moved(tree: SourceTree, folder: Path) -> SourceTree:
-    """Make the paths in an included tree relative to the including file. `folder` leads from there to the include."""
+def _moved(tree: SourceTree, folder: Path, whole_folder: Path) -> SourceTree:
+    """Make the paths in an included tree relative to the topology's file.
+
+    `folder` leads from there to the folder of the include, whose absolute path is `whole_folder`.
+    """
     if folder == Path():
         return tree
 
@@ -301,6 +304,10 @@ def _moved(tree: SourceTree, folder: Path) -> SourceTree:
     def moved_file(name: str) -> str:
         return name if name[:1] in ("", "/", "~") else os.path.normpath(folder / name)
 
+    def moved_setup(name: str) -> str:
+        """Keep a path that leads to no file from the include: topologies for 0.4.0 give it from the topology."""
+        return moved_class(name) if os.path.isfile(whole_folder / name.rpartition(":")[0]) else name
+
     files = [["env_file"], ["files"]]  # a new key of `read.py` that names a file or a class needs an entry here
     files += [[group, name, "env_file"] for group in ("nodes", "processes") for name in tree.entries(group)]
     classes = [["sim", key] for key in ("workload", "judges", "settles")]
@@ -308,7 +315,7 @@ def _moved(tree: SourceTree, folder: Path) -> SourceTree:
         classes.append(["nodes", name, "kind"])
         settings = node.entries("settings")
         classes += [["nodes", name, "settings", key] for key in settings if names_class(settings[key].value)]
-    for places, move in ((files, moved_file), (classes, moved_class)):
+    for places, move in ((files, moved_file), (classes, moved_class), ([["setup"]], moved_setup)):
         for place in places:
             if (named := tree.follow(*place)) is not None:
                 tree = _replaced(tree, place, _with_texts(named, move), named.at)
