@@ -12,7 +12,7 @@ import pytest
 from tests.cli.transcript import Place
 from tests.support.ports import free_port
 from zactor.debug.formatting import short_name
-from zactor.debug.hops import with_copies
+from zactor.debug.hops import Hop, with_copies
 from zactor.debug.messages import REFUSED
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
@@ -65,9 +65,14 @@ def marks_in(folder: Path, *, down_ns: int | None) -> list[object]:
         if root is not None:
             traced[name] += 1
             hops = with_copies(traces.tree(root, messages.id.item(row)))
-            marks += [(hop.wire, hop.lost, hop.failure) for hop in hops if hop.lost or hop.failure or hop.refusal]
+            marks += [(hop.wire, hop.lost, hop.failure) for hop in hops if _has_mark(hop, down_ns)]
     assert {"Publish", "Read", "Submit", "Approve", "Articles", "Count", "Query", "GetResult"} <= traced.keys()
     return marks
+
+
+def _has_mark(hop: Hop, down_ns: int | None) -> bool:
+    is_cut_off = down_ns is not None and hop.sent_ns is not None and hop.sent_ns >= down_ns
+    return bool((hop.lost and not is_cut_off) or hop.failure or hop.refusal)
 
 
 def _is_request(run: RunFolder, row: int) -> bool:
