@@ -23,7 +23,7 @@ class RowSpan(NamedTuple):
 
 
 class BlockPatch(msgspec.Struct, frozen=True):
-    """What is known of a damaged block: `rows` are all its rows outside of the `gaps`, which are in order.
+    """The known part of a damaged block: `rows` are all its rows outside of the `gaps`, which are in order.
 
     `is_awaited`: the other copies are being asked for the first time, and scans wait. `is_final`: all have answered.
     """

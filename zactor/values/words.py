@@ -80,7 +80,7 @@ def for_topology(value: Any, annotation: Any = None) -> Any:
 def _has_objects(value: Any) -> bool:
     """Return whether a value has a part that JSON may not bring back: a struct, model, array or unusual time.
 
-    Dataclasses, named tuples and pydantic's secrets count, too.
+    Dataclasses and pydantic's secrets count, too. Tuples and sets do not: without an annotation they become lists.
     """
     if isinstance(value, Mapping | list | tuple | set | frozenset):
         return any(map(_has_objects, value.values() if isinstance(value, Mapping) else value))

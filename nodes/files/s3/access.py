@@ -1,4 +1,4 @@
-"""Who may use an S3 gateway: the access keys of clients, and the pages of allowed origins (CORS, Fetch standard)."""
+"""Access to an S3 gateway: the access keys of clients, and the pages of allowed origins (CORS, Fetch standard)."""
 
 from __future__ import annotations
 
