@@ -108,3 +108,25 @@ def test_a_shared_process_is_refused_only_if_a_file_uses_a_difference(
         else:
             (notice,) = read.read(text, tmp_path / "t.yaml").notices
             assert "imports rates, and would get" in notice
+
+
+@pytest.mark.parametrize(
+    ("module", "is_harmful"),
+    [
+        ("VAT = {}\ndef gross(n): return n + VAT", True),
+        ("VAT = {}\ndef tax(): return VAT\ndef gross(n): return n + tax()", True),
+        ("from land{} import VAT\ndef gross(n): return n + VAT", True),
+        ("from land{} import *\ndef gross(n): return n + VAT", True),
+        ("from land{} import total as gross", True),
+        ("VAT = []\nVAT.append({})\ndef gross(n): return n + VAT[0]", True),
+        ("VAT = []\n@VAT.append\ndef tax(): return {}\ndef gross(n): return n + VAT[0]()", True),
+        ("if True:\n def gross(n): return n + {}", True),
+        ("VAT = {}\ndef net(n): return n - VAT\ndef gross(n): return n", False),
+    ],
+)
+def test_a_difference_counts_also_if_it_is_used_through_other_names(tmp_path: Path, module: str, is_harmful) -> None:
+    rates = {"north/rates.py": module.format(7), "south/rates.py": module.format(19)}
+    found_in(tmp_path, rates | {"south/b.py": "from rates import gross"})
+    north, south = clashes.files_of(["./north/a.py:A", "./south/b.py:B"], tmp_path)
+
+    assert clashes.clash(south, clashes.folders_of([north, south])).is_harmful == is_harmful

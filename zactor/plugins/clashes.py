@@ -90,38 +90,48 @@ def _clashes(file: UsersFile, folders: Folders) -> Iterator[Clash]:
 
 
 def _uses_a_difference(importer: Path, own: Path, other: Path) -> bool:
-    """Return whether `importer` has a name that the module `own` defines, and that `other` does not define alike."""
+    """Return whether `importer` uses a name, also through other names, that `own` and `other` do not define alike."""
     try:
         importer_tree, own_tree, other_tree = (ast.parse(kept_code.read_bytes(each)) for each in (importer, own, other))
     except (OSError, SyntaxError, ValueError, RecursionError):
         return True
-    others = _definitions(other_tree)
-    differing = {name for name, code in _definitions(own_tree).items() if others.get(name) != code}
-    return not differing.isdisjoint(_identifiers(importer_tree))
+    owns, others = _definitions(own_tree), _definitions(other_tree)
+    used = {"*", *_identifiers(importer_tree)}  # `from north import *` may define any name
+    waiting = list(used)
+    while waiting:
+        name = waiting.pop()
+        statements = owns.get(name, [])
+        if list(map(ast.dump, statements)) != list(map(ast.dump, others.get(name, []))):
+            return True
+        further = {each for statement in statements for each in _identifiers(statement)} - used
+        used |= further
+        waiting += further
+    return False
 
 
-def _definitions(module: ast.Module) -> dict[str, list[str]]:
-    """Return the statements at the top of a module, without their comments, by each name that they define."""
-    found: dict[str, list[str]] = {}
+def _definitions(module: ast.Module) -> dict[str, list[ast.stmt]]:
+    """Return the statements at the top of a module by each name that they define, or whose value they may change."""
+    found: dict[str, list[ast.stmt]] = {}
     for statement in module.body:
         if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            names = [statement.name]
+            names = {statement.name}.union(*map(_identifiers, statement.decorator_list))  # it may enter a registry
         else:
-            variables = (node for node in ast.walk(statement) if isinstance(node, ast.Name))
-            names = [each.id for each in variables if isinstance(each.ctx, ast.Store)]
+            names = set(_identifiers(statement))  # `RATES.update(...)` defines nothing, and counts
         for name in names:
-            found.setdefault(name, []).append(ast.dump(statement))
+            found.setdefault(name, []).append(statement)
     return found
 
 
-def _identifiers(module: ast.Module) -> Iterator[str]:
-    """Yield the names of variables, attributes and imports in a module."""
-    for node in ast.walk(module):
+def _identifiers(tree: ast.AST) -> Iterator[str]:
+    """Yield the names of variables, attributes, imports, functions and classes in a tree."""
+    for node in ast.walk(tree):
         if isinstance(node, ast.Name):
             yield node.id
         elif isinstance(node, ast.Attribute):
             yield node.attr
         elif isinstance(node, ast.alias):
+            yield from (*node.name.split("."), node.asname or node.name)
+        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             yield node.name
 
 
