@@ -80,12 +80,22 @@ def test_paths_in_an_included_file_are_relative_to_it(folder: Path) -> None:
 )
 def test_the_setup_of_an_included_file_is_the_one_beside_it(folder: Path, written: str, found: str) -> None:
     (folder / "sub").mkdir()
-    for place in (folder, folder / "sub"):
-        (place / "telemetry.py").write_text("def setup(): pass\n")
+    (folder / "sub" / "telemetry.py").write_text("def setup(): pass\n")
 
     topology = load(folder, f"include: sub/more.yaml\n{NODES}", sub__more_yaml=f"setup: '{written}'\n")
 
-    assert topology.env.values[SETUP] == found
+    assert (topology.env.values[SETUP], list(topology.notices)) == (found, [])
+
+
+def test_of_two_files_for_an_included_setup_that_of_the_topology_stays_with_a_notice(folder: Path) -> None:
+    (folder / "sub").mkdir()
+    for place in (folder, folder / "sub"):
+        (place / "telemetry.py").write_text("def setup(): pass\n")
+
+    topology = load(folder, f"include: sub/more.yaml\n{NODES}", sub__more_yaml="setup: ./telemetry.py:setup\n")
+
+    (notice,) = topology.notices
+    assert (topology.env.values[SETUP], "write ./sub/telemetry.py:setup" in notice) == ("./telemetry.py:setup", True)
 
 
 def test_what_is_wrong_is_shown_in_the_file_where_it_stands(folder: Path) -> None:

@@ -129,7 +129,23 @@ class Composer:
         if not isinstance(found.value, dict):
             self._report.add(found.at, "", f"expected a mapping, found {word(found.value)}")
             return None
-        return self._with_includes(_moved(found, Path(name).parent, path.parent), path)
+        return self._with_includes(self._with_moved_setup(_moved(found, Path(name).parent), Path(name).parent), path)
+
+    def _with_moved_setup(self, tree: SourceTree, folder: Path) -> SourceTree:
+        """Let the `setup` of an include name the file beside it. A file at that path from the topology goes first.
+
+        Topologies for 0.4.0 give the path from the topology.
+        """
+        setup = tree.follow("setup")
+        if setup is None or folder == Path() or not names_class(setup.value):
+            return tree
+        moved = _moved_class(str(setup.value), folder)
+        there, beside = (self._open[0].parent / name.rpartition(":")[0] for name in (str(setup.value), moved))
+        if not os.path.isfile(there):
+            return _replaced(tree, ["setup"], msgspec.structs.replace(setup, value=moved), setup.at)
+        if os.path.isfile(beside) and not there.samefile(beside):
+            self._report.add_notice(setup.at, f"setup is the topology's {setup.value}; for the other, write {moved}")
+        return tree
 
     # --- set
     def _override(self, tree: SourceTree, variables: dict[str, SourceTree], line: str, at: Position) -> SourceTree:
@@ -287,26 +303,16 @@ def _replaced(tree: SourceTree, path: list[str], value: SourceTree, key_at: Posi
     return msgspec.structs.replace(tree, value=entries, keys=keys)
 
 
-def _moved(tree: SourceTree, folder: Path, whole_folder: Path) -> SourceTree:
-    """Make the paths in an included tree relative to the topology's file.
-
-    `folder` leads from there to the folder of the include, whose absolute path is `whole_folder`.
-    """
+def _moved(tree: SourceTree, folder: Path) -> SourceTree:
+    """Make the paths in an included tree relative to the including file. `folder` leads from there to the include."""
     if folder == Path():
         return tree
 
     def moved_class(name: str) -> str:
-        if not is_file(name) or Path(name).is_absolute():
-            return name
-        path = os.path.normpath(folder / name)
-        return path if path.startswith(".") else f"./{path}"
+        return _moved_class(name, folder)
 
     def moved_file(name: str) -> str:
         return name if name[:1] in ("", "/", "~") else os.path.normpath(folder / name)
-
-    def moved_setup(name: str) -> str:
-        """Keep a path that leads to no file from the include: topologies for 0.4.0 give it from the topology."""
-        return moved_class(name) if os.path.isfile(whole_folder / name.rpartition(":")[0]) else name
 
     files = [["env_file"], ["files"]]  # a new key of `read.py` that names a file or a class needs an entry here
     files += [[group, name, "env_file"] for group in ("nodes", "processes") for name in tree.entries(group)]
@@ -315,11 +321,18 @@ def _moved(tree: SourceTree, folder: Path, whole_folder: Path) -> SourceTree:
         classes.append(["nodes", name, "kind"])
         settings = node.entries("settings")
         classes += [["nodes", name, "settings", key] for key in settings if names_class(settings[key].value)]
-    for places, move in ((files, moved_file), (classes, moved_class), ([["setup"]], moved_setup)):
+    for places, move in ((files, moved_file), (classes, moved_class)):
         for place in places:
             if (named := tree.follow(*place)) is not None:
                 tree = _replaced(tree, place, _with_texts(named, move), named.at)
     return tree
+
+
+def _moved_class(name: str, folder: Path) -> str:
+    if not is_file(name) or Path(name).is_absolute():
+        return name
+    path = os.path.normpath(folder / name)
+    return path if path.startswith(".") else f"./{path}"
 
 
 def _with_texts(tree: SourceTree, change: Callable[[str], str]) -> SourceTree:
