@@ -239,6 +239,19 @@ def test_a_compressed_stream_may_have_several_members_and_needs_its_end(compress
             restore("packed")
 
 
+@pytest.mark.parametrize("module", ["gzip", "compression.zstd"])
+def test_a_compressed_stream_may_be_padded_to_a_block(module: str) -> None:
+    compression = pytest.importorskip(module, reason="Python has zstd from 3.14 on")
+    whole = stream()
+    first, second = compression.compress(whole[:700]), compression.compress(whole[700:])
+    Path("packed").write_bytes(first + second + bytes(1000))
+    assert restore("packed") == FILES
+
+    Path("packed").write_bytes(first + bytes(1000))
+    with pytest.raises(UserError, match=r"^packed is no save"):
+        restore("packed")
+
+
 @pytest.mark.parametrize("way", ["unnamed file", "named file", "upload"])
 def test_the_later_of_two_saves_at_once_does_not_replace_the_first(way: str, monkeypatch) -> None:
     url = "bucket://b/x" if way == "upload" else "file://saves/x"

@@ -130,11 +130,16 @@ def _decompressed(source: ByteSource, name: str) -> _TarStream:
         raise UserError(f"this Python has no {module}; decompress {name} first") from None
 
     def read_some(size: int) -> bytes:
+        if file.closed:
+            return b""
         try:
             return cast("bytes", file.read1(size))  # when it fails, `read` drops the good bytes before the damage
         except Exception as problem:  # each module has errors of its own for damage
             if isinstance(problem, ZactorError) or getattr(problem, "errno", None):  # of the source
                 raise
+            if "Unknown frame descriptor" in str(problem):  # zstd: padding behind the frames, which gzip skips itself
+                file.close()
+                return b""
             raise DamagedArchive(str(problem) or type(problem).__name__) from None
 
     return _TarStream(read_some)
