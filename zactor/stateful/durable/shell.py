@@ -70,7 +70,7 @@ class DurableShell:
         self.operating = Operating(self)
         self.steps: StepRunner | None = None
         self.readers: FeedReaders | None = None
-        self.feed_writer = 0  # marks this start or term in feeds, from its first item on: see `feeds/offsets.py`
+        self.feed_writer = 0  # marks this start or term in feeds, from its first item on: see `feeds/feed.py`
 
     def open(self, parked: ParkedMessages) -> None:
         """Begin to take messages. The store has filled the entries."""
