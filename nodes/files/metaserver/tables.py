@@ -22,8 +22,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Generator, Iterable, Iterator
-from itertools import islice, tee
-from operator import mul
+from itertools import islice, repeat, tee
+from operator import and_, mul
 from typing import Annotated, TypeAlias
 
 import msgspec
@@ -242,7 +242,7 @@ def _weight_of(content: bytes, inode: int) -> int:
 
 def _sum_of_weights(contents: Iterable[bytes], inodes: Iterable[int]) -> int:
     """Return what many keys or records add to the namespace's digest, as `_weight_of` does, without a call for each."""
-    checksums, same_checksums = tee(map(crc32c, contents, inodes))
+    checksums, same_checksums = tee(map(crc32c, contents, map(and_, inodes, repeat(0xFFFF_FFFF))))
     total: int = sum(map(mul, checksums, same_checksums))
     return total
 
