@@ -49,7 +49,7 @@ from zactor.live.shared_memory import BorrowedBlocks
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
-from zactor.system import shared_memory
+from zactor.system import libc, shared_memory
 from zactor.system.support import IS_LINUX
 from zactor.topics import Interest
 
@@ -433,7 +433,15 @@ def test_a_receiver_sees_only_what_was_sent_to_it() -> None:
             assert all(value % 2 == parity for value in values)
 
 
-def test_a_receiver_cannot_write_or_shrink_a_block() -> None:
+F_ADD_SEALS = 1033
+F_SEAL_WRITE = 0x8
+
+
+def test_a_receiver_cannot_write_or_shrink_a_block(monkeypatch) -> None:
+    for module in (os, fcntl):
+        for name in dir(module):
+            if "SEAL" in name or name.startswith(("MFD_", "memfd_")):
+                monkeypatch.delattr(module, name)  # as in the Python of conda-forge
     world = World()
     world.memories["keeper"].remembers = True
     world.ask("keeper", filled(7))
@@ -444,7 +452,7 @@ def test_a_receiver_cannot_write_or_shrink_a_block() -> None:
         lambda: os.pwrite(descriptor, b"x", 1000),
         lambda: os.ftruncate(descriptor, 0),
         lambda: mmap.mmap(descriptor, MIB),
-        lambda: fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE),
+        lambda: fcntl.fcntl(descriptor, F_ADD_SEALS, F_SEAL_WRITE),
     ):
         with pytest.raises(PermissionError):
             attempt()
@@ -454,7 +462,7 @@ def test_a_receiver_cannot_write_or_shrink_a_block() -> None:
 
 
 def test_memory_that_could_shrink_is_not_mapped() -> None:
-    descriptor = os.memfd_create("test")
+    descriptor = libc.call("memfd_create", b"test", 0)
     os.write(descriptor, bytes(4096))
     borrowed = BorrowedBlocks(lambda *_values: None)
 

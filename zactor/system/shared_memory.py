@@ -14,7 +14,17 @@ import sys
 from pathlib import Path
 from typing import Any
 
-_F_SEAL_FUTURE_WRITE = 0x10  # linux/fcntl.h, since Linux 5.1
+from zactor.system import libc
+
+# From linux/memfd.h and linux/fcntl.h. The Python of conda-forge has none of these names, and no `os.memfd_create`.
+_MFD_CLOEXEC = 0x1
+_MFD_ALLOW_SEALING = 0x2
+_F_ADD_SEALS = 1033
+_F_GET_SEALS = 1034
+_F_SEAL_SEAL = 0x1
+_F_SEAL_SHRINK = 0x2
+_F_SEAL_GROW = 0x4
+_F_SEAL_FUTURE_WRITE = 0x10  # since Linux 5.1
 
 _CGROUPS = Path("/sys/fs/cgroup")
 
@@ -57,12 +67,12 @@ def create(size: int) -> tuple[int, Mapping]:
     if sys.platform == "linux":
         import fcntl
 
-        descriptor = os.memfd_create("zactor", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+        descriptor = libc.call("memfd_create", b"zactor", _MFD_CLOEXEC | _MFD_ALLOW_SEALING)
         try:
             os.posix_fallocate(descriptor, 0, size)
             mapping = Mapping(descriptor, size, is_writeable=True)
-            seals = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | _F_SEAL_FUTURE_WRITE | fcntl.F_SEAL_SEAL
-            fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, seals)
+            seals = _F_SEAL_SHRINK | _F_SEAL_GROW | _F_SEAL_FUTURE_WRITE | _F_SEAL_SEAL
+            fcntl.fcntl(descriptor, _F_ADD_SEALS, seals)
         except OSError:
             os.close(descriptor)
             raise
@@ -76,7 +86,7 @@ def attach(descriptor: int) -> Mapping:
     if sys.platform == "linux":
         import fcntl
 
-        if not fcntl.fcntl(descriptor, fcntl.F_GET_SEALS) & fcntl.F_SEAL_SHRINK:
+        if not fcntl.fcntl(descriptor, _F_GET_SEALS) & _F_SEAL_SHRINK:
             raise OSError(errno.EINVAL, "the memory is not sealed")
         return Mapping(descriptor, os.fstat(descriptor).st_size, is_writeable=False)
     else:
