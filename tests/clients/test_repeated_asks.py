@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 
 from tests.live.running import PATIENCE_S, Launched
+from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Message, on
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
@@ -34,13 +35,13 @@ class Plain(Actor):
         return sum_at_the_second_attempt(message)
 
 
-class Durable(Actor, durable=True):
+class Durable(Actor, durable=HAS_PLATFORM):
     @on
     def add(self, message: Sum) -> int:
         return sum_at_the_second_attempt(message)
 
 
-@pytest.mark.parametrize("kind", ["Plain", "Durable"])
+@pytest.mark.parametrize("kind", ["Plain", pytest.param("Durable", marks=pytest.mark.platform)])
 def test_a_repeated_ask_does_not_see_later_changes_of_its_message(tmp_path: Path, kind: str) -> None:
     async def main(launched: Launched) -> int:
         numbers = [1]

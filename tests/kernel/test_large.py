@@ -605,7 +605,9 @@ def test_no_part_of_a_kernel_keeps_a_message_that_was_handled(placement: str) ->
 
     arrived = actor.got.pop().content
 
-    assert sys.getrefcount(arrived) == sys.getrefcount(content) == (3 if placement == "local" else 2)
+    unshared = object()  # Python 3.14 counts one reference fewer
+    more = 1 if placement == "local" else 0
+    assert sys.getrefcount(arrived) == sys.getrefcount(content) == sys.getrefcount(unshared) + more
 
 
 # --- what keeps its own limit

@@ -169,7 +169,8 @@ def test_the_recorder_keeps_no_message_alive(tmp_path: Path, placement: str, siz
 
     run.back.cells["keeper"].actor.got.clear()  # type: ignore[union-attr]
 
-    assert sys.getrefcount(content) == 2
+    unshared = object()  # Python 3.14 counts one reference fewer
+    assert sys.getrefcount(content) == sys.getrefcount(unshared)
 
 
 @pytest.mark.parametrize("is_full", [False, True])
