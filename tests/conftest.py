@@ -147,6 +147,8 @@ def _files_with(words: frozenset[str]) -> frozenset[Path]:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave out the tests that this run does not have. A test that an argument names by its `::` always runs."""
+    if unstable := next((item for item in items if " at 0x" in item.name), None):
+        raise pytest.UsageError(f"{unstable.nodeid} has an address in its id, so the workers of --all would differ")
     usable = [item for item in items if IS_LINUX or not systems.needs_linux(item)]
     if not core_alone.HAS_PLATFORM:
         usable = [item for item in usable if not item.get_closest_marker("platform")]

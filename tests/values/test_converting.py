@@ -3,6 +3,7 @@
 import dataclasses
 import datetime as dt
 import json
+import re
 from collections import OrderedDict, deque
 from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
@@ -162,8 +163,13 @@ Way = Callable[[Any, str], Taken]
 OF_PEOPLE = [by_topology, by_set, by_ask]
 
 
+def shown(value: Any) -> str:
+    """Return the id of a parameter. It is the same in each worker, so it has no address."""
+    return re.sub(" at 0x[0-9a-f]+", "", str(value))
+
+
 @pytest.mark.parametrize("way", [*OF_PEOPLE, by_request])
-@pytest.mark.parametrize(("annotation", "text", "value"), RIGHT, ids=str)
+@pytest.mark.parametrize(("annotation", "text", "value"), RIGHT, ids=shown)
 def test_each_way_gives_the_same_value(way: Way, annotation: Any, text: str, value: Any) -> None:
     taken = way(annotation, text)
 
@@ -172,7 +178,7 @@ def test_each_way_gives_the_same_value(way: Way, annotation: Any, text: str, val
 
 
 @pytest.mark.parametrize("way", [*OF_PEOPLE, by_request])
-@pytest.mark.parametrize(("annotation", "text", "place"), WRONG, ids=str)
+@pytest.mark.parametrize(("annotation", "text", "place"), WRONG, ids=shown)
 def test_each_way_refuses_the_same_part(way: Way, annotation: Any, text: str, place: str) -> None:
     with pytest.raises(UserError) as raised:
         way(annotation, text)
@@ -180,7 +186,7 @@ def test_each_way_refuses_the_same_part(way: Way, annotation: Any, text: str, pl
     assert f"{place}: " in str(raised.value)
 
 
-@pytest.mark.parametrize(("annotation", "text", "place", "value"), OVERLOOKED, ids=str)
+@pytest.mark.parametrize(("annotation", "text", "place", "value"), OVERLOOKED, ids=shown)
 def test_input_that_passed_before_passes_with_a_warning(annotation: Any, text: str, place: str, value: Any) -> None:
     for way in OF_PEOPLE:
         taken = way(annotation, text)
@@ -197,7 +203,7 @@ def test_input_that_passed_before_passes_with_a_warning(annotation: Any, text: s
 @pytest.mark.parametrize(
     ("annotation", "text"),
     [(pydantic.PositiveInt, "-1"), (list[pydantic.PositiveInt], "[-1]"), (Checked, '{"limit": -1}')],
-    ids=str,
+    ids=shown,
 )
 def test_a_broken_rule_is_a_warning_in_a_setting_and_an_error_in_a_message(annotation: Any, text: str) -> None:
     taken = by_topology(annotation, text)
@@ -230,7 +236,7 @@ def test_a_number_without_its_unit_keeps_its_meaning_where_it_passed() -> None:
         (list[float | str], '["inf"]', [float("inf")]),
         (Allow, "{}", Allow()),
     ],
-    ids=str,
+    ids=shown,
 )
 @pytest.mark.parametrize("way", OF_PEOPLE)
 def test_a_person_may_write_short_forms(way: Way, annotation: Any, text: str, value: Any) -> None:
