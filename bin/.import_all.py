@@ -11,7 +11,7 @@ import pkgutil
 
 IMPORTED_ON_DEMAND = ("structlog", "uvicorn.protocols.websockets.auto", "encodings.idna")
 
-OPTIONAL = ("fsspec", "numpy", "opentelemetry", "pydantic", "pydantic_ai", "pytest")
+OPTIONAL = ("fsspec", "httpx", "numpy", "opentelemetry", "paramiko", "pydantic", "pydantic_ai", "pytest")
 """Libraries that the image may lack. A module that needs one of them is passed over."""
 
 

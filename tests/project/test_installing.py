@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import re
+import runpy
 import subprocess
 import sys
 import tomllib
 from contextlib import contextmanager
+from importlib.metadata import packages_distributions
 
 import pytest
 from packaging.requirements import Requirement
@@ -70,6 +72,20 @@ def test_each_pinned_library_counts_as_tested():
     for pin in (each for each in pins() if each.name in tested):
         (version,) = (Version(each.version) for each in pin.specifier)
         assert version.release[:2] <= tested[pin.name].release, f"raise `tested` of {pin.name} in plugins/libraries.py"
+
+
+@pytest.mark.costly
+def test_the_build_of_the_image_knows_each_library_that_the_image_may_lack():
+    imported = set()
+    for file in (file for name in ("zactor", "nodes") for file in (ROOT / name).rglob("*.py")):
+        head = re.split(r"^(?:class|def|async) ", file.read_text(), maxsplit=1, flags=re.MULTILINE)[0]
+        imported.update(re.findall(r"^(?:import|from) (\w+)", head.partition('"""\n')[2], re.MULTILINE))
+    installed = {canonicalize_name(each.name) for each in required("http", "s3")}
+    sure = {top for top, names in packages_distributions().items() if installed & set(map(canonicalize_name, names))}
+    optional = runpy.run_path(str(ROOT / "bin" / ".import_all.py"))["OPTIONAL"]
+
+    assert imported - sure - sys.stdlib_module_names - {"zactor", "nodes"} <= set(optional)
+    assert "paramiko" in imported
 
 
 def test_each_file_of_the_examples_is_installed():
