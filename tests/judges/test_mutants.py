@@ -50,8 +50,8 @@ GUIDES = {
     "what others are appended to is not seen": ("{*values, *needs.values()}", "{*values}"),
     "an unknown dequeue may take nothing": ("not state or state[0] not in taken", "False"),
     "an unknown dequeue takes what was not taken": ("if not ordered or (taker is None and unsure):", "if not ordered:"),
-    "what was dequeued later was enqueued before": ("each.end < (NEVER if", "each.end > (NEVER if"),
-    "what was dequeued about then was enqueued before": ("else taker.start)", "else taker.end + 2)"),
+    "what was dequeued later was enqueued before": ("each.end < taken_from", "each.end > taken_from"),
+    "what was dequeued about then was enqueued before": ("else taker.start\n", "else taker.end + 2\n"),
     "two may take the same": ("(other is not item or value not in values)", "other is item"),
     "what nobody took was never enqueued": ("if item.end == NEVER and item.call", "if item.call"),
     "what nobody read was never written": ("for number in optional if number in writes and", "for number in writes if"),
@@ -66,6 +66,12 @@ def broken(whole: ModuleType, old: str, new: str) -> ModuleType:
     module = ModuleType("zactor.judges.broken")
     exec(compile(source.replace(old, new), "broken.py", "exec"), module.__dict__)
     return module
+
+
+def test_each_mutant_fits_the_source() -> None:
+    for module, mutants in ((search, MUTANTS), (deductions, GUIDES)):
+        for old, new in mutants.values():
+            assert broken(module, old, new) is not module
 
 
 @pytest.mark.extra(but_every=5)

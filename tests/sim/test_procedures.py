@@ -49,7 +49,7 @@ def test_each_fault_of_operators_acts_and_loses_nothing_without_a_word(name: str
 @pytest.mark.parametrize("fault", ["recover", "restore"])
 def test_answers_are_lost_by_going_back(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """So the faults are real: the history is wrong without the word of the command."""
-    monkeypatch.setattr(runner, "timelines", lambda operations, _rewinds, _beside: [operations])
+    monkeypatch.setattr(runner, "timelines", lambda operations, *_others: [operations])
     text = "nemesis: [" + ", ".join(f"{{at: {at}s, do: {fault}, node: kv}}" for at in (1, 6, 11)) + "]"
 
     assert runner.run(*scheduled("raft", text)).verdict == "violation"
