@@ -124,6 +124,13 @@ async def play(stage: Stage) -> AsyncIterator[str]:
 
     await stage.kill("target")
     await sees(stage, "down")
+
+    async def knows_the_book() -> bool:
+        """Until the book says that the target has ended, the sender greets it, and that book drops what waits."""
+        (link,) = (each for each in (await stage.inspect("sender"))["peers"] if each["process"] == "target")
+        return bool(link["state"] == "closed")
+
+    await stage.until(knows_the_book)
     await stage.send("sender", Say(text="meanwhile", tells=TELLS, asks=ASKS))
 
     async def look() -> bool:
