@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import mmap
 import os
 import sys
 from pathlib import Path
@@ -67,7 +68,9 @@ def test_the_cpu_of_children_that_are_gone_counts() -> None:
 def test_the_peak_of_a_process_is_what_it_had_once() -> None:
     costs.forget_peak(os.getpid())
     before = costs.peak_bytes(os.getpid())
-    bytearray(64 << 20).count(1)
+    with mmap.mmap(-1, 64 << 20) as memory:  # `malloc` may give pages that the process has already
+        for offset in range(0, len(memory), mmap.PAGESIZE):
+            memory[offset] = 1
     peak = costs.peak_bytes(os.getpid())
 
     assert peak - before > 60 << 20
