@@ -6,6 +6,9 @@ value counts. `zactor.replication.logfiles` creates, switches and removes the fi
 An acceptor must not skip a damaged record and go on: its next promise would omit a value that may be chosen. So damage
 in the middle of a journal is `Corrupt`. If only the end is lost, the file `length` still has the number of the last
 promise. The acceptor then promises a higher ballot, and helps no proposer until it has caught up.
+
+A power failure may keep a later write and lose an earlier one, as after a failed sync. So an acceptor with peers takes
+damage for a lost end if no record after it is known to have been synced.
 """
 
 from __future__ import annotations
@@ -14,13 +17,13 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from zactor.errors import Corrupt, UserError
+from zactor.errors import Corrupt, DiskFull, UserError
 from zactor.message import decoder, encode
 from zactor.replication.logfiles import PART_SIZE_MAX, LogFiles, UnusableLog, describe_missing
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
 from zactor.storage.disk import Disk
-from zactor.storage.journal import DamagedRecord, LostEnd
-from zactor.storage.length import choices_when_alone
+from zactor.storage.journal import DamagedRecord, Hole, Journal, LostEnd
+from zactor.storage.length import LENGTH, EndDoubt, JournalLength, choices_when_alone
 
 from .ballots import ZERO, Ballot
 from .configs import Config
@@ -169,7 +172,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
 
     async def _read_journal(self, number: int) -> list[PaxosRecord]:
         try:
-            payloads = await self._open(number).recover(self._least_size(number))
+            payloads = await self._payloads(self._open(number))
         except LostEnd as error:
             raise Corrupt(f"{error}; {choices_when_alone()}") from None
         except DamagedRecord as error:
@@ -190,6 +193,37 @@ class PaxosStorage(LogFiles[PaxosHead]):
                 f"chosen; expected those, found {found1} and {found2}"
             )
         return [self._decoded(_decode_record, payload, self._journal.file) for payload in payloads[1:]]
+
+    async def _payloads(self, journal: Journal) -> list[bytes]:
+        """Recover the present journal. Cut it at a hole among its last writes, which is then a lost end."""
+        known = self._length.known
+        try:
+            return await journal.recover(self._least_size(self.number))
+        except DamagedRecord:
+            if self.is_alone or self.number < known.number:
+                raise
+            salvaged = await journal.salvage()
+            hole = next((each for each in salvaged if isinstance(each, Hole)), None)
+            if hole is None or not await self._is_at_the_end(journal, hole):
+                raise
+        at = salvaged.index(hole)
+        later = [self._decoded(_decode_record, each, journal.file) for each in salvaged[at:] if isinstance(each, bytes)]
+        # The known length may be old, so the later promises may have been sent. They must outlive the cut.
+        promised_number = max(known.facts[0], *[each.promised.number for each in later])
+        self._length.known = JournalLength(self.number, hole.offset + hole.size, (promised_number, *_UNUSED_FACTS))
+        await self._length.begin_doubt(EndDoubt.LOST)
+        if not self._length.is_written:
+            raise DiskFull(f"{journal.file} has a hole, and its repair needs space for the file `{LENGTH}`")
+        await self._disk.sync_folder()  # the file `length` may be new
+        await journal.cut(hole.offset)
+        return [each for each in salvaged[:at] if isinstance(each, bytes)]
+
+    async def _is_at_the_end(self, journal: Journal, hole: Hole) -> bool:
+        """Return whether a hole reaches the known length. Without one: whether its records were never written."""
+        known = self._length.known
+        if not known.size:  # the same power failure may have torn the file `length`
+            return not any(await self._disk.read(journal.file, hole.offset, hole.size))
+        return self.number > known.number or hole.offset + hole.size >= known.size
 
     # --- promises and accepted values
     async def begin(self) -> None:

@@ -398,7 +398,7 @@ class Journal:
                 break
             rest += more
         await self._check_by_rereading(rest)
-        # No valid record can follow a torn write. If one does, these bytes were synced once, and are damaged.
+        # With a valid record after them, these bytes may have been synced and acknowledged. Only the owner can know.
         if len(rest) > TORN_SIZE_MAX or holds_record(rest):
             raise self._damage_at(self.size)
         self.torn_size = len(rest.rstrip(b"\0") if self._ahead else rest)

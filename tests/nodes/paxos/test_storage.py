@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
+from itertools import count
 from random import Random
 from typing import NamedTuple
 
@@ -275,6 +276,7 @@ def test_an_acceptor_that_has_lost_a_record_is_refused() -> None:
     peer = begun()
     for slot in range(1, 9):
         peer.save(LOW, {slot: b"x" * 50})
+    run(peer.sync())
     peer.disk.flip("journal.1", 8 * 200)
 
     with pytest.raises(Corrupt, match="damaged"):
@@ -345,6 +347,78 @@ def test_an_acceptor_alone_refuses_a_lost_end(is_file_gone: bool) -> None:
 
     with pytest.raises(Corrupt, match=r"journal\.1 (has lost its end|is missing)"):
         run(storage.recover(list))
+
+
+def with_hole(length: str, seed: int = 0, filling: bytes = b"\0") -> Peer:
+    """Return a peer whose journal has lost its second save. A later save, in a higher ballot, is whole."""
+    peer = Peer(seed)
+    run(peer.start())
+    peer.save(LOW, {1: b"a"}, chosen=1)
+    run(peer.sync())
+    begin = peer.storage.size
+    peer.save(LOW, {2: b"b"})
+    end = peer.storage.size
+    if length == "after the hole":
+        run(peer.sync())
+    peer.save(Ballot(7, "p3"), {3: b"c"}, chosen=3)
+    peer.disk.write("journal.1", begin, filling * (end - begin))
+    if length == "torn":
+        peer.disk.write("length", 0, b"torn")
+    run(done(peer.disk.synced()))
+    return peer
+
+
+def check_lost_end_at_the_hole(peer: Peer) -> None:
+    for _ in range(2):
+        found = run(peer.start())
+        assert found.promised > Ballot(7, "p3")
+        assert (found.values, peer.storage.doubt) == (((1, b"a"),), EndDoubt.LOST)
+
+
+@pytest.mark.parametrize(
+    ("length", "filling"), [("before the hole", b"?"), ("after the hole", b"?"), ("torn", b"\0")], ids=repr
+)
+def test_a_hole_with_no_synced_record_after_it_is_a_lost_end(length: str, filling: bytes) -> None:
+    check_lost_end_at_the_hole(with_hole(length, filling=filling))
+
+
+@pytest.mark.parametrize("length", ["before the hole", "torn"])
+def test_a_power_failure_while_a_hole_is_cut_costs_no_promise_and_no_doubt(length: str) -> None:
+    for seed in range(20):
+        for steps in count():
+            peer = with_hole(length, seed)
+            peer.disk.steps = peer.disk.done + steps
+            try:
+                run(peer.start())
+                break
+            except Crash:
+                peer.disk.steps = None
+                peer.disk.machine.lose_power()
+                check_lost_end_at_the_hole(peer)
+        assert steps > 10
+
+
+def test_a_hole_is_not_cut_while_the_disk_has_no_room_for_the_promise() -> None:
+    peer = with_hole("torn")
+    del peer.disk.machine.files["peer", "length"]
+    peer.disk.machine.capacity_bytes = 0  # the cut of the zeros ahead makes no room either
+    with pytest.raises(DiskFull):
+        run(peer.start())
+    peer.disk.machine.limit(None)
+
+    check_lost_end_at_the_hole(peer)
+
+
+@pytest.mark.parametrize(("length", "is_alone"), [("before the hole", True), ("torn", False)])
+def test_a_damaged_record_is_refused_without_peers_or_without_a_length(length: str, is_alone: bool) -> None:
+    peer = with_hole(length, filling=b"?")
+    records = peer.disk.content("journal.1").rstrip(b"\0")
+    storage = PaxosStorage(peer.disk, MACHINE)
+    storage.is_alone = is_alone
+
+    with pytest.raises(Corrupt, match="damaged"):
+        run(storage.recover(list))
+    assert peer.disk.content("journal.1").startswith(records)
 
 
 def test_a_chosen_slot_that_no_file_has_is_refused() -> None:
