@@ -40,7 +40,6 @@ _NOT_SUPPORTED = (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL)
 _KEEP_SIZE = 1  # fallocate(2)
 _PUNCH_HOLE = 2
 _MADV_POPULATE_WRITE = 23  # asm-generic/mman-common.h
-_MFD_CLOEXEC = 1  # memfd_create(2)
 _ZEROS_BYTES = 1 << 20
 
 _IN_PLACE = (0xEF53, 0x58465342, 0x01021994)
@@ -218,7 +217,7 @@ def give_name(handle: int, path: Path) -> None:
 def file_in_memory(content: bytes) -> Path:
     """Return the path of a new file in memory, which is valid in this process. Raises OSError, always off Linux."""
     if sys.platform == "linux":
-        handle = libc.call("memfd_create", b"zactor", _MFD_CLOEXEC)  # the Python of conda-forge lacks os.memfd_create
+        handle = libc.memfd_create()
         os.write(handle, content)
         return Path(f"/proc/self/fd/{handle}")
     else:

@@ -10,6 +10,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     import ctypes
 
+_MFD_CLOEXEC = 0x1  # linux/memfd.h
+_MFD_ALLOW_SEALING = 0x2
+
 
 def call(name: str, *arguments: int | bytes | bytearray) -> int:
     """Call the C function `name`, which may write into a `bytearray`. Raises OSError if it fails or is missing."""
@@ -30,6 +33,11 @@ def call(name: str, *arguments: int | bytes | bytearray) -> int:
     if answer < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return answer
+
+
+def memfd_create(*, allows_seals: bool = False) -> int:
+    """Return the descriptor of a new file in memory. The Python of conda-forge lacks `os.memfd_create`."""
+    return call("memfd_create", b"zactor", _MFD_CLOEXEC | (_MFD_ALLOW_SEALING if allows_seals else 0))
 
 
 @functools.cache

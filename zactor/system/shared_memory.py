@@ -16,9 +16,7 @@ from typing import Any
 
 from zactor.system import libc
 
-# From linux/memfd.h and linux/fcntl.h. The Python of conda-forge has none of these names, and no `os.memfd_create`.
-_MFD_CLOEXEC = 0x1
-_MFD_ALLOW_SEALING = 0x2
+# From linux/fcntl.h. The Python of conda-forge has none of these names.
 _F_ADD_SEALS = 1033
 _F_GET_SEALS = 1034
 _F_SEAL_SEAL = 0x1
@@ -67,7 +65,7 @@ def create(size: int) -> tuple[int, Mapping]:
     if sys.platform == "linux":
         import fcntl
 
-        descriptor = libc.call("memfd_create", b"zactor", _MFD_CLOEXEC | _MFD_ALLOW_SEALING)
+        descriptor = libc.memfd_create(allows_seals=True)
         try:
             os.posix_fallocate(descriptor, 0, size)
             mapping = Mapping(descriptor, size, is_writeable=True)

@@ -308,9 +308,6 @@ def _moved(tree: SourceTree, folder: Path) -> SourceTree:
     if folder == Path():
         return tree
 
-    def moved_class(name: str) -> str:
-        return _moved_class(name, folder)
-
     def moved_file(name: str) -> str:
         return name if name[:1] in ("", "/", "~") else os.path.normpath(folder / name)
 
@@ -321,7 +318,7 @@ def _moved(tree: SourceTree, folder: Path) -> SourceTree:
         classes.append(["nodes", name, "kind"])
         settings = node.entries("settings")
         classes += [["nodes", name, "settings", key] for key in settings if names_class(settings[key].value)]
-    for places, move in ((files, moved_file), (classes, moved_class)):
+    for places, move in ((files, moved_file), (classes, lambda name: _moved_class(name, folder))):
         for place in places:
             if (named := tree.follow(*place)) is not None:
                 tree = _replaced(tree, place, _with_texts(named, move), named.at)
