@@ -70,8 +70,8 @@ def broken(whole: ModuleType, old: str, new: str) -> ModuleType:
 
 def test_each_mutant_fits_the_source() -> None:
     for module, mutants in ((search, MUTANTS), (deductions, GUIDES)):
-        for old, new in mutants.values():
-            assert broken(module, old, new) is not module
+        source = Path(module.__file__ or "").read_text()
+        assert [name for name, (old, _) in mutants.items() if source.count(old) != 1] == []
 
 
 @pytest.mark.extra(but_every=5)

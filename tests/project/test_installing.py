@@ -24,6 +24,7 @@ from tests.docs.test_tutorial import ON_ONE_COMPUTER, on_a_free_port
 from tests.support.ports import free_port
 from tests.support.pythons import by_version
 from zactor.cli.examples import example_files
+from zactor.plugins.import_scan import imports_in
 from zactor.plugins.libraries import LIBRARIES
 
 FILE = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -78,8 +79,8 @@ def test_each_pinned_library_counts_as_tested():
 def test_the_build_of_the_image_knows_each_library_that_the_image_may_lack():
     imported = set()
     for file in (file for name in ("zactor", "nodes") for file in (ROOT / name).rglob("*.py")):
-        head = re.split(r"^(?:class|def|async) ", file.read_text(), maxsplit=1, flags=re.MULTILINE)[0]
-        imported.update(re.findall(r"^(?:import|from) (\w+)", head.partition('"""\n')[2], re.MULTILINE))
+        certain = [each for each in imports_in(file.read_bytes()) if each.is_certain and not each.level]
+        imported.update(each.module.partition(".")[0] for each in certain)
     installed = {canonicalize_name(each.name) for each in required("http", "s3")}
     sure = {top for top, names in packages_distributions().items() if installed & set(map(canonicalize_name, names))}
     optional = runpy.run_path(str(ROOT / "bin" / ".import_all.py"))["OPTIONAL"]

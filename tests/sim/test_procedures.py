@@ -41,7 +41,7 @@ def test_each_fault_of_operators_acts_and_loses_nothing_without_a_word(name: str
     result = runner.run(*scheduled(name))
 
     assert (result.verdict, result.because) == ("ok", "")
-    assert result.faults == dict.fromkeys(OPERATIONS.keys() - {"discard"}, 1)  # it would undo what the others did
+    assert result.faults == dict.fromkeys(OPERATIONS.keys() - {"discard"}, 1)  # the schedule has none
     assert result.marks["watch_compacted"]
 
 

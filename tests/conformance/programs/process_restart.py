@@ -126,7 +126,7 @@ async def play(stage: Stage) -> AsyncIterator[str]:
     await sees(stage, "down")
 
     async def knows_the_book() -> bool:
-        """Until the book says that the target has ended, the sender greets it, and that book drops what waits."""
+        """Whether the sender has heard that the target has ended. That news drops messages that wait for it."""
         (link,) = (each for each in (await stage.inspect("sender"))["peers"] if each["process"] == "target")
         return bool(link["state"] == "closed")
 

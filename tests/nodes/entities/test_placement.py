@@ -236,11 +236,10 @@ def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request(is_full):
         for shard in range(4):
             cluster.forget(shard)
         machine = cluster.sim.machines["carts/0"]
-        capacity_bytes = machine.capacity_bytes
-        machine.capacity_bytes = 0 if is_full else capacity_bytes
+        machine.limit(0 if is_full else None)
         assert cluster.ask(["carts/0"], RecoverShards(may_be_empty=True)) == [("carts begins empty",)]
         cluster.run(1)
-        machine.capacity_bytes = capacity_bytes
+        machine.limit(None)
         cluster.settle()
 
 
