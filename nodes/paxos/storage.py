@@ -8,7 +8,7 @@ in the middle of a journal is `Corrupt`. If only the end is lost, the file `leng
 promise. The acceptor then promises a higher ballot, and helps no proposer until it has caught up.
 
 A power failure may keep a later write and lose an earlier one, as after a failed sync. So an acceptor with peers takes
-damage for a lost end if no record after it is known to have been synced.
+a hole of zeros for a lost end, if no record after it is known to have been synced. It cuts at no other damage.
 """
 
 from __future__ import annotations
@@ -34,6 +34,8 @@ FORMAT = 1
 ACCEPTED_OVERHEAD = 64
 """About the bytes that an encoded `PValue` has beside its value."""
 
+SECTOR_SIZE = 512
+"""The bytes that a disk writes whole or not at all."""
 
 _UNUSED_FACTS = (0, 0, 0)
 """The file `length` has room for four numbers. An acceptor needs only the number of its promise."""
@@ -204,7 +206,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
                 raise
             salvaged = await journal.salvage()
             hole = next((each for each in salvaged if isinstance(each, Hole)), None)
-            if hole is None or not await self._is_at_the_end(journal, hole):
+            if hole is None or not await self._is_lost_write(journal, hole):
                 raise
         at = salvaged.index(hole)
         later = [self._decoded(_decode_record, each, journal.file) for each in salvaged[at:] if isinstance(each, bytes)]
@@ -218,12 +220,16 @@ class PaxosStorage(LogFiles[PaxosHead]):
         await journal.cut(hole.offset)
         return [each for each in salvaged[:at] if isinstance(each, bytes)]
 
-    async def _is_at_the_end(self, journal: Journal, hole: Hole) -> bool:
-        """Return whether a hole reaches the known length. Without one: whether its records were never written."""
+    async def _is_lost_write(self, journal: Journal, hole: Hole) -> bool:
+        """Return whether a hole reaches the known length, and has the zeros of a sector that was never written."""
         known = self._length.known
-        if not known.size:  # the same power failure may have torn the file `length`
-            return not any(await self._disk.read(journal.file, hole.offset, hole.size))
-        return self.number > known.number or hole.offset + hole.size >= known.size
+        if not hole.offset:
+            return False  # with its first record written again, the journal would look whole before it has the promise
+        if self.number == known.number and hole.offset + hole.size < known.size:
+            return False
+        content = await self._disk.read(journal.file, hole.offset, hole.size)
+        starts = range(-(hole.offset % SECTOR_SIZE), hole.size, SECTOR_SIZE)
+        return not all(any(content[max(start, 0) : start + SECTOR_SIZE]) for start in starts)
 
     # --- promises and accepted values
     async def begin(self) -> None:

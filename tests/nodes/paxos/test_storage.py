@@ -349,19 +349,19 @@ def test_an_acceptor_alone_refuses_a_lost_end(is_file_gone: bool) -> None:
         run(storage.recover(list))
 
 
-def with_hole(length: str, seed: int = 0, filling: bytes = b"\0") -> Peer:
-    """Return a peer whose journal has lost its second save. A later save, in a higher ballot, is whole."""
+def with_hole(length: str, seed: int = 0, lost: range | None = None, filling: bytes = b"\0") -> Peer:
+    """Return a peer whose journal has lost those bytes, or its second save. A save in a higher ballot follows."""
     peer = Peer(seed)
     run(peer.start())
     peer.save(LOW, {1: b"a"}, chosen=1)
     run(peer.sync())
     begin = peer.storage.size
-    peer.save(LOW, {2: b"b"})
-    end = peer.storage.size
+    peer.save(LOW, {2: b"b" * 2000})
+    lost = lost or range(begin, peer.storage.size)
     if length == "after the hole":
         run(peer.sync())
     peer.save(Ballot(7, "p3"), {3: b"c"}, chosen=3)
-    peer.disk.write("journal.1", begin, filling * (end - begin))
+    peer.disk.write("journal.1", lost.start, filling * len(lost))
     if length == "torn":
         peer.disk.write("length", 0, b"torn")
     run(done(peer.disk.synced()))
@@ -375,11 +375,10 @@ def check_lost_end_at_the_hole(peer: Peer) -> None:
         assert (found.values, peer.storage.doubt) == (((1, b"a"),), EndDoubt.LOST)
 
 
-@pytest.mark.parametrize(
-    ("length", "filling"), [("before the hole", b"?"), ("after the hole", b"?"), ("torn", b"\0")], ids=repr
-)
-def test_a_hole_with_no_synced_record_after_it_is_a_lost_end(length: str, filling: bytes) -> None:
-    check_lost_end_at_the_hole(with_hole(length, filling=filling))
+@pytest.mark.parametrize("length", ["before the hole", "after the hole", "torn"])
+@pytest.mark.parametrize("lost", [None, range(512, 1024)], ids=["a record", "a sector"])
+def test_a_hole_with_no_synced_record_after_it_is_a_lost_end(length: str, lost: range | None) -> None:
+    check_lost_end_at_the_hole(with_hole(length, lost=lost))
 
 
 @pytest.mark.parametrize("length", ["before the hole", "torn"])
@@ -398,6 +397,14 @@ def test_a_power_failure_while_a_hole_is_cut_costs_no_promise_and_no_doubt(lengt
         assert steps > 10
 
 
+def test_a_hole_before_a_synced_record_is_refused() -> None:
+    peer = with_hole("before the hole")
+    run(peer.sync())
+
+    with pytest.raises(Corrupt, match="damaged"):
+        run(peer.start())
+
+
 def test_a_hole_is_not_cut_while_the_disk_has_no_room_for_the_promise() -> None:
     peer = with_hole("torn")
     del peer.disk.machine.files["peer", "length"]
@@ -409,9 +416,16 @@ def test_a_hole_is_not_cut_while_the_disk_has_no_room_for_the_promise() -> None:
     check_lost_end_at_the_hole(peer)
 
 
-@pytest.mark.parametrize(("length", "is_alone"), [("before the hole", True), ("torn", False)])
-def test_a_damaged_record_is_refused_without_peers_or_without_a_length(length: str, is_alone: bool) -> None:
-    peer = with_hole(length, filling=b"?")
+@pytest.mark.parametrize(
+    ("length", "lost", "filling", "is_alone"),
+    [
+        pytest.param("before the hole", None, b"\0", True, id="without peers"),
+        pytest.param("before the hole", range(700, 701), b"?", False, id="a changed byte"),
+        pytest.param("torn", range(512), b"\0", False, id="the first record"),
+    ],
+)
+def test_other_damage_is_refused_and_not_cut(length: str, lost: range | None, filling: bytes, is_alone: bool) -> None:
+    peer = with_hole(length, lost=lost, filling=filling)
     records = peer.disk.content("journal.1").rstrip(b"\0")
     storage = PaxosStorage(peer.disk, MACHINE)
     storage.is_alone = is_alone
