@@ -11,6 +11,7 @@ The sources are read and not run, since an import within a handler counts, too.
 from __future__ import annotations
 
 import ast
+import builtins
 import importlib.machinery
 import importlib.util
 import sys
@@ -96,30 +97,72 @@ def _uses_a_difference(importer: Path, own: Path, other: Path) -> bool:
     except (OSError, SyntaxError, ValueError, RecursionError):
         return True
     owns, others = _definitions(own_tree), _definitions(other_tree)
-    used = {"*", *_identifiers(importer_tree)}  # `from north import *` may define any name
-    waiting = list(used)
-    while waiting:
-        name = waiting.pop()
-        statements = owns.get(name, [])
-        if list(map(ast.dump, statements)) != list(map(ast.dump, others.get(name, []))):
-            return True
-        further = {each for statement in statements for each in _identifiers(statement)} - used
-        used |= further
-        waiting += further
-    return False
+    # `from north import *` and a module's `__getattr__` may define any name.
+    used = _reached({"*", "__getattr__", *_identifiers(importer_tree)}, owns)
+    return any(list(map(ast.dump, owns.get(name, []))) != list(map(ast.dump, others.get(name, []))) for name in used)
 
 
 def _definitions(module: ast.Module) -> dict[str, list[ast.stmt]]:
     """Return the statements at the top of a module by each name that they define, or whose value they may change."""
+    defining: dict[str, list[ast.stmt]] = {}
+    for statement in module.body:
+        for name in _defined_by(statement):
+            defining.setdefault(name, []).append(statement)
+    standard = {*dir(builtins), *[name for each in module.body if _is_standard(each) for name in _identifiers(each)]}
     found: dict[str, list[ast.stmt]] = {}
     for statement in module.body:
-        if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            names = {statement.name}.union(*map(_identifiers, statement.decorator_list))  # it may enter a registry
-        else:
-            names = set(_identifiers(statement))  # `RATES.update(...)` defines nothing, and counts
-        for name in names:
+        # What runs at the import may change all that it reaches, as `init()` or a decorator with a registry does.
+        named = {name for each in _run_at_import(statement) for name in _identifiers(each)}
+        for name in _defined_by(statement) | (_reached(named - standard, defining) - standard):
             found.setdefault(name, []).append(statement)
     return found
+
+
+def _is_standard(statement: ast.stmt) -> bool:
+    """Return whether a statement imports from Python's library or from zactor, whose names are no user's registries."""
+    if isinstance(statement, ast.Import):
+        modules = [each.name for each in statement.names]
+    elif isinstance(statement, ast.ImportFrom) and statement.module and not statement.level:
+        modules = [statement.module]
+    else:
+        return False
+    return all(each.partition(".")[0] in (*sys.stdlib_module_names, "zactor") for each in modules)
+
+
+def _defined_by(statement: ast.stmt) -> set[str]:
+    """Return the name of a function, class or plain variable. Another statement counts for each name that it has."""
+    match statement:
+        case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
+            return {name}
+        case ast.Assign(targets=[ast.Name(id=name)]) | ast.AnnAssign(target=ast.Name(id=name)):
+            return {name}
+    return set(_identifiers(statement))  # `RATES.update(...)` defines nothing, and counts
+
+
+def _run_at_import(statement: ast.stmt) -> Iterator[ast.AST]:
+    """Yield the parts of a statement that may change other values than the one that it defines."""
+    match statement:
+        case ast.FunctionDef() | ast.AsyncFunctionDef():
+            yield from statement.decorator_list
+        case ast.ClassDef():
+            yield from (*statement.decorator_list, *statement.bases, *statement.keywords)
+            for each in statement.body:
+                yield from _run_at_import(each)
+        case ast.Assign(targets=[ast.Name()]) | ast.AnnAssign(target=ast.Name()):
+            yield from (each for each in ast.walk(statement) if isinstance(each, ast.Call | ast.NamedExpr))
+        case _:
+            yield statement
+
+
+def _reached(names: set[str], statements: dict[str, list[ast.stmt]]) -> set[str]:
+    """Return these names, the names in their statements, and so on."""
+    reached = set(names)
+    waiting = list(names)
+    while waiting:
+        further = {name for each in statements.get(waiting.pop(), []) for name in _identifiers(each)} - reached
+        reached |= further
+        waiting += further
+    return reached
 
 
 def _identifiers(tree: ast.AST) -> Iterator[str]:
