@@ -75,6 +75,9 @@ def test_paths_in_an_included_file_are_relative_to_it(folder: Path) -> None:
     [
         ("./telemetry.py:setup", "./sub/telemetry.py:setup"),
         ("./sub/telemetry.py:setup", "./sub/telemetry.py:setup"),  # as 0.4.0 wanted it
+        ("./${name}.py:setup", "./sub/telemetry.py:setup"),
+        ("./sub/${name}.py:setup", "./sub/telemetry.py:setup"),
+        ("${whole}", "./sub/telemetry.py:setup"),
         ("shop.telemetry:setup", "shop.telemetry:setup"),
     ],
 )
@@ -82,7 +85,9 @@ def test_the_setup_of_an_included_file_is_the_one_beside_it(folder: Path, writte
     (folder / "sub").mkdir()
     (folder / "sub" / "telemetry.py").write_text("def setup(): pass\n")
 
-    topology = load(folder, f"include: sub/more.yaml\n{NODES}", sub__more_yaml=f"setup: '{written}'\n")
+    more = f"vars: {{name: telemetry, whole: './sub/telemetry.py:setup'}}\nsetup: '{written}'\n"
+
+    topology = load(folder, f"include: sub/more.yaml\n{NODES}", sub__more_yaml=more)
 
     assert (topology.env.values[SETUP], list(topology.notices)) == (found, [])
 

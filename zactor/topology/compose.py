@@ -66,6 +66,7 @@ class Composer:
         self._report = report
         self._open: list[Path] = []  # the chain of includes that is being read; the topology's own file is first
         self._count = 0
+        self._setup_folders: dict[Position, Path] = {}  # the folder of each include with a `setup`, by its position
         self._size = 0  # the number of values that variables were replaced by
 
     def compose(self, text: str, path: Path, overrides: Overrides) -> SourceTree | None:
@@ -82,7 +83,9 @@ class Composer:
             self._report.add_source(name, "\n".join(lines))
             for index, line in enumerate(lines, 1):
                 tree = self._override(tree, given, line, Position(index, 1, name))
-        return self._filled(tree, given, "")
+        setup = tree.get("setup")
+        folder = Path() if setup is None else self._setup_folders.get(setup.at, Path())
+        return self._with_moved_setup(self._filled(tree, given, ""), Path(os.path.abspath(path)).parent, folder)
 
     # --- include
     def _with_includes(self, tree: SourceTree, path: Path) -> SourceTree:
@@ -129,18 +132,20 @@ class Composer:
         if not isinstance(found.value, dict):
             self._report.add(found.at, "", f"expected a mapping, found {word(found.value)}")
             return None
-        return self._with_includes(self._with_moved_setup(_moved(found, Path(name).parent), Path(name).parent), path)
+        if (setup := found.get("setup")) is not None:
+            self._setup_folders[setup.at] = Path(name).parent
+        return self._with_includes(_moved(found, Path(name).parent), path)
 
-    def _with_moved_setup(self, tree: SourceTree, folder: Path) -> SourceTree:
+    def _with_moved_setup(self, tree: SourceTree, home: Path, folder: Path) -> SourceTree:
         """Let the `setup` of an include name the file beside it. A file at that path from the topology goes first.
 
-        Topologies for 0.4.0 give the path from the topology.
+        `folder` leads from the topology's `home` to the include. Topologies for 0.4.0 give the path from `home`.
         """
         setup = tree.follow("setup")
         if setup is None or folder == Path() or not names_class(setup.value):
             return tree
         moved = _moved_class(str(setup.value), folder)
-        there, beside = (self._open[0].parent / name.rpartition(":")[0] for name in (str(setup.value), moved))
+        there, beside = (home / name.rpartition(":")[0] for name in (str(setup.value), moved))
         if not os.path.isfile(there):
             return _replaced(tree, ["setup"], msgspec.structs.replace(setup, value=moved), setup.at)
         if os.path.isfile(beside) and not there.samefile(beside):
