@@ -196,6 +196,7 @@ def test_a_crash_before_each_operation_of_a_merge_loses_nothing(loses_power, tho
                 disk.machine.lose_power()
             copy = Copy(disk)
             assert copy.scan() == sorted(rows.items())
+            copy.storage.end_doubt()  # the other copies would settle a torn end
             copy.merge()
             assert Copy(disk).scan() == sorted(rows.items())
             assert disk.names == [f"journal.{copy.storage.number}", f"snapshot.{copy.storage.number}"]
