@@ -13,6 +13,7 @@ from tests.docs.pages import page_of
 from tests.hosts.lab import PATIENCE_S, ROOT, Lab, lab, missing
 from tests.hosts.topologies import store_on
 from tests.live.running import eventually
+from zactor.replication.identity import node_of
 
 pytestmark = [pytest.mark.extra, pytest.mark.skipif(missing() != "", reason=missing())]
 
@@ -248,7 +249,8 @@ def test_leaders_that_are_killed_one_after_the_other_are_replaced(three: Lab) ->
     for number in range(5):
         three.zactor("a", "kv", "put", "number", str(number))
         status = [json.loads(line) for line in three.zactor("a", "raft", "status", "--json").stdout.splitlines()]
-        three.zactor("a", "kill", next(row["leader"] for row in status if row["leader"]))
+        leader = next(row["leader"] for row in status if row["leader"])
+        three.zactor("a", "kill", node_of(leader))  # a peer that has lost its disk in an earlier test has a new name
         assert three.zactor("b", "kv", "get", "number").stdout == f"{number}\n"
 
 
