@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Awaitable, Callable
@@ -275,7 +276,8 @@ nodes:
     refused = zactor("up", "-d", "--timeout", "5s", "t.yaml", folder=tmp_path / "detached", code=1)
 
     for said in (launched.text(), refused.stderr):
-        assert "not ready after 5 s: late waits for its on_start" in said
+        # It names what a slow start of the command has left of the 5 s.
+        assert re.search(r"not ready after [\d.]+ s: late waits for its on_start", said)
         assert "good" not in said.partition("not ready")[2]
     assert processes_here() == {}
 
