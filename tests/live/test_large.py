@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import zlib
 from pathlib import Path
 
@@ -44,6 +45,11 @@ def test_a_client_that_closes_at_once_still_delivers(tmp_path: Path, runtime: Pa
             assert eventually(lambda: client.ask("gallery", Checksums(), 60)) == [zlib.crc32(content)]
 
 
+def mapped_blocks(pid: int) -> set[str]:
+    """Return the inodes of the shared memory that a process has mapped."""
+    return {line.split()[4] for line in Path(f"/proc/{pid}/maps").read_text().splitlines() if "memfd:zactor" in line}
+
+
 @pytest.mark.parametrize(
     ("transport", "switch", "way"), [("ipc", "", "shared"), ("ipc", "no", "socket"), ("tcp", "", "socket")]
 )
@@ -51,6 +57,7 @@ def test_only_socket_files_share_memory_which_an_idle_pool_frees(
     tmp_path: Path, runtime: Path, transport: str, switch: str, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names_before = set(Path("/dev/shm").glob("*zactor*"))
+    blocks_before = mapped_blocks(os.getpid())  # of earlier tests in this process
     with Launched(tmp_path, gallery(transport)).ready() as launched:
         monkeypatch.setenv("ZACTOR_SHARED_MEMORY", switch)
         with Client(launched.run_folder() / "book.json") as client:
@@ -58,8 +65,7 @@ def test_only_socket_files_share_memory_which_an_idle_pool_frees(
 
             assert ways[-1] == way
             assert set(Path("/dev/shm").glob("*zactor*")) == names_before
-            for maps in (Path(f"/proc/{launched.pid('back')}/maps"), Path("/proc/self/maps")):
-                eventually(lambda maps=maps: "memfd:zactor" not in maps.read_text())  # type: ignore[misc]
+            eventually(lambda: not mapped_blocks(launched.pid("back")) and mapped_blocks(os.getpid()) <= blocks_before)
 
 
 def test_while_a_client_sends_1_gib_to_the_process_of_a_raft_leader_no_election_is_held(
