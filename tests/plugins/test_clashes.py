@@ -1,5 +1,7 @@
 """Imports of users' files that would mean something else beside the files of another folder."""
 
+import cProfile
+import pstats
 from pathlib import Path
 
 import pytest
@@ -23,6 +25,13 @@ def found_in(project: Path, files: dict[str, str], *, is_shared: bool = True) ->
     clash = clashes.clash(south, folders)
     found = clash.text if clash else clashes.borrowed(south, folders, both)
     return found.replace(f"{project}/", "")
+
+
+def harms(project: Path, north_rates: str, south_rates: str, use: str = "from rates import gross") -> bool:
+    """Return whether `south/b.py`, with the source `use`, is harmed by getting the `rates` of the north."""
+    found_in(project, {"north/rates.py": north_rates, "south/rates.py": south_rates, "south/b.py": use})
+    north, south = clashes.files_of(["./north/a.py:A", "./south/b.py:B"], project)
+    return clashes.clash(south, clashes.folders_of([north, south])).is_harmful
 
 
 @pytest.mark.parametrize(
@@ -128,6 +137,9 @@ def test_a_shared_process_is_refused_only_if_a_file_uses_a_difference(
         ("class Tax: ...\nclass Vat(Tax): rate = {}\ndef gross(n): return Tax.__subclasses__()[0].rate", True),
         ("from shop import VAT\n@VAT.append\ndef tax(): return {}\ndef gross(n): return VAT[0]()", True),
         ("def __getattr__(name): return {}", True),
+        ("VAT = []\ndef open(n): VAT.append(n)\nDONE = open({})\ndef gross(n): return n + VAT[0]", True),
+        ("if __name__ == '__main__': VAT = 0\nelse: VAT = {}\ndef gross(n): return n + VAT", True),
+        ("def gross(n): return n\nif __name__ == '__main__': print(gross({}))", False),
         ("from dataclasses import dataclass\n@dataclass\nclass gross: n = 1\n@dataclass\nclass Net: n = {}", False),
         ("from decimal import Decimal\nVAT = Decimal({})\ndef gross(n): return Decimal(n)", False),
         ("ONE = 1\nVAT: int = ONE * {}\ndef gross(n): return int(n) + ONE", False),
@@ -135,8 +147,41 @@ def test_a_shared_process_is_refused_only_if_a_file_uses_a_difference(
     ],
 )
 def test_a_difference_counts_also_if_it_is_used_through_other_names(tmp_path: Path, module: str, is_harmful) -> None:
-    rates = {"north/rates.py": module.format(7), "south/rates.py": module.format(19)}
-    found_in(tmp_path, rates | {"south/b.py": "from rates import gross"})
-    north, south = clashes.files_of(["./north/a.py:A", "./south/b.py:B"], tmp_path)
+    assert harms(tmp_path, module.format(7), module.format(19)) == is_harmful
 
-    assert clashes.clash(south, clashes.folders_of([north, south])).is_harmful == is_harmful
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_harmful"),
+    [
+        ("A = 1", "B = 2", False),
+        ("A = numpy.ones(1)", "B = pandas.Series()", False),
+        ("A = 1", "A = 2", True),
+        ("A = B", "B = 2", True),
+        ("def A(n=B): return n", "B = 2", True),
+        ("A = B", "def init():\n global B\n B = 2\ninit()", True),
+    ],
+)
+def test_only_the_order_of_dependent_statements_counts(tmp_path: Path, first: str, second: str, is_harmful) -> None:
+    gross = "def gross(): return A + B"
+
+    assert harms(tmp_path, f"B = 0\n{first}\n{second}\n{gross}", f"B = 0\n{gross}\n{second}\n{first}") == is_harmful
+
+
+def test_an_expression_that_is_too_deep_to_compare_counts_as_a_difference(tmp_path: Path) -> None:
+    module = f"gross = {'1 + ' * 900}"
+
+    assert harms(tmp_path, f"{module}7", f"{module}19")
+
+
+@pytest.mark.parametrize(
+    "line", ["gross.add(a{0})", "@gross.route\ndef a{0}(): ...", "def a{0}(): return a{1}()\nb{0} = a{0}()"]
+)
+def test_four_times_the_statements_and_imports_take_about_four_times_the_calls(tmp_path: Path, line: str) -> None:
+    def calls(count: int) -> int:
+        module = "\n".join(line.format(each, each + 1) for each in range(count))
+        use = f"from rates import gross, {', '.join(f'a{each}' for each in range(count))}"
+        with cProfile.Profile() as profile:
+            assert not harms(tmp_path, f"{module}\nVAT = 7", f"{module}\nVAT = 19", use)
+        return pstats.Stats(profile).total_calls
+
+    assert calls(80) < 5 * calls(20)

@@ -10,8 +10,6 @@ The sources are read and not run, since an import within a handler counts, too.
 
 from __future__ import annotations
 
-import ast
-import builtins
 import importlib.machinery
 import importlib.util
 import sys
@@ -22,6 +20,7 @@ from typing import NamedTuple
 
 from zactor.plugins import import_path, kept_code, main_file, registry
 from zactor.plugins.import_scan import imports_in
+from zactor.plugins.module_differences import uses_a_difference
 from zactor.plugins.module_names import folders_for, module_names
 
 Folders = tuple[Path, ...]
@@ -79,103 +78,26 @@ def clash(file: UsersFile, folders: Folders) -> Clash | None:
 
 
 def _clashes(file: UsersFile, folders: Folders) -> Iterator[Clash]:
+    compared: set[tuple[Path, str]] = set()  # a file may import many names of one module
     for each in _imports_from(file):
         own = _files_for(each.name, file.folders)
         got = _files_for(each.name, folders)
         for name, path in own.items():
+            if (each.file, name) in compared:
+                continue
+            compared.add((each.file, name))
             if _is_same(path, got.get(name)) or _is_installed(name):
                 continue
             other = got.get(name) or next(iter(got.values()), "nothing")
             text = f"{each.file}:{each.line} imports {name}, and would get {other} in the place of {path}"
-            yield Clash(text, name not in got or _uses_a_difference(each.file, path, got[name]))
+            yield Clash(text, name not in got or _is_harmful(each.file, path, got[name]))
 
 
-def _uses_a_difference(importer: Path, own: Path, other: Path) -> bool:
-    """Return whether `importer` uses a name, also through other names, that `own` and `other` do not define alike."""
+def _is_harmful(importer: Path, own: Path, other: Path) -> bool:
     try:
-        importer_tree, own_tree, other_tree = (ast.parse(kept_code.read_bytes(each)) for each in (importer, own, other))
-    except (OSError, SyntaxError, ValueError, RecursionError):
+        return uses_a_difference(*map(kept_code.read_bytes, (importer, own, other)))
+    except OSError:
         return True
-    owns, others = _definitions(own_tree), _definitions(other_tree)
-    # `from north import *` and a module's `__getattr__` may define any name.
-    used = _reached({"*", "__getattr__", *_identifiers(importer_tree)}, owns)
-    return any(list(map(ast.dump, owns.get(name, []))) != list(map(ast.dump, others.get(name, []))) for name in used)
-
-
-def _definitions(module: ast.Module) -> dict[str, list[ast.stmt]]:
-    """Return the statements at the top of a module by each name that they define, or whose value they may change."""
-    defining: dict[str, list[ast.stmt]] = {}
-    for statement in module.body:
-        for name in _defined_by(statement):
-            defining.setdefault(name, []).append(statement)
-    standard = {*dir(builtins), *[name for each in module.body if _is_standard(each) for name in _identifiers(each)]}
-    found: dict[str, list[ast.stmt]] = {}
-    for statement in module.body:
-        # What runs at the import may change all that it reaches, as `init()` or a decorator with a registry does.
-        named = {name for each in _run_at_import(statement) for name in _identifiers(each)}
-        for name in _defined_by(statement) | (_reached(named - standard, defining) - standard):
-            found.setdefault(name, []).append(statement)
-    return found
-
-
-def _is_standard(statement: ast.stmt) -> bool:
-    """Return whether a statement imports from Python's library or from zactor, whose names are no user's registries."""
-    if isinstance(statement, ast.Import):
-        modules = [each.name for each in statement.names]
-    elif isinstance(statement, ast.ImportFrom) and statement.module and not statement.level:
-        modules = [statement.module]
-    else:
-        return False
-    return all(each.partition(".")[0] in (*sys.stdlib_module_names, "zactor") for each in modules)
-
-
-def _defined_by(statement: ast.stmt) -> set[str]:
-    """Return the name of a function, class or plain variable. Another statement counts for each name that it has."""
-    match statement:
-        case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
-            return {name}
-        case ast.Assign(targets=[ast.Name(id=name)]) | ast.AnnAssign(target=ast.Name(id=name)):
-            return {name}
-    return set(_identifiers(statement))  # `RATES.update(...)` defines nothing, and counts
-
-
-def _run_at_import(statement: ast.stmt) -> Iterator[ast.AST]:
-    """Yield the parts of a statement that may change other values than the one that it defines."""
-    match statement:
-        case ast.FunctionDef() | ast.AsyncFunctionDef():
-            yield from statement.decorator_list
-        case ast.ClassDef():
-            yield from (*statement.decorator_list, *statement.bases, *statement.keywords)
-            for each in statement.body:
-                yield from _run_at_import(each)
-        case ast.Assign(targets=[ast.Name()]) | ast.AnnAssign(target=ast.Name()):
-            yield from (each for each in ast.walk(statement) if isinstance(each, ast.Call | ast.NamedExpr))
-        case _:
-            yield statement
-
-
-def _reached(names: set[str], statements: dict[str, list[ast.stmt]]) -> set[str]:
-    """Return these names, the names in their statements, and so on."""
-    reached = set(names)
-    waiting = list(names)
-    while waiting:
-        further = {name for each in statements.get(waiting.pop(), []) for name in _identifiers(each)} - reached
-        reached |= further
-        waiting += further
-    return reached
-
-
-def _identifiers(tree: ast.AST) -> Iterator[str]:
-    """Yield the names of variables, attributes, imports, functions and classes in a tree."""
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Name):
-            yield node.id
-        elif isinstance(node, ast.Attribute):
-            yield node.attr
-        elif isinstance(node, ast.alias):
-            yield from (*node.name.split("."), node.asname or node.name)
-        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            yield node.name
 
 
 def borrowed(file: UsersFile, folders: Folders, others: Folders) -> str:

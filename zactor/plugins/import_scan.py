@@ -90,14 +90,15 @@ def _place_of(child: ast.AST, parent: ast.AST, place: ImportPlace) -> ImportPlac
     """Return the place of a node whose parent stands at `place`."""
     if not isinstance(parent, ast.If | ast.Try):
         return place
-    if isinstance(parent, ast.If) and child in parent.body and _is_never_true(parent.test):
+    if isinstance(parent, ast.If) and child in parent.body and is_never_true(parent.test):
         place = place._replace(never_runs=True)
     if isinstance(parent, ast.Try) and child in parent.handlers and all(map(_is_relative_import, parent.body)):
         place = place._replace(is_fallback=True)
     return place._replace(is_conditional=True)
 
 
-def _is_never_true(test: ast.expr) -> bool:
+def is_never_true(test: ast.expr) -> bool:
+    """Return whether the test of an `if` is false in each module that is imported."""
     return isinstance(test, ast.Name | ast.Attribute | ast.Compare) and ast.unparse(test) in _NEVER_TRUE
 
 
