@@ -6,6 +6,7 @@ import dataclasses
 import functools
 import zlib
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -18,6 +19,17 @@ from zactor.sim.virtual import Virtual
 MIB = 1 << 20
 LARGE = 9 * MIB + 24
 """A size that needs fragments, of which the last one is short."""
+
+
+def mapped_blocks(pid: int) -> dict[str, int]:
+    """Return the size of each block of shared memory that a process has mapped, by its inode."""
+    blocks = {}
+    for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
+        if "memfd:zactor" in line:
+            addresses, _, _, _, inode, *_ = line.split()
+            start, end = (int(each, 16) for each in addresses.split("-"))
+            blocks[inode] = end - start
+    return blocks
 
 
 @dataclasses.dataclass

@@ -16,6 +16,7 @@ from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.kernel.large import mapped_blocks
 from tests.live.camera import CheckAll, Misbehave
 from tests.live.running import Launched, private_runtime
 from zactor import Failure
@@ -50,11 +51,7 @@ def sample_of(pids: list[int]) -> Sample:
             status = (folder / "status").read_text().splitlines()
             private_kib += sum(int(line.split()[1]) for line in status if line.startswith("RssAnon"))
             descriptors += len(list((folder / "fd").iterdir()))
-            for line in (folder / "maps").read_text().splitlines():
-                if "memfd:zactor" in line:
-                    addresses, _, _, _, inode, *_ = line.split()
-                    start, end = (int(each, 16) for each in addresses.split("-"))
-                    blocks[inode] = end - start
+            blocks |= mapped_blocks(pid)
     return Sample(private_kib >> 10, sum(blocks.values()) // MIB, descriptors)
 
 

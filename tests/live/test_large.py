@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.kernel.large import mapped_blocks
 from tests.live import soak_camera
 from tests.live.large_actors import Checksums, Content, Nested, Picture, Way
 from tests.live.running import Launched, eventually
@@ -45,11 +46,6 @@ def test_a_client_that_closes_at_once_still_delivers(tmp_path: Path, runtime: Pa
             assert eventually(lambda: client.ask("gallery", Checksums(), 60)) == [zlib.crc32(content)]
 
 
-def mapped_blocks(pid: int) -> set[str]:
-    """Return the inodes of the shared memory that a process has mapped."""
-    return {line.split()[4] for line in Path(f"/proc/{pid}/maps").read_text().splitlines() if "memfd:zactor" in line}
-
-
 @pytest.mark.parametrize(
     ("transport", "switch", "way"), [("ipc", "", "shared"), ("ipc", "no", "socket"), ("tcp", "", "socket")]
 )
@@ -57,7 +53,7 @@ def test_only_socket_files_share_memory_which_an_idle_pool_frees(
     tmp_path: Path, runtime: Path, transport: str, switch: str, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names_before = set(Path("/dev/shm").glob("*zactor*"))
-    blocks_before = mapped_blocks(os.getpid())  # of earlier tests in this process
+    blocks_before = set(mapped_blocks(os.getpid()))  # of earlier tests in this process
     with Launched(tmp_path, gallery(transport)).ready() as launched:
         monkeypatch.setenv("ZACTOR_SHARED_MEMORY", switch)
         with Client(launched.run_folder() / "book.json") as client:
@@ -65,7 +61,8 @@ def test_only_socket_files_share_memory_which_an_idle_pool_frees(
 
             assert ways[-1] == way
             assert set(Path("/dev/shm").glob("*zactor*")) == names_before
-            eventually(lambda: not mapped_blocks(launched.pid("back")) and mapped_blocks(os.getpid()) <= blocks_before)
+            eventually(lambda: not mapped_blocks(launched.pid("back")))
+            eventually(lambda: set(mapped_blocks(os.getpid())) <= blocks_before)
 
 
 def test_while_a_client_sends_1_gib_to_the_process_of_a_raft_leader_no_election_is_held(

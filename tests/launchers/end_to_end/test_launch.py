@@ -149,7 +149,7 @@ def test_a_launcher_that_is_killed_takes_all_its_processes_with_it(tmp_path: Pat
         launched.process.kill()
         launched.process.wait()
 
-        eventually(lambda: not any(map(alive, pids)), timeout_s=2.0)
+        eventually(lambda: not any(map(alive, pids)))
     zactor("ls", folder=tmp_path)
     with Launched(tmp_path, HELLO) as launched:  # what it left does not stand in the way
         launched.ready()
@@ -276,8 +276,9 @@ nodes:
     refused = zactor("up", "-d", "--timeout", "5s", "t.yaml", folder=tmp_path / "detached", code=1)
 
     for said in (launched.text(), refused.stderr):
-        # It names what a slow start of the command has left of the 5 s.
-        assert re.search(r"not ready after [\d.]+ s: late waits for its on_start", said)
+        waited = re.search(r"not ready after ([\d.]+) s: late waits for its on_start", said)
+        assert waited, said
+        assert float(waited[1]) <= 5  # the start of the command may have used a part of the timeout
         assert "good" not in said.partition("not ready")[2]
     assert processes_here() == {}
 
