@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Sequence
+from contextlib import closing
 from itertools import groupby
 from typing import Any, Generic, TypeVar
 
@@ -222,7 +223,7 @@ class KvClient:
 
         With `start` 0 the watch begins with this call. It has no change that was answered before, and each change that
         this client begins later. To miss nothing after a read, start at the read's revision plus 1. The watch goes on
-        when replicas die.
+        when replicas die, and waits for a majority as long as any replica answers.
 
         Raises `Compacted` if the store no longer has the changes since `start`: the client came too late or is too
         slow, or the store was restored, recovered or begun again.
@@ -238,7 +239,8 @@ class KvClient:
         """
         check_limits(watch)
         self._warn_if_empty(watch.key, watch.end)
-        return await Watcher(self._session, watch).changed(to_seconds(wait_s))
+        with closing(Watcher(self._session, watch)) as watcher:
+            return await watcher.changed(to_seconds(wait_s))
 
     # --- leases
     async def grant(self, ttl_s: TimeSpan) -> int:
@@ -374,12 +376,13 @@ class _Answer(Generic[T]):
 
 
 async def _revisions(watch: op.WatchFrom, watcher: Watcher, wait_s: float) -> AsyncGenerator[op.Changes]:
-    check_limits(watch)
-    while True:
-        answer = await watcher.poll(wait_s)
-        if answer is not None:
-            for revision, items in groupby(answer.items, key=_modified):
-                yield op.Changes(revision, tuple(items))
+    with closing(watcher):
+        check_limits(watch)
+        while True:
+            answer = await watcher.poll(wait_s)
+            if answer is not None:
+                for revision, items in groupby(answer.items, key=_modified):
+                    yield op.Changes(revision, tuple(items))
 
 
 def _key_after(page: op.Page) -> bytes:

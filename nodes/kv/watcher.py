@@ -7,8 +7,10 @@ store's side.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from zactor.message import encode
-from zactor.replication.client import Mark, SessionClient
+from zactor.replication.client import RETRIED, Mark, SessionClient
 from zactor.replication.messages import OtherGroup
 
 from . import operations as op
@@ -18,7 +20,10 @@ _ASK_REVISION = encode(op.Get(b"\0"))
 
 
 class Watcher:
-    """Follows the changes of a range from `watch.start` on. With a start of 0, it begins at this call."""
+    """Follows the changes of a range from `watch.start` on. With a start of 0, it begins at this call.
+
+    Such a watcher holds back the client's changes until it has found its place: `close` it.
+    """
 
     def __init__(self, session: SessionClient, watch: op.WatchFrom) -> None:
         self._session = session
@@ -26,7 +31,11 @@ class Watcher:
         self._end = watch.end
         self.start = watch.start
         self._origin = session.origin
-        self._mark = None if watch.start else Mark(session, _ASK_REVISION, _revision_in)
+        self._mark: Mark | None = None
+        if not watch.start:
+            # A caller may be unable to ask here, as a client outside of its loop is. The first poll then asks instead.
+            with suppress(Exception):
+                self._mark = Mark(session, _ASK_REVISION, _revision_in)
         # The client has seen such a revision only in a store that is gone.
         self._is_former = session._seen < watch.start - 1 <= session._seen_before
 
@@ -35,10 +44,8 @@ class Watcher:
 
         The replica first waits for the revision `at_least`. Raises `Compacted`, and the failures of the client.
         """
-        if self._mark is not None:
-            self._origin, revision = await self._mark.place()
-            self._mark = None
-            self.start = revision + 1
+        if not self.start and not await self._find_start():
+            return None
         # A replica that is behind first waits for all revisions before `start`, or it could miss changes.
         at_least = max(at_least, self.start - 1)
         gathered: list[op.Item] = []
@@ -55,6 +62,23 @@ class Watcher:
             self.start = answer.revision + 1
             self._session._seen = max(self._session._seen, answer.revision)
         return answer
+
+    def close(self) -> None:
+        """Stop looking for the place."""
+        if self._mark is not None:
+            self._mark.close()
+
+    async def _find_start(self) -> bool:
+        """Set `start`, and return True. Return False if there is no majority, but some replica answers."""
+        self._mark = self._mark or Mark(self._session, _ASK_REVISION, _revision_in)
+        try:
+            self._origin, revision = await self._mark.place()
+        except RETRIED:
+            # Like a watch that has its place, this one ends only if no replica answers.
+            await self._session.query(_ASK_REVISION, "eventual")
+            return False
+        self.start = revision + 1
+        return True
 
     async def _ask(self, received: int, at_least: int, wait_s: float) -> op.Changes | op.RevisionPart | None:
         self._check_store()

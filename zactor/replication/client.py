@@ -16,7 +16,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Sequence
-from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, TypeVar, cast
 
 from msgspec.structs import replace
@@ -32,6 +31,7 @@ from zactor.errors import (
     Overloaded,
     Refused,
     TooLarge,
+    Unhandled,
 )
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
 from zactor.message import Message, Ref
@@ -42,6 +42,7 @@ from .messages import (
     WINDOW,
     Deposed,
     EndSession,
+    FindTermStart,
     Level,
     NoSpace,
     NotLeader,
@@ -73,6 +74,9 @@ TURN_S = 0.002
 
 MARK_S = 5.0
 """Seconds that the replicas have for the first question of a `Mark`. Nobody waits for more than one of them."""
+
+RATE_ERROR = 0.01
+"""The most by which the clock of a client is taken to run faster than the clock of a leader."""
 
 GATHERED_SIZE = 64 << 10
 """Bytes of changes that are sent together, unless a single one is larger."""
@@ -299,13 +303,14 @@ class SessionClient:
         target: Ref[Any] | None = None,
         attempt_s: float = 0.0,
         first: Awaitable[A] | None = None,
+        budget: RetryBudget | None = None,
     ) -> A:
         """Ask the leader, and repeat the request until an answer comes. Use this only for idempotent requests.
 
         `target` is asked first. `attempt_s` replaces the usual timeout of an attempt. `first` is a first attempt that
-        is already in flight.
+        is already in flight. `budget` is the time that is left, if the request has waited before.
         """
-        backoff = self._new_backoff()
+        backoff = budget or self._new_backoff()
         number = 0
         has_failed = False
         while True:
@@ -530,8 +535,7 @@ class _Change:
 
     def release(self, mark: Mark) -> None:
         """Note that a mark holds this change back no more. Send the change if that was the last such mark."""
-        if not self._marks:
-            return  # the change was cancelled
+        assert self._marks, "a mark holds only changes that wait for it"
         del self._marks[mark]
         session = self._client._session
         if not self._marks and session is not None and session.make_room():
@@ -593,9 +597,10 @@ class _Change:
             self._let_go()
 
     async def _wait_for_marks(self) -> None:
+        """Raises `Unavailable` or the like if no leader answers. The change was not sent then."""
+        budget = self._client._new_backoff()
         for mark in list(self._marks or ()):
-            with suppress(Failure):  # the owner of the mark is told, and the change has attempts of its own
-                await mark.place()
+            await mark.wait(budget)
 
     def _own(self, answers: tuple[bytes, ...]) -> bytes:
         if self._place >= len(answers):
@@ -624,6 +629,8 @@ class _Change:
     def _let_go(self) -> None:
         submit = self._submit
         self._submit = None
+        for mark in self._marks or ():
+            mark.forget(self)
         self._marks = None
         if submit is not None:
             submit.let_go()
@@ -674,6 +681,12 @@ class Mark:
 
     Nobody repeats the query before somebody awaits the place. So all replicas are asked at once, and any one that
     reaches the leader is enough.
+
+    Without a majority, the place is found only later, and changes of other clients may get ahead of the query. But all
+    changes that were answered before the call are of earlier terms than a leader that has begun since. So the place is
+    then the start of that leader's term.
+
+    A mark holds changes back until it has its place, or is closed.
     """
 
     def __init__(self, client: SessionClient, body: bytes, index_in: Callable[[bytes], int]) -> None:
@@ -682,7 +695,8 @@ class Mark:
         self._index_in = index_in
         self._found: LogPlace | Failure | None = None
         self._is_asking = False
-        self._held: list[_Change] = []
+        self._held: dict[_Change, None] = {}
+        self._called_ns = client._door.now_ns()
         route = client._route
         self._target = route.current
         self._first: Awaitable[bytes] | None = client._door.ask(self._target, self._query, route.first_attempt_s)
@@ -692,26 +706,56 @@ class Mark:
 
     def hold(self, change: _Change) -> None:
         """Let a change be sent when the place is known."""
-        self._held.append(change)
+        self._held[change] = None
+
+    def forget(self, change: _Change) -> None:
+        """Drop a change that is not wanted any more."""
+        del self._held[change]
 
     async def place(self) -> LogPlace:
-        """Return the place. Raises the failures of a query."""
-        while self._is_asking:
-            await self._client._door.sleep(TURN_S)
-        if self._found is None:
-            self._is_asking = True
-            try:
-                self._found = await self._ask()
-            except Failure as error:
-                self._found = error
-            finally:
-                self._is_asking = False
-            self._end()
+        """Return the place. Raises the failures of a query; after one of `RETRIED`, the next call asks again."""
+        await self.wait(self._client._new_backoff())
         if isinstance(self._found, Failure):
             raise self._found
+        assert self._found is not None, "only the owner closes a mark"
         return self._found
 
-    async def _ask(self) -> LogPlace:
+    async def wait(self, budget: RetryBudget) -> None:
+        """Wait until the mark holds no change back any more. Raises one of `RETRIED` when the budget is used up."""
+        while self._is_asking and self._is_open:
+            if not budget.left_s:
+                raise Unavailable("no leader has answered, and changes wait until a watch knows where it begins")
+            await self._client._door.sleep(TURN_S)
+        if not self._is_open:
+            return
+        self._is_asking = True
+        try:
+            self._found = await self._ask(budget)
+        except RETRIED:
+            raise
+        except Failure as error:  # the owner is told, and the changes have attempts of their own
+            self._found = error
+        finally:
+            self._is_asking = False
+        self.close()
+
+    def close(self) -> None:
+        """Let the changes go that the mark holds back."""
+        if not self._is_open:
+            return
+        for answer in (self._first, *self._others):
+            forget(answer)
+        assert self._client._marks, "it has this mark"
+        del self._client._marks[self]
+        for change in self._held:
+            change.release(self)
+        self._held = {}
+
+    @property
+    def _is_open(self) -> bool:
+        return self in (self._client._marks or ())
+
+    async def _ask(self, budget: RetryBudget) -> LogPlace:
         client = self._client
         first = self._first
         self._first = None  # a cancelled task cancels the answer that it awaits
@@ -721,8 +765,19 @@ class Mark:
                 place = await self._place_in(answer)
         if place is None:
             target = None if first is None else self._target
-            return await self._place_of(client.ask(self._query, target, 0.0, first))
+            place = await self._place_of(client.ask(self._query, target, 0.0, first, budget))
+            return await self._moved_to_term_start(place, budget)
         return place
+
+    async def _moved_to_term_start(self, late: LogPlace, budget: RetryBudget) -> LogPlace:
+        """Return the start of the leader's term if that has begun since the call, and else the place `late`."""
+        waited_ns = self._client._door.now_ns() - self._called_ns
+        question = FindTermStart(within_ns=int(waited_ns * (1 - RATE_ERROR)), origin=late.origin)
+        try:
+            applied = await self._client.ask(question, budget=budget)
+        except (Unhandled, OtherGroup):  # a leader of 0.5.0 or before; or one of a group that has begun just now
+            return late
+        return late if applied is None else LogPlace(late.origin, min(applied, late.applied))
 
     async def _place_in(self, answer: Awaitable[bytes]) -> LogPlace | None:
         try:
@@ -738,15 +793,6 @@ class Mark:
             place = LogPlace(error.origin, error.index)
         self._client._meet(named, place.origin or 0)
         return place
-
-    def _end(self) -> None:
-        for answer in self._others:
-            forget(answer)
-        assert self._client._marks, "it has this mark"
-        del self._client._marks[self]
-        for change in self._held:
-            change.release(self)
-        self._held = []
 
 
 def _may_be_handled(error: Failure) -> bool:

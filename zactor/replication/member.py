@@ -40,6 +40,7 @@ from .machine_guard import async_methods
 from .member_parts import MemberParts
 from .messages import (
     EndSession,
+    FindTermStart,
     GiveUpState,
     NotLeader,
     OpenSession,
@@ -416,6 +417,11 @@ class ServingMember(Member[C]):
     def watch_machine(self, message: Watch) -> Later[bytes]:
         """Answer a watch from the state here. Raises refusals of the machine."""
         return self._member_parts.log_service.reads.watch(message)
+
+    @on
+    def _find_term_start_by_member_parts(self, message: FindTermStart) -> Later[int | None]:
+        """Say where the log stood when this leader began. Raises `NotLeader`, `OtherGroup`."""
+        return self._member_parts.log_service.reads.term_start(message)
 
     # --- the repair of a peer whose state differs; `GroupAdmin.repair` sends both messages
     @on(interleave=True)

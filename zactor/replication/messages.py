@@ -195,6 +195,16 @@ class Watch(Message[bytes], repeated=True):
     _former_mark: ClassVar[str] = "#b7c31b6c"  # without `origin`, for recordings of 0.4.0
 
 
+class FindTermStart(Message[int | None], repeated=True):
+    """Asks the leader how many commands were applied when it began to serve. Raises `NotLeader` and `OtherGroup`.
+
+    The answer is None unless the leader began within the last `within_ns`.
+    """
+
+    within_ns: Number
+    origin: Number | None = None
+
+
 class Unavailable(Refused):
     """No replica could answer for the group in time, for instance without a majority. Nothing was changed."""
 

@@ -28,7 +28,7 @@ from zactor.message import Message, Ref
 from zactor.replication.statemachine import StateMachine, WatchAnswer, Watched
 
 from .machine_guard import MachineGuard
-from .messages import Query, Unavailable, Watch
+from .messages import FindTermStart, Query, Unavailable, Watch
 from .replica import AnswerReceiver
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ WAIT_NS = 5 * 10**9
 NEVER_NS = 1 << 63
 """A time by which every wait is over."""
 
-_Asked = tuple[Query | Watch | None, AnswerReceiver]
+_Asked = tuple[Query | Watch | FindTermStart | None, AnswerReceiver]
 """A request that waits for the leader's round of heartbeats. None stands for a follower's ask for the index."""
 
 
@@ -107,6 +107,8 @@ class _Waiting:
 class Reads:
     """The queries and watches that one member has not answered yet."""
 
+    _term_start: tuple[int, int] | None = None  # when this member last began to serve, and its commands at that time
+
     def __init__(self, actor: Member[Core], machine: StateMachine, guard: MachineGuard | None = None) -> None:
         self._actor = actor
         self._parts = actor._member_parts
@@ -168,6 +170,24 @@ class Reads:
         self._turn.append((None, later))
         return later
 
+    def begin_term(self) -> None:
+        """Note that this member begins to serve."""
+        self._term_start = self._actor.now_ns(), self._actor.applied
+
+    def term_start(self, message: FindTermStart) -> Later[int | None]:
+        """Answer after the next round of heartbeats, since a deposed leader knows nothing of later terms."""
+        self._actor.leading()
+        self._parts.log_service.check_origin(message.origin)
+        later: Later[int | None] = self._actor.later()
+        self._turn.append((message, later))
+        return later
+
+    def _applied_at_term_start(self, within_ns: int) -> int | None:
+        if self._term_start is None:
+            return None
+        began_ns, applied = self._term_start
+        return applied if self._actor.now_ns() - began_ns < within_ns else None
+
     @property
     def _is_crowded(self) -> bool:
         waiting = len(self._turn) + len(self._to_fetch) + len(self._for_index) + len(self._for_commands)
@@ -216,6 +236,8 @@ class Reads:
                     later.reply(index)
                 elif isinstance(message, Query):
                     self._answer(message, later)
+                elif isinstance(message, FindTermStart):
+                    later.reply(self._applied_at_term_start(message.within_ns))
                 else:
                     self._watch(message, self._actor.now_ns() + message.wait_ns, later)
 

@@ -240,6 +240,7 @@ class Service:
         """Begin to serve clients. The leader has applied all entries that earlier leaders committed."""
         self.leadership = self._actor.core.leadership
         self.is_serving = True
+        self.reads.begin_term()
         self.replica.begin()
 
     def end(self) -> None:
