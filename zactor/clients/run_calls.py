@@ -111,7 +111,10 @@ class RunCalls:
         return status
 
     def retry(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
-        """Let a parked run go on, or a step's next attempt begin now. Return the status. Raises `NoSuchEntity`."""
+        """Let a parked run go on, or give a step that pauses an extra attempt now. Return the status.
+
+        That attempt uses none of the step's `retries`, and does not put off the next one. Raises `NoSuchEntity`.
+        """
         status: RunStatus = self.ask(run, _messages().retry(), timeout_s)
         return status
 

@@ -41,7 +41,7 @@ from zactor.stateful.entities.cli_shards import check_started
 from zactor.stateful.entities.client import raise_for_damage
 from zactor.stateful.feeds.cli import follow
 from zactor.stateful.limits.cli import pause, resume
-from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, RunAction, has_kept_pause, too_old
+from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, RunAction, has_kept_pause, kept_pause
 from zactor.stateful.workflows.cli_runs import say_no_match, show_run, statuses_of_runs
 from zactor.stateful.workflows.history import PARKED, REFUSED
 from zactor.stateful.workflows.messages import GetResult, ResumeRun, RunStatus
@@ -252,8 +252,9 @@ def retry(
 ) -> None:
     """Retry parked runs and failing steps now, and show their status. A run that fails again stays parked.
 
-    Name the runs, or give a filter or `--all`, as for `cancel`. A step that waits for its next attempt makes that
-    attempt now, or as soon as its limit allows. `--status parked` leaves such steps alone.
+    Name the runs, or give a filter or `--all`, as for `cancel`. A step that waits for its next attempt makes an extra
+    attempt now, or as soon as its limit allows. That attempt uses none of its `retries`, and does not put off the next
+    one. A run gets 1,000 such attempts. `--status parked` leaves such steps alone.
 
     If the exception came from a step, or from the failed handler of a durable actor, the retry repeats that step or
     ask, and the other failed calls of that line. After a timeout of `receive` or `ask`, it takes a signal or an answer
@@ -331,7 +332,7 @@ async def _retry(
         if is_failing and not is_dry:
             found = await client.ask(address, RETRY.message(found.started_ns // 1000), timeout_s)
             if has_kept_pause(found):
-                raise too_old(address)
+                raise kept_pause(address)
     except Refused as problem:
         say(f"{one_line(address)}: {problem}")
         return False

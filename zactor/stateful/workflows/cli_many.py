@@ -1,7 +1,7 @@
 """Cancels or retries all runs that fit a filter, for `workflow cancel` and `workflow retry`.
 
 The search and the calls are not one moment: a key may get a new run in between. So each call names the start of the run
-that was found. An interrupted command can simply be repeated, which costs a failing step at most one more attempt.
+that was found. An interrupted command can simply be repeated, which gives a failing step at most one more attempt.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from zactor.stateful.workflows.cli_runs import say_no_match, show_run
 from zactor.stateful.workflows.history import PARKED, RUNNING
 from zactor.stateful.workflows.messages import CancelFoundRun, RetryFoundRun, RetryRun, RunStatus
 from zactor.stateful.workflows.run_filter import FoundRun, RunSelection, find_runs
+from zactor.stateful.workflows.run_state import FORCED_MAX
 from zactor.values.phrases import counted
 from zactor.values.text import one_line
 
@@ -63,8 +64,13 @@ RETRY = RunAction("retry", (PARKED, RUNNING), lambda started_us: RetryFoundRun(s
 
 
 def has_kept_pause(retried: RunStatus) -> bool:
-    """Return whether a step still waits for its next attempt after a retry, as on a node of 0.4.0."""
+    """Return whether a step still waits for its next attempt after a retry."""
     return retried.next_attempt_ns > time.time_ns() + SKEW_NS_MAX
+
+
+def kept_pause(address: str) -> Refused:
+    """Return the error for a run that `has_kept_pause`."""
+    return Refused(f"the pause goes on: retries have added {FORCED_MAX:,} attempts to the run, or {too_old(address)}")
 
 
 def too_old(address: str) -> Refused:
@@ -166,7 +172,7 @@ class ManyRuns:
         error: BaseException | None = None
         for run, answer in zip(batch, answers, strict=True):
             if isinstance(answer, RunStatus) and self._action is RETRY and has_kept_pause(answer):
-                error = too_old(run.address)
+                error = kept_pause(run.address)
             elif isinstance(answer, RunStatus):
                 self._outcomes[answer.status] += 1
                 show_run(run.address, answer, as_json=self._as_json)

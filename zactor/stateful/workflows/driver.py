@@ -58,6 +58,7 @@ from zactor.stateful.workflows.history import (
     DONE,
     ENDED,
     FAILING,
+    FORCED,
     HEADER,
     HISTORY,
     LOSSES,
@@ -411,7 +412,8 @@ class RunDriver:
         """Return the turn for an arrival, or None if the arrival is outdated."""
         run = self.run
         if isinstance(arrival, StepArrival):
-            turn = step_turn(execution, arrival.message, run.now_ns)
+            forced = run.forced_attempts(arrival.message.key) if arrival.message.has_failed else None
+            turn = step_turn(execution, arrival.message, run.now_ns, forced)
             if turn is not None and turn.event == RETRYING and run.keeps_whole_error(execution):
                 turn.body = whole_error(execution, arrival.message.body).encode()
             return turn
@@ -562,6 +564,7 @@ class RunDriver:
         run.unload()
         run.unqueue_all()
         run.attributes.pop(FAILING, None)
+        run.attributes.pop(FORCED, None)
         if FEED in run.context.entries.values:
             run.context.effect(close_attempts, run.context)  # those of steps that the code has given up
         if isinstance(error, ContinueAsNew):

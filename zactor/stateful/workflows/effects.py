@@ -19,7 +19,7 @@ from zactor.stateful.feeds.writing import before_attempt
 from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.execution import Execution
-from zactor.stateful.workflows.history import ASK, LOSSES, QUEUED, STEP, TELL
+from zactor.stateful.workflows.history import ASK, FORCED, LOSSES, QUEUED, STEP, TELL
 from zactor.stateful.workflows.run_state import RunState
 
 
@@ -53,6 +53,9 @@ class RunEffects(msgspec.Struct):
             return
         context = run.context
         function, values, named = step.details.for_attempt(run.entity)
+        retries = step.details.options.retries
+        if FORCED in run.attributes:
+            retries += run.forced_attempts(step.key).count
         self.given.add(step)
         job = StepJob(
             context.name,
@@ -66,7 +69,7 @@ class RunEffects(msgspec.Struct):
             step.details.options.timeout_ns,
             limit=step.details.limit,
             since_ns=since_ns,
-            is_last=step.attempt > step.details.options.retries,
+            is_last=step.attempt > retries,
         )
         if FEED in context.entries.values:
             context.effect(before_attempt, context, step.key)

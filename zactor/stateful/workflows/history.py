@@ -35,6 +35,9 @@ LOSSES = "_losses"
 FAILING = "_failing"
 """An attribute while a step is tried again after a failure: the encoded `FailingStep`."""
 
+FORCED = "_forced"
+"""An attribute once a retry has ended a pause: the encoded `ForcedAttempts`, by the idempotency key of the step."""
+
 STEP, ASK, SLEEP, RECEIVE, TELL, PUBLISH, PATCH = range(7)
 """Sorts of commands."""
 
@@ -164,8 +167,20 @@ class FailingStep(msgspec.Struct, array_like=True, gc=False):
     next_ns: int = 0
 
 
+class ForcedAttempts(msgspec.Struct, array_like=True, gc=False):
+    """The `count` attempts that retries have added to a step. They use none of its `retries`.
+
+    The last of them has the number `attempt`, and has ended a pause that was to last until `planned_ns`.
+    """
+
+    count: int = 0
+    attempt: int = 0
+    planned_ns: int = 0
+
+
 stored = msgspec.msgpack.Encoder().encode
 read_failing = msgspec.msgpack.Decoder(FailingStep).decode
+read_forced = msgspec.msgpack.Decoder(ForcedAttempts).decode
 read_turn = msgspec.msgpack.Decoder(RunTurn).decode
 read_header = msgspec.msgpack.Decoder(RunHeader).decode
 

@@ -33,6 +33,7 @@ from zactor.stateful.workflows.history import (
     ARRIVALS,
     ASKERS,
     FAILING,
+    FORCED,
     HEADER,
     HISTORY,
     LOSSES,
@@ -44,10 +45,12 @@ from zactor.stateful.workflows.history import (
     SIGNALS,
     UNSTARTED,
     FailingStep,
+    ForcedAttempts,
     RunHeader,
     RunTurn,
     last_turn,
     read_failing,
+    read_forced,
     read_header,
     read_turn,
     set_result_type,
@@ -70,6 +73,9 @@ DIFFERS = "the run "
 
 ERROR_LENGTH_MAX = 1000
 """Characters of an error in the log, and among the parked messages."""
+
+FORCED_MAX = 1000
+"""Forced attempts of a run after which a retry ends no pause. Else a caller in a loop would fill the history."""
 
 WHOLE_LENGTH_MAX = TEXT_LENGTH_MAX + ERROR_LENGTH_MAX
 """Characters of an error in a header: the stored text of an exception, with its class and advice."""
@@ -297,16 +303,25 @@ class RunState:
                 self._show_failing(step, failure)
 
     def shorten_pauses(self, execution: Execution) -> bool:
-        """End the pauses of all steps now, also in their rows, and so after a crash. Return whether there was any."""
+        """End the pauses of all steps now, also in their rows, and so after a crash. Return whether there was any.
+
+        The attempts that follow are noted as forced.
+        """
         paused = {
             each.number: each for each in execution.keyed.values() if _is_retried(each) and each.due_ns > self.now_ns
         }
         if not paused:
             return False
+        forced = self.attributes.setdefault(FORCED, {})
+        if sum(read_forced(each).count for each in forced.values()) >= FORCED_MAX:
+            self.log("warning", "pause_kept", because=f"retries have added {FORCED_MAX:,} attempts to this run")
+            return False
         for index, turn in self._failed_attempts():
             if (step := paused.pop(turn.number, None)) is not None:
                 turn.pause_ns = self.now_ns - turn.at_ns
                 self.attributes[HISTORY][index] = stored(turn)
+                count = self.forced_attempts(step.key).count + 1
+                forced[step.key] = stored(ForcedAttempts(count, step.attempt, step.due_ns))
                 step.due_ns = self.now_ns
                 heapq.heappush(execution.times, (step.due_ns, step.number))
             if not paused:
@@ -315,6 +330,11 @@ class RunState:
         shown.next_ns = min(shown.next_ns, self.now_ns)
         self.attributes[FAILING] = stored(shown)
         return True
+
+    def forced_attempts(self, key: str) -> ForcedAttempts:
+        """Return the attempts that retries have added to the step with this idempotency key."""
+        row = self.attributes.get(FORCED, {}).get(key)
+        return ForcedAttempts() if row is None else read_forced(row)
 
     def _failed_attempts(self) -> Iterator[tuple[int, RunTurn]]:
         """Yield the turns of failed attempts with their indexes, the newest first."""

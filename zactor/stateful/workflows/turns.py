@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+import msgspec
+
 from zactor.errors import AskTimeout, Cancelled, Failure, Refused, TooLarge, Unhandled
 from zactor.kernel.topics.publishing import check_topic
 from zactor.message import Message, Ref
@@ -36,6 +38,7 @@ from zactor.stateful.workflows.history import (
     SLEEP,
     STEP,
     TELL,
+    ForcedAttempts,
     RunTurn,
     stored,
 )
@@ -47,7 +50,7 @@ from zactor.topics import Topic
 _NONE = stored_value(None, "")
 
 
-def step_turn(execution: Execution, ended: StepEnded, now_ns: int) -> RunTurn | None:
+def step_turn(execution: Execution, ended: StepEnded, now_ns: int, forced: ForcedAttempts | None) -> RunTurn | None:
     """Return the turn for the end of an attempt, or None if the run has no use for that."""
     promise = execution.keyed.get(ended.key)
     if promise is None or promise.attempt != ended.attempt:
@@ -58,8 +61,12 @@ def step_turn(execution: Execution, ended: StepEnded, now_ns: int) -> RunTurn | 
         is_spared = execution.size > SIZE_MAX and execution.has_ended  # no code can read it
         return RunTurn(now_ns, RETURNED, promise.number, _NONE if is_spared else ended.body)
     is_final = ended.is_final or promise.is_cancelled
-    if promise.command.sort == STEP and not is_final and promise.attempt <= promise.details.options.retries:
-        pause_ns = pause_after(execution.workflow._cell, promise.details.options, ended)
+    counted = ended if forced is None else msgspec.structs.replace(ended, attempt=ended.attempt - forced.count)
+    if promise.command.sort == STEP and not is_final and counted.attempt <= promise.details.options.retries:
+        pause_ns = pause_after(execution.workflow._cell, promise.details.options, counted)
+        if forced is not None and forced.attempt == ended.attempt:
+            # If each forced attempt began a whole pause, regular retries would keep the step from ever giving up.
+            pause_ns = min(pause_ns, max(0, forced.planned_ns - now_ns))
         return failed_attempt(execution, now_ns, promise.number, ended.body, pause_ns)
     return RunTurn(now_ns, RAISED, promise.number, ended.body)
 
