@@ -6,6 +6,7 @@ each type that has pydantic's rules. `Converter` goes through all other types, a
 
 zactor 0.4.0 did not check rules in settings, nor keys and quantities in some containers, such as a `Sequence`. Input
 that it accepted must still pass. So a caller may *tolerate* such errors: it gets them in a list, and warns the user.
+Nor did 0.4.0 read a word such as `5s` or `inf` in those containers. `reread_texts` warns where a union notices that.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ import typing
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from decimal import Decimal
+from functools import partial
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -83,6 +85,14 @@ class WrongValueError(Exception):
     def as_warning(self) -> str:
         """Return the text of an error that was tolerated."""
         return f"{self} (zactor goes on, as earlier versions did)"
+
+
+class RereadText(WrongValueError):
+    """A text for which zactor 0.4.0 has chosen another type of a union."""
+
+    def as_warning(self) -> str:
+        """Return the text as it is: here zactor does not act as earlier versions did."""
+        return str(self)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -355,14 +365,18 @@ class _PartMapper:
     """Goes through a plain value and its type together, and replaces each innermost part by the result of `leaf`.
 
     `keys` gets the type, the input and the path of each object, and returns the input by the names on the wire.
+    `is_leaf` gets a type and its input, and says whether `leaf` is to get that part whole.
     """
 
-    def __init__(self, leaf: Leaf, keys: Leaf | None = None) -> None:
+    def __init__(self, leaf: Leaf, keys: Leaf | None = None, is_leaf: Callable[[Any, Any], bool] | None = None) -> None:
         self._leaf = leaf
         self._keys = keys
+        self._is_leaf = is_leaf
 
     def mapped(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         """Return a plain value of the same shape. Raises whatever `leaf` and `keys` raise."""
+        if self._is_leaf is not None and self._is_leaf(annotation, plain):
+            return self._leaf(annotation, plain, path)
         traits = _traits_of(annotation)
         own = traits.own
         if own in (typing.Union, types.UnionType):
@@ -406,6 +420,50 @@ def with_parts(annotation: Any, plain: Any, leaf: Leaf) -> Any:
 def unit_in(annotation: Any) -> Unit | None:
     """Return the unit of a quantity, also behind an alias, a `NewType` or `NotRequired`; or None."""
     return unit_of(annotation) or unit_of(resolved(annotation, kept=(ByteSize, Duration)))
+
+
+# --- texts in unions, as zactor 0.4.0 has read them
+def reread_texts(annotation: Any, plain: Any) -> list[RereadText]:
+    """Return a warning for each text in a valid plain value that zactor 0.4.0 has converted to another value."""
+    if not _has_union_with_words(annotation):
+        return []
+    found: list[RereadText] = []
+
+    def compare(read_formerly: Callable[[Any, str], Any], kind: Any, text: Any, path: FieldPath) -> None:
+        if not isinstance(text, str) or len(arms_of(resolved(kind))) == 1:
+            return
+        with contextlib.suppress(msgspec.ValidationError, TypeError, WrongValueError):
+            was = type(read_formerly(kind, text))
+            now = type(Converter(tolerated=[]).value(kind, text))
+            if now is not was:
+                shown = BLANK if holds_secret(annotation) else word(text)
+                change = f"{shown} is now read as {now.__name__}, and zactor 0.4.0 read it as {was.__name__}"
+                fix = "to keep the former value, put its type first in the union, without pydantic's rules"
+                found.append(RereadText(path, f"{change}; {fix}"))
+
+    in_msgspec = _PartMapper(partial(compare, _by_msgspec_alone), is_leaf=lambda _kind, part: isinstance(part, str))
+
+    def look_at(kind: Any, part: Any, path: FieldPath) -> None:
+        if _was_entered(kind):
+            compare(_by_first_type, kind, part, path)
+        else:
+            in_msgspec.mapped(kind, part, path)
+
+    mapper = _PartMapper(look_at, is_leaf=lambda kind, part: isinstance(part, str) or not _was_entered(kind))
+    mapper.mapped(annotation, plain, ())
+    return found
+
+
+def _by_msgspec_alone(union: Any, text: str) -> Any:
+    return msgspec.convert(text, union, dec_hook=_custom)
+
+
+def _by_first_type(union: Any, text: str) -> Any:
+    """Convert a text to the first type of a union that takes it, whatever rules that type has."""
+    for arm in arms_of(bare(union)):
+        with contextlib.suppress(WrongValueError):
+            return Converter().value(_without_rules(arm) if rules.has_rules(arm) else arm, text)
+    raise WrongValueError((), "no type takes this text")
 
 
 # --- numbers
@@ -538,6 +596,25 @@ def _was_checked(annotation: Any) -> bool:
         return len(arms) == 1
     own = class_of(kind)
     return own in (list, tuple, set, frozenset, dict) or is_struct(own) or unit_of(annotation) is not None
+
+
+def _was_entered(annotation: Any) -> bool:
+    """Return whether zactor 0.4.0 has read the words in a type. It has left each other type to msgspec."""
+    kind = bare(annotation)
+    if is_struct(typing.get_origin(kind)):  # it did not fill in the type variables
+        return False
+    return _was_checked(annotation) or len(arms_of(kind)) > 1
+
+
+@cached_by_type
+def _has_union_with_words(annotation: Any) -> bool:
+    """Return whether a type has a union at any depth, of which one type takes a word such as `5s` or `inf`."""
+    try:
+        unions = [kind for kind in types_in(annotation) if len(arms_of(kind)) > 1]
+    except (NameError, TypeError):  # a class whose annotations cannot be evaluated, and which no input has needed
+        return False
+    choices = ([arm for arm in arms_of(kind) if arm is not type(None)] for kind in unions)
+    return any(len(arms) > 1 and any(_traits_of(arm).has_words for arm in arms) for arms in choices)
 
 
 def _is_standard(annotation: Any) -> bool:
