@@ -28,7 +28,7 @@ from zactor.errors import UserError
 from zactor.home.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
-from zactor.launchers.releases.dropped import with_dropped_of, without_revived
+from zactor.launchers.releases.dropped import consents_of, with_consents, without_revived
 from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.releases.store import ReleaseStore
@@ -44,6 +44,7 @@ from zactor.topology.imports import with_import_path
 from zactor.topology.model import with_code
 from zactor.topology.placement import is_inline
 from zactor.units import to_seconds
+from zactor.values import dropped_fields
 from zactor.values.text import harmless
 
 _log = logging.getLogger("zactor.launch")
@@ -220,13 +221,21 @@ class Launched:
             self._settle()
 
     async def _serve(self, run: str, writer: TerminalWriter | None) -> None:
-        topology = self._topology
+        store = ReleaseStore(self._home, _log.warning)
+        topology = with_consents(self._topology, consents_of(store.accepted_if_whole(), store.consents()))
+        given = {field for fields in consents_of(topology).values() for field in fields}
+        try:
+            await self._run(topology, run, writer)
+        finally:  # this program may launch other code later, as a notebook does
+            dropped_fields.accepted.difference_update(given)
+
+    async def _run(self, topology: model.Topology, run: str, writer: TerminalWriter | None) -> None:
+        with _reading:
+            topology = without_revived(topology, is_imported=True)
         release = None
         if not is_inline(topology):
             present = present_code(topology)
-            before = ReleaseStore(self._home, _log.warning).accepted_if_whole()
-            with _reading:
-                topology = with_code(without_revived(with_dropped_of(before, topology), is_imported=True), present.id)
+            topology = with_code(topology, present.id)
             release = LaunchRelease(present, "zactor.launch")
         launcher = Launcher(topology, self._home, run, partial(_tell, writer), self._asked, release=release)
         try:

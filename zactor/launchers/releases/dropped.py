@@ -28,6 +28,12 @@ def consents_of(topology: Topology | None, others: Consents | None = None) -> di
     return known
 
 
+def consents_after(started: Topology, before: Consents) -> dict[str, tuple[str, ...]]:
+    """Return the consents after a start. The topology has those of its own nodes, also of nodes that it has renamed."""
+    names = {name for node in started.nodes.values() for name in (node.name, node.was)}
+    return consents_of(started, {node: fields for node, fields in before.items() if node not in names})
+
+
 def with_dropped_of(before: Topology | None, topology: Topology) -> Topology:
     """Return a topology whose nodes also drop the fields that they have dropped in the topology `before`."""
     return with_consents(topology, consents_of(before))

@@ -15,6 +15,7 @@ from zactor.live.assignment import CodePlace
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.plugins.loaded_code import checksum_of
 from zactor.topology.model import Process, Topology, keeps_code
+from zactor.topology.placement import is_inline
 
 
 class RunningCode:
@@ -41,6 +42,8 @@ class RunningCode:
     def accept(self, topology: Topology, started: Collection[str] = (), failed: Collection[str] = ()) -> None:
         """Note the topology for `up --accepted`. A process whose start has `failed` is noted as it was before."""
         self._failed = self._failed.difference(started).union(failed)
+        if is_inline(topology):
+            self._end_consents(topology)
         if not keeps_code(topology):
             return
         used = {process.code for process in topology.processes}
@@ -53,6 +56,13 @@ class RunningCode:
                 self._warn(f"what runs was not noted, so `up --accepted` would start an older release: {problem}")
             else:
                 self._accepted = kept
+
+    def _end_consents(self, inline: Topology) -> None:
+        """An inline run makes no release, but its code stores values all the same."""
+        try:
+            self._store.end_consents(inline)
+        except OSError as problem:
+            self._warn(f"the end of a consent of `--drop-field` was not noted; a later start may drop it: {problem}")
 
     def _without_failures(self, topology: Topology) -> Topology | None:
         """Return the topology with the failed processes as they were accepted. None if any had other nodes then."""

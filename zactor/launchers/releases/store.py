@@ -31,7 +31,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, Late, command_name
 from zactor.home.locks import FileLock, content_if_held
 from zactor.launchers.changes import differences
-from zactor.launchers.releases.dropped import Consents, consents_of
+from zactor.launchers.releases.dropped import Consents, consents_after, consents_of, with_consents, without_consents
 from zactor.launchers.releases.kept_topology import without_secrets
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.storage.atomic import make_folders, write_whole
@@ -155,11 +155,20 @@ class ReleaseStore:
 
     def accept(self, topology: Topology) -> None:
         """Note durably that a topology without secrets has started. Raises OSError."""
-        # The topology has the consents of its own nodes, also of those that it has renamed.
-        names = {name for node in topology.nodes.values() for name in (node.name, node.was)}
-        others = {node: fields for node, fields in self.consents().items() if node not in names}
-        self.keep_consents(consents_of(topology, others))
+        self.keep_consents(consents_after(topology, self.consents()))
         self._write(ACCEPTED, KeptTopology(topology=topology, home=str(self._home.folder)))
+
+    def end_consents(self, topology: Topology) -> None:
+        """Note durably the consents of a topology that has started, and is not to be accepted. Raises OSError."""
+        accepted = self.accepted_if_whole()
+        before = consents_of(accepted, self.consents())
+        after = consents_after(topology, before)
+        if after == before:
+            return
+        self.keep_consents(after)
+        if accepted is not None:  # it would bring its own consents back
+            accepted = with_consents(without_consents(accepted), after)
+            self._write(ACCEPTED, KeptTopology(topology=accepted, home=str(self._home.folder)))
 
     def consents(self) -> Consents:
         """Return the fields that each node may drop. Up to 0.4.0, only the accepted topology had them."""
