@@ -23,7 +23,7 @@ OWNERS = ("zactor/live/", "zactor/sim/", "zactor/recording/", "zactor/clients/",
 INSIDE = (
     "zactor/kernel/",
     *(f"zactor/{stem}.py" for stem in ("actor", "context", "declarations", "classes/handlers")),
-    *(f"zactor/debug/{stem}.py" for stem in ("replay", "alone", "whatif")),
+    *(f"zactor/debug/{stem}.py" for stem in ("replay", "alone", "surroundings", "whatif")),
     "zactor/stateful/entities/replay.py",
     "zactor/stateful/entities/routing/",
 )

@@ -21,7 +21,8 @@ from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.scheduler import Kernel
 from zactor.message import format_id
-from zactor.recording.values import ElidedBytes, checksum_of
+from zactor.recording.fields import ResultRow, SyncRow
+from zactor.recording.values import ElidedBytes, checksum_of, thaw
 from zactor.version import VERSION
 from zactor.world import Operation, Read
 
@@ -72,28 +73,42 @@ class ReplayWorld:
         pass
 
 
+class IdleTap:
+    """A `Tap` that notes nothing. A replay adds the calls that it must answer or compare."""
+
+    is_new_turn = True
+
+    def flush(self, *_values: Any, **_named: Any) -> None:
+        pass
+
+    mail = taken = received = sent = dropped = withdrawn = returned = input = output = operation = flush
+
+    def settled(self, _cell: Cell, count: int) -> int:
+        return count
+
+
 class RecordedInputs(deque[Any]):
     """The recorded answers and results of operations that a replay feeds to one actor, as a queue.
 
     Each is matched with its pending ask or operation only when it is taken, since the same turn may begin that ask.
     """
 
-    def __init__(self, kernel: Kernel, value_of: Callable[..., tuple[Any, Any]]) -> None:
+    def __init__(self, kernel: Kernel, value_of: Callable[[Wait, ResultRow], tuple[Any, Any]]) -> None:
         super().__init__()
         self._kernel = kernel
         self._value_of = value_of
 
     def popleft(self) -> tuple[Wait | None, Any, BaseException | None]:
-        number, *values = super().popleft()
-        if number is None:
-            value, error = values
-            return None, value, error
+        row: ResultRow | SyncRow = super().popleft()
+        if isinstance(row, SyncRow):
+            return None, row.write_id, thaw(row.error)
+        number = row.id
         wait = self._kernel.pending.pop(number, None)
         if wait is None:
             name = format_id(number) if number >> 42 else str(number)
             raise Differs(f"what {name} answers", "an ask or operation of that number", "none that still waits")
         wait.cell.outstanding -= 1
-        return wait, *self._value_of(wait, *values)
+        return wait, *self._value_of(wait, row)
 
 
 def check_given(name: str, kind: type[Actor], given: dict[str, Any]) -> None:
@@ -115,8 +130,7 @@ def place_below(cell: Cell, nodes: list[str]) -> None:
     """
     for node in nodes:
         if cell.name.startswith(f"{node}/") and cell.name not in nodes:
-            folder = node + cell.name.removeprefix(node).replace("/", "/@")
-            cell.__class__ = type("Child", (Cell,), {"__slots__": (), "folder": folder})
+            cell.given_folder = node + cell.name.removeprefix(node).replace("/", "/@")
 
 
 def break_at(debugger: pdb.Pdb, function: Any) -> None:

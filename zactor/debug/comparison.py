@@ -127,10 +127,8 @@ class OutputComparison:
                     f"the answer to {format_id(number)}", recorded_text(answers[0]), "it is not answered", number
                 )
 
-    def answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
+    def answer(self, cell: Cell, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
         """Compare the actor's answer to an ask, or the error in the answer's place."""
-        if cell is None:
-            return  # the kernel answers an ask that no actor handled
         answers = self._story.answers.get(ask.id)
         if not answers:
             self.unknown += 1

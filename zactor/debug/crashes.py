@@ -29,6 +29,7 @@ from zactor.debug.runlog import BOOKKEEPING, Event, events_with, own_events, sta
 from zactor.errors import UserError
 from zactor.message import encode, format_id, parse_id
 from zactor.recording.entities import HANDLED
+from zactor.recording.fields import MailRow, RoutedRow, named
 from zactor.recording.file import ACTOR, INPUT, INPUT_TAG, INPUT_VALUES, KIND, RING_BYTES, ROUTED, EntrySearch, read
 from zactor.recording.scan import MESSAGE, TIMER, TURN, MessageRow, RecordedNode, RecordingScan, SegmentHead
 from zactor.storage.atomic import write_output
@@ -206,9 +207,9 @@ class Reports:
         """Return the cause of a message that was recorded on its way to an entity's shard; else `number` itself."""
         for path in (path for host in self._hosts_of(sender) for path in self._files.get(self._process_of(host), ())):
             for entry in _inputs_with(path, number, (ROUTED,)):
-                _sequence, _token, routed, cause, *_ = entry[INPUT_VALUES]
-                if routed == number:
-                    return int(cause)
+                routed = named(MailRow, RoutedRow.of(entry[INPUT_VALUES]).mail)
+                if routed.id == number:
+                    return int(routed.cause)
         return number
 
     def _causes(self, scan: RecordingScan, row: MessageRow) -> Iterator[str]:

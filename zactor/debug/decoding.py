@@ -22,6 +22,7 @@ from zactor.kernel.formats.wire import opaque_parts
 from zactor.kernel.versions import read_answer, read_for
 from zactor.message import Load, Opaque, format_id
 from zactor.recording.extract import ActorExtract, RecordedInput
+from zactor.recording.fields import ResultRow
 from zactor.recording.pieces import FULL_KEPT_BYTES, with_zeros
 from zactor.recording.values import ElidedBytes, LostValue, NotRecordable, thaw
 from zactor.values.codec import encoded, exactly
@@ -66,12 +67,9 @@ class InputDecoder:
         except Exception as problem:
             raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", f"it cannot be decoded: {problem}") from None
 
-    def result(self, wait: Wait, how: str, value: Any, blobs: Any = ()) -> tuple[Any, BaseException | None]:
-        """Return (value, error) for an ask or an operation. Raises `Differs` for an answer that cannot be read.
-
-        `how` is "error", "value" for an operation, "reply" for an answer in a frame, or "answer" for a local answer.
-        Anything else is a local answer that stayed undecoded.
-        """
+    def result(self, wait: Wait, row: ResultRow) -> tuple[Any, BaseException | None]:
+        """Return (value, error) for an ask or an operation. Raises `Differs` for an answer that cannot be read."""
+        _id, how, value, blobs = row
         if how == "error":
             return None, self._thawed(value)
         if how == "value":

@@ -29,6 +29,7 @@ from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.recording.extract import TIMER_FIELDS
+from zactor.recording.fields import AskRow, MailRow, TimerRow, named
 from zactor.recording.file import (
     ACTOR,
     CHECKPOINT,
@@ -161,12 +162,14 @@ def gather(
                 if entry[KIND] == RECEIVED and not frame.names[letter.kind].startswith("$"):
                     came.append(letter.id)
     elif entry[KIND] == INPUT and entry[INPUT_TAG] == "timer" and len(entry[INPUT_VALUES]) >= TIMER_FIELDS:
-        cause, its_root, _, wire, body, number = entry[INPUT_VALUES][:TIMER_FIELDS]
-        if belongs(number, its_root):
+        timer = named(TimerRow, entry[INPUT_VALUES])
+        if belongs(timer.id, timer.root):
+            wire = timer.wire
+            body = timer.body
             if wire == DUE:
                 wire = body[0]
                 body = LostValue("an older zactor recorded only its type")
-            hop = hop_of(hops, number, cause, its_root or number, wire, entry[ACTOR], entry[ACTOR])
+            hop = hop_of(hops, timer.id, timer.cause, timer.root or timer.id, wire, entry[ACTOR], entry[ACTOR])
             hop.body = body
             hop.came = True
             hop.process = process
@@ -214,16 +217,15 @@ def whole_mailbox(entry: list[Any]) -> list[Any] | None:
 
 
 def _take_row(hops: dict[int, Hop], row: list[Any], target: str) -> Hop:
-    number, cause, root, sender, wire, body, *more = row
+    number, cause, root, sender, wire, body, ask, _pieces = named(MailRow, row)
     if wire == Opaque.wire and body.__class__ is list:
         wire, body = body
     hop = hop_of(hops, number, cause, root, wire, sender or "", target)
     if hop.body is None:  # otherwise a frame has given these facts
-        ask = more[0] if more else None
         hop.body = body
         hop.is_ask = bool(ask)
         if ask:
-            _deadline_ns, chain, *_ = ask
+            chain = named(AskRow, ask).chain
             hop.is_kept = _is_told(chain[:-1])  # a row's chain ends with the asker, which a letter's chain lacks
             hop.place = place_in(chain)
     return hop

@@ -22,7 +22,8 @@ from zactor.debug.formatting import Contents, Fields, call_of, error_in, short_n
 from zactor.debug.plain import decoded
 from zactor.errors import UserError
 from zactor.message import SEQUENCE_BITS, encode
-from zactor.recording.entities import HANDLED, OPENED
+from zactor.recording.entities import HANDLED, OPENED, CallRow, HandledRow, OpenedRow
+from zactor.recording.fields import MailRow, RoutedRow, TurnStart, named
 from zactor.recording.file import INPUT, INPUT_TAG, KIND, ROUTED, EntrySearch
 from zactor.recording.scan import ASK, FAILED, FAR, LEFT, TIMER, RecordingScan
 
@@ -245,14 +246,14 @@ class EntityRows:
                     continue
                 _, address, when, _, values = entry
                 if tag == OPENED:
-                    hosts[address] = values[0]
+                    hosts[address] = named(OpenedRow, values).instance
                 elif tag == ROUTED:
-                    _sequence, _token, number, cause, *_ = values
-                    self._causes[number] = cause
+                    routed = named(MailRow, RoutedRow.of(values).mail)
+                    self._causes[routed.id] = routed.cause
                 elif address in hosts:
-                    cause, root, _, _, _, number, (ask, *_) = values
-                    self._hosts[when[0] >> SEQUENCE_BITS, address] = hosts[address]
-                    if ask is not None:
+                    cause, root, _sender, _wire, _body, number, call = named(HandledRow, values)
+                    self._hosts[named(TurnStart, when).sequence >> SEQUENCE_BITS, address] = hosts[address]
+                    if named(CallRow, call).ask is not None:
                         self._handled[number] = address, hosts[address]
                         self.attempts.setdefault(cause, []).append(number)
                         self._causes.setdefault(cause, 0 if cause == root else root)

@@ -5,8 +5,8 @@ and the recording has these, turn by turn (`zactor/kernel/tap.py`). So `_play` s
 fills the actor's queues, and lets a real kernel run the turn. A separate scheduler for replays could drift apart from
 the real scheduler.
 
-Nothing leaves that kernel: `_cut_off_effects` leads all outputs to `comparison.py`. `decoding.py` turns recorded inputs
-into objects, and `alone.py` has the world. Begin with `run`.
+Nothing leaves that kernel: its `surroundings.py` lead all outputs to `comparison.py`. `decoding.py` turns recorded
+inputs into objects, and `alone.py` has the world. Begin with `run`.
 
 A replay runs today's code, and does not compare that code with the code of the run. A change shows only by its effects:
 an output that differs, is new or is missing, or a recorded message whose handler is gone or whose fields have changed.
@@ -15,13 +15,13 @@ So a change that alters nothing of this passes.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import pdb
 import random
 from array import array
 from collections import deque
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -29,48 +29,44 @@ import msgspec
 
 from zactor.actor import Actor, Handler
 from zactor.clocks.clock import Interval
-from zactor.debug.alone import OnLog, RecordedInputs, ReplayWorld, break_at, check_given, place_below
+from zactor.debug.alone import IdleTap, OnLog, RecordedInputs, ReplayWorld, break_at, check_given, place_below
 from zactor.debug.comparison import OutputComparison
 from zactor.debug.decoding import InputDecoder
-from zactor.debug.outcome import Difference, Failures, ReplayOutcome
+from zactor.debug.outcome import Difference, ReplayOutcome
 from zactor.debug.outcome import Differs as Differs
 from zactor.debug.shown import code_of, output_after, own_message, place_of, text_of
+from zactor.debug.surroundings import RecordedSurroundings, RecordingEnds
 from zactor.errors import UserError
-from zactor.kernel import events
 from zactor.kernel.cell import NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.scheduler import Kernel
-from zactor.message import Opaque, Ref, format_id
+from zactor.message import Opaque, format_id
 from zactor.recording.boundlogs import with_cell
 from zactor.recording.extract import (
-    ANSWERS,
     TIMER_FIELDS,
     ActorExtract,
     Damage,
     RecordedInput,
     RecordedOutput,
     Turn,
+    TurnInput,
     body_of,
 )
+from zactor.recording.fields import BootRow, ResultRow, SyncRow, TimerRow, named
 from zactor.recording.file import HEAD_ABOUT, NothingRecorded, Recording, version_of
 from zactor.recording.objects import Needed, find_class
 from zactor.recording.values import LostValue, NotRecordable, thaw
 from zactor.recording.variables import set_variables
 from zactor.supervision import Supervision
-from zactor.values.codec import encoded, exactly
 from zactor.values.secret import Secret
 from zactor.world import Operation
-
-
-class _Cut(BaseException):
-    """The recording ends within a handler, where the process was killed."""
 
 
 class Stopped(BaseException):
     """Raised to end a replay just before the message at which the user wants to stop."""
 
 
-class Replay:
+class Replay(IdleTap):
     """Replays one recorded actor in a separate kernel, and acts as the tap of that kernel.
 
     `kind` is the actor's class, or None for the class that the recording names. `policy` is the topology's
@@ -104,18 +100,14 @@ class Replay:
         self._stop_at = stop_at
         self._debugger = debugger
         self._decoder = InputDecoder(story, about.get("layouts", {}), state)
-        self._result_of = self._decoder.result  # `WhatIf` replaces this
         self._comparison = self._new_comparison(version)
         self._inputs = 0
         self._turn: Turn | None = None
-        self._answers: dict[str, deque[Any]] = {}  # by kind: the recorded immediate results of this turn's calls
-        self._caught: Differs | None = None  # a difference that could not be raised where it was found
-        self._differing_mail: Mail | None = None
-        self._logged: tuple[str, str, dict[str, Any]] = ("", "", {})  # the event that `output` compares next
         self._timers: dict[int, RecordedOutput] = {}  # recorded timers of a durable actor, by id, for `input`
-        self._failures = Failures()
-        self._world = ReplayWorld(on_log, version)
-        self._kernel = kernel = Kernel(self._world, process="replay")
+        self._on_log = on_log
+        self._world = ReplayWorld(self._log, version)
+        self._surroundings = RecordedSurroundings(story, self._comparison)
+        self._kernel = kernel = Kernel(self._world, process="replay", surroundings=self._surroundings)
         kernel.log_debug = True
         kernel.is_on_hold = about.get("is_on_hold", False)
         self._world.boot = about.get("boot", 0)  # the timers in an export depend on this
@@ -124,7 +116,7 @@ class Replay:
         self._cell = cell = kernel.cells[name]
         self._nodes = [each["name"] for each in about.get("instances", ())]
         place_below(cell, self._nodes)
-        self._cut_off_effects(kernel)
+        kernel.tap = self
         self._watch_handlers(cell)
 
     def _new_comparison(self, version: str) -> OutputComparison:
@@ -133,7 +125,8 @@ class Replay:
     def _recorded_kind(self) -> type[Actor]:
         story = self._story
         if story.given is not None:
-            module, name = story.given[:2]
+            module = story.given.module
+            name = story.given.kind
         elif story.start is not None:
             module = story.start.module
             name = story.start.kind
@@ -158,70 +151,26 @@ class Replay:
             raise UserError(f"{self._story.name}: {problem}") from None
         return values
 
-    def _cut_off_effects(self, kernel: Any) -> None:
-        """Replace each function by which the kernel would reach another actor: by nothing, or by a comparison."""
-        for part, names in (
-            (kernel.mailroom, "cancel_ask control queue_up resume"),
-            (kernel.watching, "watch unwatch notice"),
-            (kernel.cycles, "suspended forget"),
-            (kernel.streams, "settle cancel send_part send_credit flush"),
-        ):
-            for name in names.split():
-                setattr(part, name, lambda *_values: None)
-        kernel.tap = self
-        kernel.routing.owns = lambda name: name.partition(":")[0] in self._story.routed_nodes
-        kernel.fills = lambda *_values: False
-        kernel.run_for = self._run_for
-        kernel.run_each = self._run_each
-        kernel.mailroom.deliver = self._deliver
-        kernel.publishing.spread = self._publish
-        kernel.mailroom.answer = self._comparison.answer
-        kernel.mailroom.take_back = lambda cell, wait: self._comparison.output(cell, "take_back", wait.id)
-        kernel.output = self._comparison.output
-        kernel.log = self._log_event
-        kernel.life._spawn = lambda cell: Ref(cell.name)
-        kernel.waits.cancel_timer = lambda _cell, _token: self._next_answer("timer_cancelled")[0]
-        self._create = create = kernel.life._create  # `_boot` needs the original, which takes no recorded result
-        dropped = kernel.dropped
-
-        def create_child(name: str, *values: Any) -> Cell:
-            problem = thaw(self._next_answer("spawned")[0])
-            if problem is not None:
-                raise problem
-            kernel.cells.pop(name, None)
-            cell: Cell = create(name, *values)
-            return cell
-
-        def drop_later(*values: Any) -> None:
-            try:
-                dropped(*values)
-            except Differs as problem:  # Python is freeing the Later, and would ignore an exception
-                self._caught = self._caught or problem
-
-        kernel.life._create = create_child
-        kernel.dropped = drop_later
-
     # --- the tap: calls from the kernel
     def input(self, _cell: Cell, kind: str, *values: Any) -> None:
         if kind == "chance":
-            _set_rng_state(values[0], self._next_answer("chance"))
+            _set_rng_state(values[0], self._surroundings.next_answer("chance"))
         elif kind == "timer" and (known := self._timers.pop(values[0].id, None)) is not None:
             self._comparison.timer(self._cell, known, values[0])
 
     def reading(self, _cell: Cell, value: Any) -> Any:
-        told: Any = self._next_answer("clock")
+        told: Any = self._surroundings.next_answer("clock")
         if told.__class__ is int:
             return told
         return Interval(*told) if value.__class__ is Interval else tuple(told)
 
-    def mail(self, *_values: Any) -> None:
-        pass
+    def operation(self, cell: Cell, number: int, operation: Operation) -> None:
+        self._surroundings.operation(cell, number, operation)
 
-    taken = received = sent = dropped = withdrawn = returned = flush = mail
+    def _log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
+        self._on_log(level, node, event, fields)
 
-    def settled(self, _cell: Cell, count: int) -> int:
-        return count
-
+    # --- the recorded messages
     def fed(self, last: int = 0) -> list[str]:
         """Return name and id of the recorded messages that the replayed actor gets: all, or only the `last` few."""
         mail = deque((each for turn in self._story.turns for each in turn.mail), last or None)
@@ -234,14 +183,9 @@ class Replay:
     def find(self, message: str) -> int:
         """Return the id of a fed message or timer, given as an id or as a type (then the last of that type); or 0."""
         for turn in reversed(self._story.turns):
-            timers = []
-            for kind, values in turn.inputs:
-                if kind == "timer" and len(values) >= TIMER_FIELDS:
-                    _cause, _root, _sender, wire, _body, number = values[:TIMER_FIELDS]
-                    timers.append((number, wire))
-            for number, wire in reversed([*timers, *((each.id, each.wire) for each in turn.mail)]):
-                if message in (format_id(number), wire, wire.rpartition(".")[2]):
-                    return int(number)
+            for each in reversed(_timers_and_mail(turn)):
+                if message in (format_id(each.id), each.wire, each.wire.rpartition(".")[2]):
+                    return each.id
         return 0
 
     # --- running
@@ -260,7 +204,7 @@ class Replay:
             )
         except Stopped:
             stopped_at = self._state()
-        except _Cut:
+        except RecordingEnds:
             if self._story.doubts:
                 difference = self._difference(self._doubted(self._story.doubts[0]))
         except SystemExit as problem:  # where the kernel calls no handler, as in an `__init__`
@@ -279,6 +223,7 @@ class Replay:
         if self._debugger is not None and self._debugger.quitting:
             difference = None
             stopped_at = "the debugger was left"
+        failures = self._surroundings.failures
         return ReplayOutcome(
             self._story.name,
             self._inputs,
@@ -287,9 +232,9 @@ class Replay:
             difference,
             self._decoder.unkept,
             stopped_at,
-            tuple(self._failures.first),
-            self._failures.count,
-            self._failures.has_new,
+            tuple(failures.first),
+            failures.count,
+            failures.has_new,
         )
 
     def _play_all(self) -> None:
@@ -362,44 +307,37 @@ class Replay:
         cell = self._cell
         kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns = turn.when
         self._world.time_ns = kernel.now_ns
-        self._answers = {tag: deque() for tag in ANSWERS}
-        inputs = []
-        for tag, values in turn.inputs:
-            if tag == "clock":  # successive readings share an entry
-                self._answers[tag].extend(values)
-            elif tag in ANSWERS:
-                self._answers[tag].append(values)
-            else:
-                inputs.append((tag, values))
-        what, values = inputs[0] if inputs else ("", [])
+        inputs = self._surroundings.begin_turn(turn)
+        first = inputs[0] if inputs else TurnInput("", [])
         self._inputs += len(inputs) + len(turn.mail)
-        if cell.state == "stopped" and what != "boot":
+        if cell.state == "stopped" and first.tag != "boot":
             return  # the actor's own failure in the previous turn has stopped it
-        if what == "boot":
-            _module, _class_name, _generation, given, *_ = values
-            self._boot(given)
-        elif what == "stop":
-            kernel.life.stop_now(cell, values[0])
-        elif what == "child":
-            kernel.life.failed(cell, NOTHING, thaw(values[0]), "child")
+        if first.tag == "boot":
+            self._boot(named(BootRow, first.values).given)
+        elif first.tag == "stop":
+            (because,) = first.values
+            kernel.life.stop_now(cell, because)
+        elif first.tag == "child":
+            (failure,) = first.values
+            kernel.life.failed(cell, NOTHING, thaw(failure), "child")
         else:
             self._feed(turn, inputs)
         kernel.queue.clear()  # only the recording says when the next turn is
-        if self._caught is not None:
-            raise self._caught
+        if self._surroundings.unraised is not None:
+            raise self._surroundings.unraised
 
     def _boot(self, given: Any) -> None:
         if self._cell.state == "stopped":  # the node was started again while its process went on
             before = self._cell
-            self._cell = cell = self._create(before.name, before.kind, {})
+            self._cell = cell = self._kernel.life.create(before.name, before.kind, {})
             cell.policy = before.policy
             place_below(cell, self._nodes)
             self._watch_handlers(cell)
         self._cell.given = self._given(given)
         check_given(self._cell.name, self._cell.kind, self._cell.given)
-        self._kernel.life._begin(self._cell)
+        self._kernel.life.boot(self._cell)
 
-    def _feed(self, turn: Turn, inputs: list[tuple[str, list[Any]]]) -> None:
+    def _feed(self, turn: Turn, inputs: list[TurnInput]) -> None:
         kernel = self._kernel
         cell = self._cell
         for what, values in inputs:
@@ -407,9 +345,9 @@ class Replay:
         if turn.mail:
             cell.mailbox = deque(self._mail(fed) for fed in turn.mail)
         kernel.hlc -= 1  # the turn adds this tick again
-        kernel._turn(cell)
+        kernel.take_turn(cell)
         if cell.mailbox:
-            self._end_if_cut()
+            self._surroundings.end_if_cut()
             left = len(cell.mailbox)
             text = f"{len(turn.mail)} messages handled in this turn"
             raise Differs(
@@ -420,9 +358,10 @@ class Replay:
         """Put a recorded input other than mail into the queue of the cell from which the turn will take that input."""
         cell = self._cell
         if what == "timer" and len(values) > TIMER_FIELDS:  # a durable actor has the timer's message in its state
-            cause, root, sender, wire, body, number, delivered = values[: TIMER_FIELDS + 1]
-            self._timers[number] = RecordedOutput(cell.name, wire, body_of(body))
-            values = [cause, root, sender, *delivered, number]
+            own = named(TimerRow, values)
+            self._timers[own.id] = RecordedOutput(cell.name, own.wire, body_of(own.body))
+            wire, body = own.due
+            values = list(own._replace(wire=wire, body=body))
         for value in values:
             if isinstance(value, LostValue):
                 if self._is_in_doubt():
@@ -436,20 +375,16 @@ class Replay:
                 if what != "settle" or values[1:2] != ["value"]:  # the result of a call gets a stand-in
                     raise Differs("an input", what, "nothing")
         if what == "timer":
-            cause, root, sender, wire, body, _ = values
-            message = self._message(RecordedInput(0, cause, root, sender, wire, encoded(exactly(body))))
+            timer = named(TimerRow, values)
             if cell.due is None:
                 cell.due = deque()
-            cell.due.append(Mail(message, 0, cause, root, 0, sender))
-        elif what in ("settle", "synced"):
-            if cell.inputs is None:
-                cell.inputs = RecordedInputs(self._kernel, self._result_of)
-            if what == "synced":
-                write_id, error, number, cause, root = values
-                self._kernel.waits._disk(cell).synced_cause = Mail(None, number, cause, root, 0, None)
-                values = [None, write_id, thaw(error)]  # `RecordedInputs` looks for no ask if the id is None
-            queue: deque[Any] = cell.inputs
-            queue.append(tuple(values))
+            cell.due.append(Mail(self._message(_as_input(timer)), 0, timer.cause, timer.root, 0, timer.sender))
+        elif what == "settle":
+            self._results().append(named(ResultRow, values))
+        elif what == "synced":
+            sync = named(SyncRow, values)
+            self._kernel.waits.disk_of(cell).synced_cause = Mail(None, sync.id, sync.cause, sync.root, 0, None)
+            self._results().append(sync)
         elif what == "cancel":
             self._kernel.direct(cell, "cancel", values[0])
         elif what == "deferred":
@@ -459,6 +394,15 @@ class Replay:
                 cell.dispatcher.unqueue(number)
         else:
             assert what in ("start", "queued"), what  # the turn does these by itself
+
+    def _results(self) -> deque[Any]:
+        """Return the queue from which the actor takes the results of its asks and operations."""
+        if self._cell.inputs is None:
+            self._cell.inputs = RecordedInputs(self._kernel, self._result_of)
+        return self._cell.inputs
+
+    def _result_of(self, wait: Wait, row: ResultRow) -> tuple[Any, BaseException | None]:
+        return self._decoder.result(wait, row)
 
     def _mail(self, fed: RecordedInput) -> Mail:
         ask = None if fed.ask is None else RemoteAsk("recorded", fed.id, *fed.ask, flags=fed.flags & SENT_FLAGS)
@@ -476,95 +420,14 @@ class Replay:
             raise Differs("an input", "a message", "nothing")
         return self._decoder.message(self._cell, fed)
 
-    # --- the actor's calls and outputs
-    def _next_answer(self, kind: str) -> Any:
-        """Take the next recorded result of a call that is answered at once, such as a reading of the clock.
-
-        Raises `Differs` if the turn has no such result left.
-        """
-        entries = self._answers.get(kind)
-        if not entries:
-            self._end_if_cut()
-            raise Differs(f"what it does: {kind}", "nothing of the kind", "it does so here")
-        return entries.popleft()
-
-    def _end_if_cut(self) -> None:
-        """End the replay without a difference if the process was killed in this turn, before all was recorded."""
-        if self._story.is_cut and self._turn is self._story.turns[-1]:
-            raise _Cut
-
-    def _deliver(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
-        """Stand in for `Mailroom.deliver`: compare the message, and repeat a recorded refusal."""
-        self._comparison.message(target, mail, self._turn, self._kernel.current.id)
-        if mail.id in self._story.routed:
-            # The real router has used up ids and tokens for its attempts. No router runs here.
-            self._kernel.sequence, self._kernel.waits.token = self._story.routed[mail.id]
-        error = self._refusal("unsent", mail)
-        if error is not None:
-            if wait is not None:
-                self._kernel.waits.forget(wait)
-            raise thaw(error)
-        problem: str | None = self._refusal("full", mail)
-        return problem
-
-    def _refusal(self, kind: str, mail: Mail) -> Any:
-        """Take the recorded reason why a message was "unsent" or found the target "full". None if there is none."""
-        refusals = self._answers[kind]
-        if refusals:
-            number, reason = refusals[0]
-            if number == mail.id:
-                refusals.popleft()
-                return reason
-        return None
-
-    def _publish(self, _fan: Any, mail: Mail, *_encoded: Any) -> None:
-        """Compare a published message, but not the subscribers, which the actor does not choose."""
-        known = self._story.sent.get(mail.id)
-        target: Ref[Any] = Ref("its subscribers" if known is None else known.to)
-        self._comparison.message(target, mail, self._turn, self._kernel.current.id)
-
-    def operation(self, cell: Cell, number: int, operation: Operation) -> None:
-        self._comparison.operation(cell, number, operation)
-
-    def _log_event(self, level: Any, cell: Cell, event: str, fields: dict[str, Any], is_own: bool = False) -> None:
-        self._logged = (level, event, {} if is_own else fields)
-        unknown = self._comparison.unknown
-        events.log(self._kernel, level, cell, event, fields, is_own)
-        if level == "error" and not is_own and "error" in fields:
-            self._failures.add(self._kernel.current, event, fields, is_new=self._comparison.unknown > unknown)
-
-    def output(self, cell: Cell, kind: str, _digest: int) -> None:  # only `events.log` calls this
-        level, event, fields = self._logged
-        try:
-            self._comparison.output(cell, kind, (level, event))
-        except Differs as problem:
-            if "error" in fields:
-                problem.parts = problem.parts._replace(replayed=f"{event}: {fields['error']}")
-            raise
-
     # --- the report
-    def _run_for(self, mail: Mail, function: Callable[..., Any], *values: Any) -> Any:
-        """Stand in for `Kernel.run_for`, and remember the mail if an output differs meanwhile.
-
-        The outputs of a durable actor leave in this way, after the commit. When the exception arrives at the replay,
-        the kernel's current mail is no longer the cause of the output.
-        """
-        try:
-            return Kernel.run_for(self._kernel, mail, function, *values)
-        except Differs:
-            if self._differing_mail is None and mail.message is not None:
-                self._differing_mail = mail
-            raise
-
-    def _run_each(self, effects: list[Any]) -> None:
-        for mail, function, values in effects:
-            self._run_for(mail, function, *values)
-
     def _difference(self, problem: Differs) -> Difference:
-        mail = self._mail_of(problem.cause) or self._differing_mail or self._kernel.current
+        mail = self._mail_of(problem.cause) or self._surroundings.differing_mail or self._kernel.current
+        if mail.message is None:  # the kernel has kept only the ids of the cause
+            mail = self._mail_of(mail.id) or self._kernel.current
         handling = "no message"
         if self._turn is not None and self._turn.inputs:
-            handling, _ = self._turn.inputs[0]
+            handling = self._turn.inputs[0].tag
         where = place_of(problem)
         if mail.message is not None:
             message = own_message(self._cell, mail.message)
@@ -576,10 +439,12 @@ class Replay:
         return Difference(*problem.parts, handling, where)
 
     def _mail_of(self, number: int) -> Mail | None:
-        for turn in self._story.turns:
-            for fed in turn.mail:
-                if number and fed.id == number:
-                    return self._mail(fed)
+        """Return the recorded message or timer with an id, or None if there is none that can be decoded."""
+        for turn in self._story.turns if number else ():
+            for fed in _timers_and_mail(turn):
+                if fed.id == number:
+                    with contextlib.suppress(Differs):
+                        return self._mail(fed)
         return None
 
     def _state(self) -> str:
@@ -607,6 +472,16 @@ class Replay:
             return msgspec.structs.replace(handler, function=before)
 
         cell.handlers = {kind: watched(handler) for kind, handler in cell.handlers.items()}
+
+
+def _timers_and_mail(turn: Turn) -> list[RecordedInput]:
+    """Return the timers and then the messages that a turn has got."""
+    rows = (each.values for each in turn.inputs if each.tag == "timer" and len(each.values) >= TIMER_FIELDS)
+    return [*(_as_input(named(TimerRow, row)) for row in rows), *turn.mail]
+
+
+def _as_input(timer: TimerRow) -> RecordedInput:
+    return RecordedInput(timer.id, timer.cause, timer.root, timer.sender, timer.wire, body_of(timer.body))
 
 
 def _set_rng_state(stream: random.Random, state: Any) -> None:

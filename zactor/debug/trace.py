@@ -49,8 +49,8 @@ from zactor.debug.runlog import events_with, own_events, time_ns
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
-from zactor.recording.entities import HANDLED
-from zactor.recording.extract import TIMER_FIELDS
+from zactor.recording.entities import HANDLED, HandledRow
+from zactor.recording.fields import named
 from zactor.recording.file import (
     ACTOR,
     HEAD,
@@ -189,9 +189,9 @@ class Traces:
         for file in self._files():
             for _, entry in file.find(encode(address)):
                 if entry[KIND] == INPUT and entry[ACTOR] == address and entry[INPUT_TAG] in (HANDLED, "timer"):
-                    _, root, _, wire, _, number = entry[INPUT_VALUES][:TIMER_FIELDS]
-                    if wire:  # the end of a turn has no wire name
-                        found.append((entry[TURN][STAMP], root, number))
+                    handled = named(HandledRow, entry[INPUT_VALUES])
+                    if handled.wire:  # the end of a turn has no wire name
+                        found.append((entry[TURN][STAMP], handled.root, handled.id))
         first: dict[int, int] = {}
         for _, root, number in sorted(found, key=lambda each: each[0]):
             first.setdefault(root, number)

@@ -21,7 +21,8 @@ from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.formats.wire import IsDurable
 from zactor.kernel.runtime import runtime_of
 from zactor.message import Opaque, Ref, format_id
-from zactor.recording.extract import ActorExtract, RecordedInput, RecordedOutput, Turn
+from zactor.recording.extract import ActorExtract, RecordedInput, RecordedOutput, Turn, TurnInput
+from zactor.recording.fields import ResultRow, TurnStart
 from zactor.recording.values import FUNCTIONS, operation_digest
 from zactor.values.event_names import BY_USER, STAMPS
 from zactor.world import Operation
@@ -70,7 +71,7 @@ class _ListedOutputs(OutputComparison):
             return
         self._list(f"sends {text_of(mail.message)} to {target.name}", super().message, target, mail, turn, handling)
 
-    def answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
+    def answer(self, cell: Cell, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
         text = text_of(error or value, getattr(ask.message, "answer", Any))
         self._list(f"answers {text}", super().answer, cell, ask, value, error)
 
@@ -109,9 +110,6 @@ class WhatIf(Replay):
         super().__init__(*values)
         self.number = self.find(message)
         self._change = change
-        self._on_log = self._world.log
-        self._world.log = self._log
-        self._result_of = self._result_unless_changed
         self.changed = ""
         """The changed message as text. Empty if the replay did not reach the message."""
         self.deeds: list[WhatIfEffect] = []
@@ -164,8 +162,7 @@ class WhatIf(Replay):
         return message
 
     def _play(self, turn: Turn) -> None:
-        tag, _ = turn.inputs[0] if turn.inputs else ("", [])
-        if self.changed and tag == "stop":
+        if self.changed and turn.inputs and turn.inputs[0].tag == "stop":
             raise Stopped  # while the actor still has its state
         super()._play(turn)
         kernel = self._kernel
@@ -173,26 +170,24 @@ class WhatIf(Replay):
         # the journal's records differ from the run's, so each is synced at once
         if self.changed and runtime is not None:
             for number in [number for number, wait in kernel.pending.items() if runtime.is_sync(wait)]:
-                when = kernel.sequence, kernel.waits.token, kernel.hlc + 1, kernel.now_ns
-                super()._play(Turn(when, [("settle", [number, "value", None])]))
+                when = TurnStart(kernel.sequence, kernel.waits.token, kernel.hlc + 1, kernel.now_ns)
+                super()._play(Turn(when, [TurnInput("settle", [number, "value", None])]))
 
     def _boot(self, given: Any) -> None:
         # otherwise the failure that led to this restart did not happen
         if not self.changed or self._cell.actor is None:
             super()._boot(given)
 
-    def _feed(self, turn: Turn, inputs: list[tuple[str, list[Any]]]) -> None:
+    def _feed(self, turn: Turn, inputs: list[TurnInput]) -> None:
         cell = self._cell
         if self.changed and cell.actor is None:  # a failure that the recorded run did not have
             raise Differs("the next input", "it is handled", "the actor has failed")
         super()._feed(turn, inputs)
 
-    def _result_unless_changed(
-        self, wait: Wait, how: str, value: Any, blobs: Any = ()
-    ) -> tuple[Any, BaseException | None]:
+    def _result_of(self, wait: Wait, row: ResultRow) -> tuple[Any, BaseException | None]:
         if wait.id in self._comparison.unanswerable:
             raise Differs(f"the answer to {format_id(wait.id)}", "one to another question", "nobody can answer")
-        return self._decoder.result(wait, how, value, blobs)
+        return super()._result_of(wait, row)
 
     def _note(self, does: str, recorded: str = "") -> None:
         mail = self._kernel.current
@@ -201,7 +196,7 @@ class WhatIf(Replay):
         self.deeds.append(WhatIfEffect(handling, does, recorded))
 
     def _log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
-        self._on_log(level, node, event, fields)
+        super()._log(level, node, event, fields)
         if self.changed and level != "debug":
             self._note(log_text(event, fields))
 

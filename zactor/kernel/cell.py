@@ -292,6 +292,7 @@ class Cell:
         "durable",
         "generation",
         "given",
+        "given_folder",
         "handled",
         "handlers",
         "has_turn_end",
@@ -391,6 +392,7 @@ class Cell:
         self.spans = kernel.hooks.spans  # None unless the process exports spans
         self.ask_flags = 0  # set on each ask of this actor
         self.disk: DiskState | None = None
+        self.given_folder = ""  # the folder of a child that is replayed without its parent
         self.stream: random.Random | None = None  # `Actor.rng`
         self.time: ClusterClock | None = None  # `Actor.clock`
         self.durable: DurableRuntime | None = None
@@ -408,7 +410,9 @@ class Cell:
     @property
     def folder(self) -> str:
         """The folder of the actor's files. A child's folder is below the parent's folder."""
-        return self.name if self.parent is None else f"{self.parent.folder}/@{self.name.rpartition('/')[2]}"
+        if self.parent is None:
+            return self.given_folder or self.name
+        return f"{self.parent.folder}/@{self.name.rpartition('/')[2]}"
 
     def ref(self) -> Ref[Any]:
         """A ref to this cell."""

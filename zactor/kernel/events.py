@@ -89,8 +89,7 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
     through = outlet if is_own else None
     write = None if through is None else through.beside(cell)
     if write is None and kernel.tap is not None and level != "debug":  # a replay can also show debug events
-        digest = _digest if event.__class__ is str else digest_of  # the cache needs a hashable name
-        kernel.tap.output(cell, "log", digest((level, event)))
+        kernel.surroundings.note_event(cell, level, event, fields, is_own)
         if cell.sharding is not None and cell.durable is not None:
             cell.durable.logged(level, str(event))
     if through is not None and through.has_processors:
@@ -106,6 +105,14 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         log_of_kind(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields, cell.kind)
     else:
         kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
+
+
+def note_event(cell: Cell, level: str, event: str, _fields: dict[str, Any], _is_own: bool) -> None:
+    """Show the tap of an actor's kernel the digest of a log event: that of its level and its name."""
+    tap = cell.kernel.tap
+    assert tap is not None
+    digest = _digest if event.__class__ is str else digest_of  # the cache needs a hashable name
+    tap.output(cell, "log", digest((level, event)))
 
 
 def stamps(hlc: int, mail: Mail) -> dict[str, object]:

@@ -5,7 +5,7 @@ an actor, in their order. Calling the receiver's handler directly from `tell` wo
 the sender, whose handler is still half done. An asyncio task for each actor would leave the order to asyncio.
 
 So a sender only appends to a queue of the receiver, and puts the receiver into `Kernel.queue`. The world calls
-`Kernel.run` for one *pass* over that queue. In its turn (`Kernel._turn`) an actor takes, in this order:
+`Kernel.run` for one *pass* over that queue. In its turn (`Kernel.take_turn`) an actor takes, in this order:
 
 1. commands of the kernel: start, stop, cancel;
 2. results that its suspended handlers await, such as answers;
@@ -34,7 +34,7 @@ from zactor.clocks import hlc
 from zactor.clocks.clock import Clock
 from zactor.errors import ActorStopped, Overloaded
 from zactor.kernel import events
-from zactor.kernel.actors.dispatcher import Dispatcher, expired, handler_raised
+from zactor.kernel.actors.dispatcher import expired, handler_raised
 from zactor.kernel.actors.following import Following
 from zactor.kernel.actors.left_threads import LeftThreads
 from zactor.kernel.actors.life import Lifecycle
@@ -57,12 +57,13 @@ from zactor.kernel.delivery.ledger import DeadLetterCounts
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES, Mailroom, show_local_mail
 from zactor.kernel.delivery.peers import Peers
 from zactor.kernel.delivery.sharing import Sharing
+from zactor.kernel.delivery.surroundings import RealSurroundings, Surroundings
 from zactor.kernel.formats.reports import MessageBooks, ProcessInspection
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.metrics import Measures
 from zactor.kernel.queries.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
 from zactor.kernel.streaming.streams import Streams
-from zactor.kernel.tap import Tap, digest_of
+from zactor.kernel.tap import Tap
 from zactor.kernel.topics.publishing import Publishing
 from zactor.kernel.topics.subscribing import Subscribing
 from zactor.kernel.tracing import enter
@@ -96,11 +97,11 @@ class Kernel:
     """The actors of one process, and the parts that serve them. Each part holds the kernel, to reach the others.
 
     `number` and `incarnation` of the process make the ids of messages unique. `run` is the id of the topology run, and
-    `key` is the secret that the processes show to each other. Other packages may use only the members that
-    `interface.py` declares.
+    `key` is the secret that the processes show to each other. Only a replay gives `surroundings`. Other packages may
+    use only the members that `interface.py` declares.
     """
 
-    # With more than thirty attributes, access is slower without slots. `__dict__` lets a replay replace methods.
+    # With more than thirty attributes, access is slower without slots. `__dict__` is for the attributes of tests.
     __slots__ = (
         "__dict__",
         "_first_sequence",
@@ -119,7 +120,6 @@ class Kernel:
         "dead",
         "disconnected",
         "fatal",
-        "fills",
         "following",
         "handled",
         "held",
@@ -139,6 +139,7 @@ class Kernel:
         "measures",
         "message_checks",
         "now_ns",
+        "output",
         "peers",
         "pending",
         "plain_messages",
@@ -156,6 +157,7 @@ class Kernel:
         "stopping",
         "streams",
         "subscribing",
+        "surroundings",
         "tap",
         "times_handlers",
         "trusted_answers",
@@ -181,6 +183,7 @@ class Kernel:
         first_sequence: int = 0,
         peer_timeout_ns: int = 0,
         hooks: OwnerHooks | None = None,
+        surroundings: Surroundings | None = None,
     ) -> None:
         self.world = world
         self.hooks = hooks or OwnerHooks()
@@ -253,7 +256,8 @@ class Kernel:
         self.trusted_messages = self.message_checks.trusted  # here, since the fast paths look at them
         self.plain_messages = self.message_checks.plain
         self.trusted_answers = self.answer_checks.trusted
-        self.fills = Dispatcher.fills  # a replay replaces this test, since recorded batches must not wait to fill
+        self.surroundings: Surroundings = surroundings or RealSurroundings(self)
+        self.output = self.surroundings.output
         if self.hooks.on_local_mail is not None:
             show_local_mail(self, self.hooks.on_local_mail)
 
@@ -346,7 +350,7 @@ class Kernel:
         current = self.current
         trace = current.trace and outgoing(current.trace)
         mail = Mail(message, number, current.id, current.root or number, self.hlc, sender, None, 0, trace)
-        problem = self.mailroom.deliver(target, mail, None)
+        problem = self.surroundings.deliver(target, mail, None)
         if problem is not None:
             if self.tap is not None:
                 self.tap.input(sender, "full", number, problem)
@@ -360,13 +364,13 @@ class Kernel:
         current = self.current
         trace = current.trace and outgoing(current.trace)
         mail = Mail(message, number, current.id, current.root or number, self.hlc, sender, None, 0, trace)
-        problem = self.mailroom.deliver(target, mail, None)
+        problem = self.surroundings.deliver(target, mail, None)
         if problem is None:
             return Wait(sender, 0, done=True)
         wait = self.waits.wait(sender)
         if self.tap is not None:
             self.tap.input(sender, "full", number, problem)
-        self.mailroom.queue_up(target, mail, wait)
+        self.surroundings.queue_up(target, mail, wait)
         wait.deadline_ns = self.world.now_ns() + timeout_ns
         wait.message = message
         self.waits.watch_deadline(wait.deadline_ns)
@@ -414,7 +418,7 @@ class Kernel:
                 turns_left -= 1
                 cell = queue.popleft()
                 self.turning = cell
-                now_ns = self._turn(cell)
+                now_ns = self.take_turn(cell)
                 if not queue:
                     break
                 self.now_ns = now_ns
@@ -453,7 +457,7 @@ class Kernel:
         self.armed = more
         return more
 
-    def _turn(self, cell: Cell) -> int:
+    def take_turn(self, cell: Cell) -> int:
         """Feed an actor, and queue the actor again if inputs are left. Return the time at the end."""
         self.hlc += 1  # each turn has a stamp of its own, by which `topics/publishing.py` tells turns apart
         if self.tap is not None:
@@ -713,11 +717,6 @@ class Kernel:
         self.ledger.add_mail(reason, mail, target)
         if mail.ask is not None:
             self.fail_ask(mail.ask, error or ActorStopped(f"{target}: {reason}"))
-
-    def output(self, cell: Cell, kind: str, values: object) -> None:
-        """Show the tap a digest of an actor's output: CRC32C of its encoded form."""
-        assert self.tap is not None
-        self.tap.output(cell, kind, digest_of(values))
 
     @property
     def sent(self) -> int:

@@ -4,12 +4,11 @@
 | --- | --- | --- |
 | `carts/1` | `GIVEN` | the instance's settings and links; once in a segment |
 | `carts/1` | `SHARED` | name and content of the entries that entities share; once in a segment |
-| `carts:ada` | `OPENED` | instance, stamp, time, rng, (`is_new`, `goes_on`), name of shared entries, own entries |
-| `carts:ada` | `HANDLED`, "timer" | cause, root, sender, wire name, body, id, and (ask, number of the timer, rng) |
+| `carts:ada` | `OPENED` | an `OpenedRow` |
+| `carts:ada` | `HANDLED`, "timer" | a `HandledRow` |
 | `carts:ada` | `DID` | the outputs (deeds) of that handler, or of the start |
 
-If the body is None, a frame has the body. An input without a wire name is a call of `on_turn_end`. Readings of clocks
-are recorded as inputs of the instance, between the entity's input and its deeds.
+Readings of clocks are recorded as inputs of the instance, between the entity's input and its deeds.
 """
 
 from __future__ import annotations
@@ -22,6 +21,7 @@ from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import decode_frame
 from zactor.message import encode
 from zactor.recording.extract import body_of, letters_with_pieces
+from zactor.recording.fields import TurnStart, named
 from zactor.recording.file import ACTOR, FRAME, FRAME_PIECES, HEAD_ABOUT, INPUT, KIND, RECEIVED, Recording, version_of
 from zactor.recording.values import LostValue
 from zactor.version import VERSION
@@ -33,6 +33,54 @@ HANDLED = "handled"
 DID = "did"
 
 _OVERWRITTEN = LostValue("it was overwritten")
+
+
+class OpeningRow(NamedTuple):
+    """The reason why the entries of an entity are recorded: see `EntityStay`."""
+
+    is_new: bool
+    goes_on: bool
+
+
+class OpenedRow(NamedTuple):
+    """The state with which an entity is used from here on. `opening` is an `OpeningRow`."""
+
+    instance: str
+    stamp: int
+    now_ns: int
+    rng: Any
+    opening: Any
+    shared: str  # the name of the entries that it shares with other entities
+    own: Any  # its other entries
+
+
+class HandledRow(NamedTuple):
+    """An input of an entity. Without `wire` it is a call of `on_turn_end`. `call` is a `CallRow`."""
+
+    cause: int
+    root: int
+    sender: str | None
+    wire: str
+    body: Any  # None if a frame has the body
+    id: int
+    call: Any
+
+
+class CallRow(NamedTuple):
+    """The circumstances of a handler's call. `ask` is an `EntityAskRow`, or None."""
+
+    ask: Any
+    timer: int  # the number of the entity's timer that is due, or 0
+    rng: Any
+
+
+class EntityAskRow(NamedTuple):
+    """The ask by which the router has brought a message. `is_asked` says whether a caller waits for the answer."""
+
+    deadline_ns: int
+    sort: str
+    is_asked: bool
+    run_mark: int = 0  # of the run of a workflow for whose end the ask waits
 
 
 class Deed(NamedTuple):
@@ -51,11 +99,9 @@ class Deed(NamedTuple):
 
 
 class EntityInput(msgspec.Struct):
-    """An input of an entity: its start, a message, or the end of a turn. `deeds` is None if the recording ends
-    first.
+    """An input of an entity: its start, a message, or the end of a turn.
 
-    `ask` has the deadline, the sort of the router's attempt, and whether a caller waits for the answer. An ask that
-    waits for the end of a workflow's run also has the mark of that run.
+    `deeds` is None if the recording ends first.
     """
 
     stamp: int
@@ -67,7 +113,7 @@ class EntityInput(msgspec.Struct):
     wire: str = ""
     body: Any = None
     id: int = 0
-    ask: Any = None
+    ask: EntityAskRow | None = None
     timer: int = 0
     mark: str = ""
     readings: list[Any] = []
@@ -146,28 +192,33 @@ class _StayReader:
         elif entry[ACTOR] != self._address:
             return
         elif tag == OPENED:
-            self._opened(*values)
+            self._opened(named(OpenedRow, values))
         elif tag == DID and self._running is not None:
             self._running.deeds = [Deed(*fields) for fields in values[0]]
             self._running = None
         elif tag in (HANDLED, "timer") and self.stays:  # without a stay, the entity's opening was overwritten
-            cause, root, sender, wire, body, number, (ask, timer, rng) = values
-            content = _OVERWRITTEN if body is None else body_of(body)  # unless `take_frame` finds the body
-            _sequence, _token, stamp, now_ns = when
-            self._running = EntityInput(stamp, now_ns, rng, cause, root, sender, wire, content, number, ask, timer)
-            self.stays[-1].inputs.append(self._running)
-            if wire and body is None:
-                self.in_frames.setdefault(number, []).append(self._running)
+            self._handled(TurnStart(*when), named(HandledRow, values))
 
-    def _opened(
-        self, instance: str, stamp: int, now_ns: int, rng: Any, how: list[bool], shared: str, values: Any
-    ) -> None:
-        start = EntityInput(stamp, now_ns, rng)
-        given = self._given.get(instance, [None])[-1]
-        is_new, goes_on, *_ = how
-        goes_on = goes_on and bool(self.stays)  # the stay before may be overwritten
-        self.stays.append(EntityStay(self._recording, instance, start, is_new, goes_on, shared, values, given))
-        self._running = start if is_new else None
+    def _handled(self, when: TurnStart, row: HandledRow) -> None:
+        call = named(CallRow, row.call)
+        ask = named(EntityAskRow, call.ask) if call.ask else None
+        body = _OVERWRITTEN if row.body is None else body_of(row.body)  # unless `take_frame` finds the body
+        self._running = EntityInput(
+            when.stamp, when.now_ns, call.rng, row.cause, row.root, row.sender, row.wire, body, row.id, ask, call.timer
+        )
+        self.stays[-1].inputs.append(self._running)
+        if row.wire and row.body is None:
+            self.in_frames.setdefault(row.id, []).append(self._running)
+
+    def _opened(self, row: OpenedRow) -> None:
+        start = EntityInput(row.stamp, row.now_ns, row.rng)
+        given = self._given.get(row.instance, [None])[-1]
+        opening = named(OpeningRow, row.opening)
+        goes_on = opening.goes_on and bool(self.stays)  # the stay before may be overwritten
+        self.stays.append(
+            EntityStay(self._recording, row.instance, start, opening.is_new, goes_on, row.shared, row.own, given)
+        )
+        self._running = start if opening.is_new else None
 
     def complete(self) -> None:
         """Fill in each `EntityStay`'s settings, and the attributes that are recorded once for several entities.

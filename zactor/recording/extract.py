@@ -10,7 +10,7 @@ To know which messages a turn got, `ActorExtract` follows the actor's mailbox: s
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterator
 from sys import intern
 from typing import Any, NamedTuple
 
@@ -21,6 +21,7 @@ from zactor.kernel.addresses import place_in
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import Opaque
+from zactor.recording.fields import AskRow, BootRow, MailRow, ResultRow, RoutedRow, TurnStart, named
 from zactor.recording.file import (
     ACTOR,
     CHECKPOINT,
@@ -57,10 +58,8 @@ TIMER_FIELDS = 6
 OF_ONE = (MAIL, TAKEN, SETTLED, INPUT, CHECKPOINT)
 """The kinds of entries that belong to a single actor, whose name is their second field."""
 
-# The indices in the row of a message: see `rows.py`.
-_ROW_SENDER = 3
-_ROW_BODY = 5
-_ROW_ASK = 6
+_ROW_SENDER = MailRow._fields.index("sender")
+"""The index by which the rows of other senders are passed over, without the cost of naming their fields."""
 
 
 class RecordedInput(msgspec.Struct, gc=False):
@@ -92,22 +91,25 @@ class RecordedOutput(NamedTuple):
     root: int = 0
 
 
+class TurnInput(NamedTuple):
+    """An input of a turn other than mail. For each tag with several values, `fields.py` has their names."""
+
+    tag: str
+    values: list[Any]
+
+
 class Turn(msgspec.Struct, gc=False):
-    """A recorded turn of an actor, with its inputs and its mail.
+    """A recorded turn of an actor, with its inputs and its mail. `ends` is the sequence after the turn, if known."""
 
-    `when` has the kernel's sequence, token, stamp and time at the start. `ends` is the sequence after the turn, if
-    known.
-    """
-
-    when: tuple[int, int, int, int]
-    inputs: list[tuple[str, list[Any]]] = []
+    when: TurnStart
+    inputs: list[TurnInput] = []
     mail: list[RecordedInput] = []
     ends: int | None = None
 
     @property
     def sequence(self) -> int:
         """The last id that the process had used before this turn."""
-        return self.when[0]
+        return self.when.sequence
 
 
 class Damage(NamedTuple):
@@ -142,11 +144,12 @@ class ActorExtract:
         """The answers that the actor may have given, by the id of the ask. A second answer reaches nobody."""
         self.replies: dict[int, tuple[Letter, str, tuple[bytes, ...]]] = {}
         """Answers from other processes, by the id of the ask: letter, mark of its layout, and pieces of bulk."""
-        self.routed: dict[int, tuple[int, int]] = {}
+        self.routed: dict[int, RoutedRow] = {}
         """For each message to an entity, the kernel's sequence and token after the router took the message."""
         self.routed_nodes: set[str] = set()
         self.outputs: list[tuple[str, int]] = []
-        self.given: list[Any] | None = None
+        self.given: BootRow | None = None
+        """The last making of the actor's object, if the recording has one."""
         self.rng_state: Any = None
         """The state of the actor's rng, if the extract begins with a restart."""
         self.overwritten = not recording.from_start
@@ -244,16 +247,14 @@ class ActorExtract:
     def _turn(self, name: str, when: list[int] | None, *, nested: bool) -> Turn | None:
         """Return the turn to which an entry of the recording belongs; None for another actor. `when` begins a turn."""
         if when is not None and self._open is not None and not nested:
-            sequence, *_ = when
-            self._open.ends = sequence
+            self._open.ends = named(TurnStart, when).sequence
             self._open = None
             self.is_cut = False
         if name != self.name:
             return None
         self.seen = True
         if when is not None:
-            sequence, token, stamp, now_ns = when
-            self.turns.append(Turn((sequence, token, stamp, now_ns)))
+            self.turns.append(Turn(TurnStart(*when)))
             self._open = self.turns[-1]
             self.is_cut = True
         return self.turns[-1] if self.turns else None
@@ -273,34 +274,34 @@ class ActorExtract:
                 wire = fed.wire
                 body = fed.body
                 if wire == Opaque.wire and not isinstance(body, LostValue):
-                    wire, content = row[_ROW_BODY]
+                    wire, content = named(MailRow, row).body
                     body = body_of(content)
                 self.sent[fed.id] = RecordedOutput(name, wire, body, fed.blobs, fed.cause, fed.root)
 
     def _input(self, name: str, when: list[int] | None, kind: str, values: list[Any]) -> None:
         if kind == ROUTED:
-            sequence, token, *row = values
-            self._theirs(name, [row])
+            routed = RoutedRow.of(values)
+            self._theirs(name, [routed.mail])
             self.routed_nodes.add(name.partition(":")[0])
-            number, _, _, sender, *_ = row
-            if sender == self.name:
-                self.routed[number] = sequence, token
+            mail = named(MailRow, routed.mail)
+            if mail.sender == self.name:
+                self.routed[mail.id] = routed
             return
         turn = self._turn(name, when, nested=kind in NESTED)
         if turn is None:
             return
         if kind == "boot":
             self._boot(turn, values)
-        turn.inputs.append((kind, values))
+        turn.inputs.append(TurnInput(kind, values))
 
     def _boot(self, turn: Turn, values: list[Any]) -> None:
-        *self.given, rng_state, rows = values
-        if rows is not None:
-            self._mailbox.replace([_fed(row) for row in rows])
+        self.given = boot = named(BootRow, values)
+        if boot.mailbox is not None:
+            self._mailbox.replace([_fed(row) for row in boot.mailbox])
             if self.overwritten:
                 self._begin_here()
                 self.turns.append(turn)
-                self.rng_state = rng_state
+                self.rng_state = boot.rng_state
 
     def _settled(self, name: str, when: list[int] | None, rows: list[Any]) -> None:
         turn = self._turn(name, when, nested=False)
@@ -310,18 +311,19 @@ class ActorExtract:
             if turn is not None:
                 self._fed_input(turn, row)
             elif row.__class__ is list and row[0] is not None:  # a row without an id is a sync: see `result_row`
-                self._their_answer(name, *row)
+                self._their_answer(name, named(ResultRow, row))
 
     def _fed_input(self, turn: Turn, row: Any) -> None:
         if row.__class__ is int:  # the id of an ask whose answer is in a frame: see `replies`
-            turn.inputs.append(("settle", [row, "reply", None]))
+            turn.inputs.append(TurnInput("settle", [row, "reply"]))
         elif isinstance(row, LostValue):
-            turn.inputs.append(("settle", [row]))
+            turn.inputs.append(TurnInput("settle", [row]))
         else:
-            turn.inputs.append(("synced", row[1:]) if row[0] is None else ("settle", row))
+            turn.inputs.append(TurnInput("synced", row[1:]) if row[0] is None else TurnInput("settle", row))
 
-    def _their_answer(self, to: str, number: int, how: str, value: Any, blobs: Iterable[bytes] = ()) -> None:
+    def _their_answer(self, to: str, result: ResultRow) -> None:
         """Note the answer that another actor got, since this actor may have given that answer."""
+        number, how, value, blobs = result
         if how == "answer":
             self._answered(number, RecordedOutput(to, "", body_of(value), tuple(blobs)))
         elif how == "opaque":
@@ -405,11 +407,8 @@ def _is_of_others(record: list[Any], others: Container[str]) -> bool:
 
 def _is_attempt(row: list[Any]) -> bool:
     """Return whether a recorded row is an attempt to deliver a message to a shard, and not the original message."""
-    ask = row[_ROW_ASK] if len(row) > _ROW_ASK else None
-    if ask is None:
-        return False
-    _deadline_ns, chain, *_ = ask
-    return place_in(chain) is not None
+    ask = named(MailRow, row).ask
+    return ask is not None and place_in(named(AskRow, ask).chain) is not None
 
 
 def _lost(number: int) -> RecordedInput:
@@ -420,15 +419,17 @@ def _lost(number: int) -> RecordedInput:
 
 def _fed(row: list[Any]) -> RecordedInput:
     """Convert the recorded row of a message from the same process to a `RecordedInput`."""
-    number, cause, root, sender, wire, body, *more = row
-    ask, blobs = more or (None, ())
-    fed = RecordedInput(number, cause, root, sender and intern(sender), intern(wire), body_of(body), blobs=tuple(blobs))
-    if ask is not None:
-        deadline_ns, chain, *options = ask  # short rows and older recordings leave out the last options
-        fed.ask = deadline_ns, tuple((name, link) for name, link in chain)
-        fed.is_idempotent = options[0:1] == [True]
-        fed.flags = options[1] if options[1:] else 0
-        fed.is_stream = options[2:3] == [True]
+    mail = named(MailRow, row)
+    sender = mail.sender and intern(mail.sender)
+    fed = RecordedInput(
+        mail.id, mail.cause, mail.root, sender, intern(mail.wire), body_of(mail.body), blobs=tuple(mail.pieces)
+    )
+    if mail.ask is not None:
+        ask = named(AskRow, mail.ask)
+        fed.ask = ask.deadline_ns, tuple((name, link) for name, link in ask.chain)
+        fed.is_idempotent = ask.is_idempotent is True
+        fed.flags = ask.flags
+        fed.is_stream = ask.is_stream is True
     return fed
 
 

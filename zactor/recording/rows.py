@@ -1,12 +1,7 @@
-"""The rows in which a recording holds local messages, timers, answers and results. `extract.py` reads the rows.
+"""Makes the rows in which a recording holds local messages, timers, answers and results.
 
-| row | fields |
-| --- | --- |
-| a message | id, cause, root, sender, wire name, body, and optionally ask and pieces of bulk |
-| a run of messages | first id, cause, root, sender, wire name, bodies, count |
-| a timer or notice | cause, root, sender, wire name, body, id, and for a durable actor the `Due` |
-| a result | id, "error" or "value" or "answer" or "opaque", content, and for answers pieces of bulk |
-| a sync of the disk | None, id of the write, error, and id, cause and root of the message that asked for the sync |
+`fields.py` names their fields. A *run* packs several tells into one row: first id, cause, root, sender, wire name,
+bodies, count. The row of a sync begins with None, where a result has its id.
 
 The argument `full` says whether long bytes are kept whole, or only as length and checksum.
 """

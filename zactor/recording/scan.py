@@ -23,6 +23,7 @@ from zactor.errors import UserError
 from zactor.kernel.formats.wire import decode_frame, targets_of, unbundled, unfolded
 from zactor.message import UNDECODABLE, Opaque
 from zactor.recording.compile import compiled_path
+from zactor.recording.fields import BootRow, TimerRow, named
 from zactor.recording.file import (
     ACTOR,
     CHECKPOINT,
@@ -280,11 +281,12 @@ class Scanner:
         if len(values) < 6:  # the values of a start or a timer could not be recorded
             return
         if tag == "boot":
-            self._replace_mailbox(name, values[5])
+            self._replace_mailbox(name, named(BootRow, values).mailbox)
         elif tag == "timer":
-            cause, _, _, wire, body, number = values[:6]
+            timer = named(TimerRow, values)
             actor = self._name(name)
-            self._add(number, cause, 0, 0, self._now, self._body(body), actor, actor, self._name(wire), TIMER)
+            body = self._body(timer.body)
+            self._add(timer.id, timer.cause, 0, 0, self._now, body, actor, actor, self._name(timer.wire), TIMER)
 
     def _settled(self, rows: list[Any]) -> None:
         for row in rows:

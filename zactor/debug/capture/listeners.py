@@ -85,7 +85,7 @@ class InTurns:
     def writer(self) -> Write | None:
         """Return a writer for the actor whose turn is on the call stack. A simulation has too many kernels to ask."""
         frame: FrameType | None = sys._getframe()
-        while frame is not None and frame.f_code is not Kernel._turn.__code__:
+        while frame is not None and frame.f_code is not Kernel.take_turn.__code__:
             frame = frame.f_back
         if frame is None:
             return None

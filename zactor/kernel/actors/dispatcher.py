@@ -249,7 +249,7 @@ class Dispatcher:
             if mail.message.__class__ is not kind and self.handler_of(mail) is not handler:
                 return handler, count
             count += 1
-        if handler.wait_ns and count < handler.batch and self._kernel.fills(self, handler.wait_ns):
+        if handler.wait_ns and count < handler.batch and self._kernel.surroundings.fills(self, handler.wait_ns):
             return handler, 0
         return handler, count
 

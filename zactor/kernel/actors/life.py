@@ -94,7 +94,7 @@ class Lifecycle:
         `mailbox_size` and `drops` override the class; `drops` says for each target whether `tell` drops when the target
         is full. `sharding` is for a node with keys or copies.
         """
-        cell = self._create(name, kind, dict(given or {}))
+        cell = self.create(name, kind, dict(given or {}))
         cell.sharding = sharding
         if kind._durability is not None:
             kind._durability.prepare(cell)
@@ -143,11 +143,11 @@ class Lifecycle:
         linked = {peers.process_of(name) for name in cell.linked} - {self._kernel.process}
         for process in sorted(linked):
             peers.greet(process)
-        self._begin(cell)
+        self.boot(cell)
 
     def spawn(self, kind: type[Actor], name: str, **given: object) -> Ref[Any]:
         """Create and start an actor that is in no topology, such as the actor of a client."""
-        return self._spawn(self._create(name, kind, given))
+        return self.start_new(self.create(name, kind, given))
 
     def start_service(self, kind: type[Actor], name: str) -> None:
         """Create and start an actor of zactor itself, within another actor's turn. No tap sees its creation."""
@@ -158,9 +158,10 @@ class Lifecycle:
         cell.state = "starting"
         self._kernel.direct(cell, "start", None)
 
-    def _spawn(self, cell: Cell) -> Ref[Any]:
+    def start_new(self, cell: Cell) -> Ref[Any]:
+        """Start an actor that is no node, and return its ref. If its object cannot be made, the cell goes, too."""
         try:
-            self._begin(cell)
+            self.boot(cell)
         except FAILURES:  # a missing or unknown setting or link, or an `__init__` that raises
             self.stop_now(cell, "it could not be made")
             raise
@@ -181,20 +182,26 @@ class Lifecycle:
         if self._kernel.tap is not None:
             self._kernel.output(parent, "spawn", (name, kind.__name__))
         given = given and _copy_of(kind, given)
+        cell = self._kernel.surroundings.create_child(parent, f"{parent.name}/{name}", kind, given)
+        cell.parent = parent
+        cell.recorded = parent.recorded
+        parent.children[name] = cell
+        return self._kernel.surroundings.start_child(cell)
+
+    def create_child(self, parent: Cell, name: str, kind: type[Actor], given: dict[str, object]) -> Cell:
+        """Do `create` for a child. Whether a name is free again does not follow from the parent's own inputs."""
         try:
-            cell = self._create(f"{parent.name}/{name}", kind, given)
-        except ValueError as problem:  # whether a name is free again does not follow from the parent's own inputs
+            cell = self.create(name, kind, given)
+        except ValueError as problem:
             if self._kernel.tap is not None:
                 self._kernel.tap.input(parent, "spawned", problem)
             raise
         if self._kernel.tap is not None:
             self._kernel.tap.input(parent, "spawned", None)
-        cell.parent = parent
-        cell.recorded = parent.recorded
-        parent.children[name] = cell
-        return self._spawn(cell)
+        return cell
 
-    def _create(self, name: str, kind: type[Actor], given: dict[str, object]) -> Cell:
+    def create(self, name: str, kind: type[Actor], given: dict[str, object]) -> Cell:
+        """Return a new cell, which has no object yet. Raises ValueError for a name that is taken or too long."""
         if name in self._kernel.cells:
             raise ValueError(f"there is an actor {name} already")
         if len(name) > NAME_LENGTH_MAX:
@@ -206,7 +213,7 @@ class Lifecycle:
         self._kernel.cells[name] = cell
         return cell
 
-    def _begin(self, cell: Cell) -> None:
+    def boot(self, cell: Cell) -> None:
         """Create the actor's object in a cell, and start it."""
         if self._kernel.tap is not None:
             self._kernel.tap.is_new_turn = True
@@ -603,7 +610,7 @@ class Lifecycle:
             self._kernel.waits.at(self._kernel.world.now_ns() + CHILDREN_NS, lambda: self._revive(cell))
             return
         try:
-            self._begin(cell)
+            self.boot(cell)
         except FAILURES as error:  # a setting that its `__init__` refuses now
             self.failed(cell, NOTHING, error, "on_start")
 
@@ -625,7 +632,7 @@ class Lifecycle:
         if cell.watching is None:
             cell.watching = set()
         cell.watching.add(target.name)
-        self._kernel.watching.watch(cell, target.name)
+        self._kernel.surroundings.watch(cell, target.name)
 
     def unwatch(self, cell: Cell, target: Ref[Any]) -> None:
         """End a watch."""

@@ -212,7 +212,7 @@ def go_on(
             cycles = kernel.cycles
             cycles.blocked[cell] = (wait, kernel.now_ns, PROBE_NS)
             if wait.target.cell is cell or not cycles.looking:
-                cycles.suspended(cell, wait)
+                kernel.surroundings.suspended(cell, wait)
     except BaseException as ended:  # a coroutine returns by raising StopIteration
         _ended(kernel, cell, task)  # first: a restart or a stop below closes all tasks that are still listed
         try:

@@ -204,7 +204,7 @@ class Waits:
                 if place is not None:
                     del cell.due[place]
             self._sweep()
-        return in_time
+        return self._kernel.surroundings.was_cancelled(in_time)
 
     def _add_timer(self, cell: Cell, token: int, mail: Mail | None) -> None:
         self.timers[token] = _Timer(cell, mail)
@@ -308,9 +308,9 @@ class Waits:
         if self._kernel.tap is not None:
             self._kernel.tap.operation(cell, wait.id, operation)
         if dirty is not None:
-            self._disk(cell).dirty[dirty] = True
+            self.disk_of(cell).dirty[dirty] = True
         elif isinstance(operation, Rename):
-            files = self._disk(cell).dirty
+            files = self.disk_of(cell).dirty
             files[operation.to] = files.pop(operation.file, False)
         elif cell.disk is not None and isinstance(operation, Remove):
             cell.disk.dirty.pop(operation.file, None)
@@ -355,20 +355,21 @@ class Waits:
         self._kernel.world.begin(0, operation)
 
     # --- syncs
-    def _disk(self, cell: Cell) -> DiskState:
+    def disk_of(self, cell: Cell) -> DiskState:
+        """Return the state of an actor's files, which the first call makes."""
         if cell.disk is None:
             cell.disk = DiskState({}, [])
         return cell.disk
 
     def replacing(self, cell: Cell) -> set[int]:
         """Return the numbers of the calls of `Disk.replace` that are in flight."""
-        return self._disk(cell).replacing
+        return self.disk_of(cell).replacing
 
     def commit(self, cell: Cell, write_id: int, wait: Wait | None) -> None:
         """Ask for a sync after the turns of this pass. The sync ends `wait`, or else calls `on_synced(write_id)`."""
         if self._kernel.tap is not None:
             self._kernel.output(cell, "commit", write_id if wait is None else wait.id)
-        disk = self._disk(cell)
+        disk = self.disk_of(cell)
         disk.wanted.append(write_id if wait is None else wait)
         disk.cause = self._kernel.current
         if not disk.in_flight and cell not in self.commits:
@@ -384,7 +385,7 @@ class Waits:
 
     def sync(self, cell: Cell) -> None:
         """Begin one sync for all commits that an actor has asked for."""
-        disk = self._disk(cell)
+        disk = self.disk_of(cell)
         if disk.in_flight or cell.actor is None:
             return
         wanted = disk.wanted
@@ -419,7 +420,7 @@ class Waits:
 
     def _synced(self, sync: _RunningSync, error: BaseException | None) -> None:
         cell = sync.cell
-        disk = self._disk(cell)
+        disk = self.disk_of(cell)
         disk.in_flight = False
         if cell.generation == sync.generation and cell.actor is not None:
             for wait in sync.waits:

@@ -143,7 +143,7 @@ def ask(
         return wait
 
     # The path with all checks.
-    problem = kernel.mailroom.deliver(target, mail, wait)
+    problem = kernel.surroundings.deliver(target, mail, wait)
     if problem is not None:
         kernel.dead_letter("full", mail, target.name, Overloaded(problem))
     return wait
@@ -220,7 +220,7 @@ def answer(
             if not kernel.armed:
                 kernel.arm()
     elif ask.__class__ is RemoteAsk:
-        kernel.mailroom.answer(cell, ask, value, error)
+        kernel.surroundings.answer(cell, ask, value, error)
     elif isinstance(ask, JobAsk):
         kernel.jobs.held -= 1
         if error is not None:
@@ -370,4 +370,4 @@ def fail_ask(kernel: Kernel, ask: Wait | RemoteAsk, error: BaseException) -> Non
     if isinstance(ask, Wait):
         kernel.settle(ask, None, error)
     else:
-        kernel.mailroom.answer(None, ask, None, error)
+        kernel.surroundings.answer(None, ask, None, error)

@@ -66,7 +66,7 @@ def cancel_ask(kernel: Kernel, wait: Wait, withdraws: bool = True) -> None:
     """
     withdraws = withdraws or wait.deadline_ns >= ENDLESS_NS  # no deadline would ever end such an ask
     if wait.target is not None and not given_up(kernel, wait.target.name, wait.id, "", withdraws):
-        kernel.mailroom.cancel_ask(wait, withdraws)
+        post_cancel(kernel, wait, withdraws)
 
 
 def post_cancel(kernel: Kernel, wait: Wait, withdraws: bool) -> None:

@@ -95,7 +95,7 @@ def ask_as(cell: Cell, mail: Mail, target: Ref[Any], numbers: Chain, deadline_ns
     cell.outstanding += 1
     kernel.waits.watch_deadline(deadline_ns)
     attempt = Mail(mail.message, number, mail.id, mail.root or number, kernel.hlc, mail.sender, wait, 0, mail.trace)
-    if kernel.mailroom.deliver(target, attempt, wait) is None:
+    if kernel.surroundings.deliver(target, attempt, wait) is None:
         return wait
     kernel.waits.forget(wait)
     kernel.unsent += 1

@@ -115,6 +115,10 @@ class Routing:
         first = f"{name}/0"
         return "/" not in name and (first in self._kernel.peers.nodes or first in self._kernel.cells)
 
+    def is_routed(self, name: str) -> bool:
+        """Return `owns` for code that runs in an actor's turn, and so in a replay, too."""
+        return self._kernel.surroundings.is_routed(name)
+
     def not_watchable(self, name: str) -> str:
         """Return why a keyed node or an entity cannot be watched."""
         processes = ", ".join(self.instances(name.partition(":")[0]))

@@ -17,13 +17,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from zactor.errors import ActorFailed, ActorStopped, AskCycle, ConnectionLost, Failure, Overloaded, TooLarge
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.asking.cancelling import TAKEN_BACK as TAKEN_BACK
-from zactor.kernel.asking.cancelling import post_cancel, take_out
 from zactor.kernel.asking.numbered import answered_here
 from zactor.kernel.cell import LARGE_ASK, MAILBOX_BYTES, Cell, Mail, RemoteAsk, Wait, WaitingSender, asking
 from zactor.kernel.connections.lane import Lane
@@ -66,7 +64,6 @@ class Mailroom:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.cancel_ask = partial(post_cancel, kernel)  # a replay replaces it
 
     # --- out
     def deliver(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
@@ -349,7 +346,7 @@ class Mailroom:
             return
         cell = kernel.cells.get(wait.target.name)
         if cell is not None:
-            take_out(kernel, cell, wait.id, "")
+            kernel.surroundings.take_out(cell, wait.id, "")
         elif wait.target.peer is not None:
             self.post_control(wait.target.peer, "$take_back", wait.target.name, asker.name, None, wait.id)
 

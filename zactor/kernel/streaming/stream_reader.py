@@ -183,7 +183,7 @@ class StreamInflow:
 
     def stop(self, error: Failure) -> None:
         """Cancel the handler. The reader gets the parts that have arrived, and then the error."""
-        self._kernel.streams.cancel(self.wait, error)
+        self._kernel.surroundings.cancel_stream(self.wait, error)
 
     def close(self, error: Failure) -> None:
         """Cancel the handler, and drop all parts. A reader that has not had all items gets the error."""
@@ -323,10 +323,10 @@ class _Batches:
         try:
             parts = self._inflow.take()
         except Failure as failure:
-            kernel.streams.settle(wait, None, failure)
+            kernel.surroundings.settle_stream(wait, None, failure)
         else:
             if parts is not None:
-                kernel.streams.settle(wait, [_row_of(part) for part in parts], None)
+                kernel.surroundings.settle_stream(wait, [_row_of(part) for part in parts], None)
 
 
 def _row_of(part: StreamPart) -> list[bytes]:

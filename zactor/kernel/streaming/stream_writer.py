@@ -240,7 +240,7 @@ class StreamWriter:
         try:
             return (yield from wait.__await__())
         except Cancelled:
-            kernel.streams.settle(wait, None, None)  # no credit will come
+            kernel.surroundings.settle_stream(wait, None, None)  # no credit will come
             raise
 
     def _on_turn_end(self) -> None:
@@ -264,10 +264,10 @@ class StreamWriter:
         bytes_max = credit.size + WINDOW_BYTES
         if self._is_ending:
             if credit.parts >= self._large_parts:
-                kernel.streams.settle(wait, None, None)
+                kernel.surroundings.settle_stream(wait, None, None)
         elif self._items < items_max and self._bytes < bytes_max:
             is_large = self._large_parts > 0
             if kernel.streams.has_capacity(self._mail, is_large=is_large):
-                kernel.streams.settle(wait, [items_max, bytes_max, self._next_burst_max], None)
+                kernel.surroundings.settle_stream(wait, [items_max, bytes_max, self._next_burst_max], None)
             else:
                 kernel.streams.await_capacity(self._mail, self._grant, is_large=is_large)

@@ -172,11 +172,7 @@ class Streams:
             if wait.reader is not None and wait.target is not None:
                 self._kernel.settle(wait, None, _too_old(wait.target, link))
 
-    # --- all effects; a replay replaces these methods
-    def settle(self, wait: Wait, value: object, error: BaseException | None) -> None:
-        """Give a result to a waiting reader or writer."""
-        self._kernel.settle(wait, value, error)
-
+    # --- effects
     def cancel(self, wait: Wait, error: Failure) -> None:
         """Cancel the handler of a stream, and end the stream with an error."""
         if wait.id in self._kernel.pending:

@@ -5,7 +5,7 @@ for all. So a message has one id and is encoded once. One letter goes to each pr
 (`wire.audiences`). `publish` never waits or raises because of a subscriber: without capacity, the message is dropped
 for that subscriber, and counted as a dead letter.
 
-Matching all subscriptions for each message would be slow, too. So the receivers are cached as a `_FanOut`, until a
+Matching all subscriptions for each message would be slow, too. So the receivers are cached as a `FanOut`, until a
 subscriber or a session changes. Begin with `publish`. The other side is `subscribing.py`.
 """
 
@@ -103,7 +103,7 @@ class _Route(msgspec.Struct, eq=False):
     blocked_in: int = 0  # the stamp of the turn that found no capacity; none can come before that turn ends
 
 
-class _FanOut(msgspec.Struct):
+class FanOut(msgspec.Struct):
     """The receivers of the messages with one *subject*: topic, class and topic key."""
 
     cells: list[Cell]  # subscribers in this process
@@ -201,7 +201,7 @@ class _PublisherState(Audience):
     def __init__(self) -> None:
         super().__init__()
         self.kept: dict[str, RetainedMessages[_KeptMessage]] = {}  # by topic
-        self.fans: dict[tuple[str, type, str], _FanOut] = {}
+        self.fans: dict[tuple[str, type, str], FanOut] = {}
         self.routes: dict[tuple[type, str], _Route] = {}
         self.published: dict[tuple[str, type], KeyCounts] = {}  # since this process began
         self.untold: Counter[str] = Counter()  # messages that were dropped for clients, which do not know it yet
@@ -272,9 +272,9 @@ class Publishing:
             kept = Mail(detached(message), number, mail.cause, mail.root, mail.hlc, cell)
             size += sum(map(len, pieces))
             state.kept[topic.name].add(key_of(message), _KeptMessage(topic.name, kept, body, pieces), size)
-        self.spread(fan, mail, body, pieces)
+        kernel.surroundings.spread(fan, mail, body, pieces)
 
-    def spread(self, fan: _FanOut, mail: Mail, body: bytes, pieces: tuple[Piece, ...]) -> None:
+    def spread(self, fan: FanOut, mail: Mail, body: bytes, pieces: tuple[Piece, ...]) -> None:
         """Give a message to all receivers. In a burst, a further message for a process costs no Python call here."""
         kernel = self._kernel
         number = mail.id
@@ -421,7 +421,7 @@ class Publishing:
 
     def _find_fan(
         self, cell: Cell, state: _PublisherState, subject: tuple[str, type, str], message: Message[object]
-    ) -> _FanOut:
+    ) -> FanOut:
         """Find and cache the receivers of a subject."""
         topic, kind, key = subject
         check_topic(cell.kind, topic, kind)
@@ -434,11 +434,11 @@ class Publishing:
             state.fans[subject] = fan
         return fan
 
-    def _fan(self, publisher: str, state: _PublisherState, names: Iterable[str], message: Message[object]) -> _FanOut:
+    def _fan(self, publisher: str, state: _PublisherState, names: Iterable[str], message: Message[object]) -> FanOut:
         """Group subscribers into local cells and routes to other processes."""
         kernel = self._kernel
         kind = message.__class__
-        fan = _FanOut([], [], not bulk_fields(kind) and packer(kind) is None)
+        fan = FanOut([], [], not bulk_fields(kind) and packer(kind) is None)
         far: dict[PeerLink | None, list[str]] = {}
         for name in names:
             if name in kernel.cells:

@@ -143,7 +143,7 @@ class Session:
         deadline_ns = actor.now_ns() + to_ns(timeout_s)
         if serving is not None:
             deadline_ns = min(deadline_ns, serving.deadline_ns)
-        if actor._cell.kernel.routing.owns(target.name):
+        if actor._cell.kernel.routing.is_routed(target.name):
             return await self._ask_routed(target, message, deadline_ns, idempotency_key)
         if target.name not in self._calls:
             await actor.ask(Ref(target.name), IsDurable(), timeout_s, retry=True)

@@ -648,7 +648,7 @@ def _find_out(sender: Cell, cause: Mail, ask: StepAsk) -> None:
             ask.settle(None, asked.error)
 
     try:
-        if ask.idempotency_key is None or kernel.routing.owns(ask.target.name):
+        if ask.idempotency_key is None or kernel.routing.is_routed(ask.target.name):
             _ask(sender, cause, ask, is_durable=True)
         else:
             kernel.run_for(cause, kernel.ask, sender, ask.target, IsDurable(), ask.timeout_ns).notify = found

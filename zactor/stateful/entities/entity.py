@@ -34,7 +34,6 @@ from zactor.stateful.feeds.writing import feed_of, follow_on
 from zactor.values.codec import decode_any
 
 if TYPE_CHECKING:
-    from zactor.stateful.entities.outboxes import EntityOutboxes
     from zactor.stateful.entities.recorded import EntityTap
     from zactor.stateful.entities.shard import Shard
 
@@ -148,7 +147,6 @@ class Entity(DurableContext):
     )  # fmt: skip
 
     entries: EntityEntries
-    delivery: EntityOutboxes
     timers: EntityTimers
 
     def __init__(self, shard: Shard, key: str, found: list[tuple[bytes, bytes]]) -> None:

@@ -10,11 +10,12 @@ A *channel* has the messages from one slot to one durable node, or to one slot o
 from __future__ import annotations
 
 import secrets
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from zactor.kernel.addresses import channel_of, slot_of
 from zactor.kernel.cell import Mail
 from zactor.message import Message, encode
+from zactor.stateful.durable.context import Outboxes
 from zactor.stateful.durable.delivery import KnownReceivers
 from zactor.stateful.durable.entries import Entries, Kept
 from zactor.stateful.durable.kept_values import KeptValue, kept_value
@@ -32,6 +33,12 @@ PAGE_SIZE = 1 << 20
 
 LARGE_SIZE = 16 * PAGE_SIZE // PAGE
 """The mean size above which messages are read one at a time."""
+
+
+class RuntimeOutboxes(Outboxes, Protocol):
+    """The place where the told messages of all entities of a process go. A replay brings its own."""
+
+    receivers: KnownReceivers
 
 
 class EntityOutboxes:

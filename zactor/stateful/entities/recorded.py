@@ -11,6 +11,7 @@ so a replay needs nothing of the shard.
 from __future__ import annotations
 
 import re
+from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from zactor.errors import Failure
@@ -19,7 +20,7 @@ from zactor.kernel.cell import chain_of, sender_name
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import digest_of
 from zactor.message import UNSIGNED, Message
-from zactor.recording.entities import DID, GIVEN, HANDLED, OPENED, SHARED
+from zactor.recording.entities import DID, GIVEN, HANDLED, OPENED, SHARED, HandledRow, OpenedRow, OpeningRow
 from zactor.recording.file import INPUT
 from zactor.recording.recorder import Recorder
 from zactor.recording.values import NotRecordable, freeze, unkept
@@ -55,6 +56,10 @@ _LINE_NUMBER = re.compile(r"(?<=\.py):\d+")
 _STATE = ATTRIBUTES + ROW
 _UNRECORDED = rows.IS_SHARED + FEED  # shared entries are recorded once, and no handler reads a feed
 
+# The positions of the values that give way to a reason if they cannot be recorded.
+_OWN_AT = OpenedRow._fields.index("own")
+_BODY_AT = HandledRow._fields.index("body")
+
 DeedFields: TypeAlias = tuple[str, str, str, object]
 """A `Deed` as a plain tuple. Each handler has deeds, and a named tuple would cost a Python call for each."""
 
@@ -64,24 +69,24 @@ def without_line_numbers(text: str) -> str:
     return _LINE_NUMBER.sub("", text) if ".py:" in text else text
 
 
-class EntityTap:
+class EntityTap(ABC):
     """Collects the deeds of the running handler. Between handlers, `deeds` is None."""
 
     def __init__(self) -> None:
         self.deeds: list[DeedFields] | None = None
         self.size = 0  # about the bytes of the deeds
 
+    @abstractmethod
     def opening(self, entity: Entity, /) -> bool:
         """Note that an entity is about to be used. Return whether this tap wants the entity's inputs and deeds."""
-        raise NotImplementedError
 
+    @abstractmethod
     def handling(self, entity: Entity, message: Message[object] | None, is_asked: bool, /) -> None:
         """Note that a handler is about to run; without a message, `on_turn_end`."""
-        raise NotImplementedError
 
+    @abstractmethod
     def done(self, entity: Entity, /) -> None:
         """Note that the handler or the start has ended."""
-        raise NotImplementedError
 
     def add(self, sort: str, to: str = "", kind: str = "", body: object = None) -> None:
         """Add a deed. A large body becomes a digest, so that one handler cannot fill the recording."""
@@ -171,7 +176,7 @@ class EntityRecorder(EntityTap):
         super().__init__()
         self._runtime = runtime
         self._kernel: RuntimeKernel = runtime.cell.kernel
-        self._recorder: Any = None
+        self._recorder: Recorder  # set by `opening`, which comes before all other calls
         self.segment = -1
         self._shared: set[str] = set()  # the names of the shared entries in this segment
 
@@ -187,14 +192,15 @@ class EntityRecorder(EntityTap):
             entity.segment = recorder.segment
             size = entity.size - feed_size(entity.entries) if FEED in entity.entries.values else entity.size
             if recorder.reserve(size):
-                self._write_state(entity, (is_new, goes_on))
+                self._write_state(entity, OpeningRow(is_new, goes_on))
             elif not goes_on:
                 hint = "a ring has little room for entities above 4 KiB, and `record: full` keeps 16 MiB"
-                self._write_opened(entity, (is_new, False), "", unkept(ValueError(f"{size:,} bytes; {hint}")))
+                lost = unkept(ValueError(f"{size:,} bytes; {hint}"))
+                self._write_opened(entity, OpeningRow(is_new, goes_on=False), "", lost)
             self.deeds = [] if is_new else None
         return True
 
-    def _write_state(self, entity: Entity, how: tuple[bool, bool]) -> None:
+    def _write_state(self, entity: Entity, opening: OpeningRow) -> None:
         runtime = self._runtime
         recorder = self._recorder
         shared = entity._shared
@@ -211,16 +217,16 @@ class EntityRecorder(EntityTap):
             self._shared.add(shared)
             recorder.write((INPUT, runtime.name, None, SHARED, (shared, entity.shard.shared.named(shared))), 1)
         own = {name: value for name, value in values.items() if name[0] not in _UNRECORDED}
-        self._write_opened(entity, how, shared, own)
+        self._write_opened(entity, opening, shared, own)
 
-    def _write_opened(self, entity: Entity, how: tuple[bool, bool], shared: str, own: object) -> None:
+    def _write_opened(self, entity: Entity, opening: OpeningRow, shared: str, own: object) -> None:
         kernel = self._kernel
         rng = entity.common.values[RNG]
-        about = self._runtime.name, kernel.hlc, kernel.now_ns, rng, how, shared  # the reader unpacks these by position
-        self._recorder.write((INPUT, entity.name, None, OPENED, (*about, own)), 6)  # 6 is the position of `own`
+        row = OpenedRow(self._runtime.name, kernel.hlc, kernel.now_ns, rng, tuple(opening), shared, own)
+        self._recorder.write((INPUT, entity.name, None, OPENED, tuple(row)), _OWN_AT)
 
     def handling(self, entity: Entity, message: Message[object] | None, is_asked: bool) -> None:
-        """Write an input."""
+        """Write an input as a `HandledRow`. Its parts are plain tuples, since each message comes here."""
         kernel = self._kernel
         mail = kernel.current
         self.deeds = []
@@ -229,7 +235,7 @@ class EntityRecorder(EntityTap):
             entity.timers.taken = 0
         wire = ""
         body = None
-        asked: tuple[int | str, ...] | None = None
+        asked: tuple[int | str, ...] | None = None  # an `EntityAskRow`
         if message is not None:
             wire = message.wire
             ask = mail.ask
@@ -243,10 +249,11 @@ class EntityRecorder(EntityTap):
             if not is_in_frame:
                 body = packed(message, message.__class__) if message.signed is UNSIGNED else message
         sender = mail.sender if mail.size else sender_name(mail)
-        values = mail.cause, mail.root, sender, wire, body, mail.id, (asked, timer, entity.common.values[RNG])
+        call = asked, timer, entity.common.values[RNG]
+        values = mail.cause, mail.root, sender, wire, body, mail.id, call
         tag = "timer" if wire and mail.id == self._runtime.fed else HANDLED
         when = kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
-        self._recorder.write((INPUT, entity.name, when, tag, values), 4)  # 4 is the position of `body`
+        self._recorder.write((INPUT, entity.name, when, tag, values), _BODY_AT)
 
     def done(self, entity: Entity) -> None:
         """Write the deeds."""

@@ -1,7 +1,7 @@
 """Replays one entity alone: on a shard that stores nothing, in a kernel that reaches nothing.
 
-A replay must not repeat a payment. Each effect of an entity waits for a commit, and this shard never commits. So no
-message leaves, and no step runs.
+A replay must not repeat a payment. Each effect of an entity waits for a commit, and this shard never commits, since
+none of its turns ends. So no message leaves, and no step runs.
 
 A *stay* is a recorded state of the entity with the inputs that follow. To carry one state through all stays would be
 wrong: a stay may end in turns that were never committed. So each new object begins with the recorded entries.
@@ -26,7 +26,7 @@ from msgspec import Raw
 
 from zactor.actor import Actor
 from zactor.clocks.clock import Interval
-from zactor.debug.alone import OnLog, ReplayWorld, break_at, check_given
+from zactor.debug.alone import IdleTap, OnLog, ReplayWorld, break_at, check_given
 from zactor.debug.outcome import Difference, Differs, Failures, ReplayOutcome
 from zactor.debug.replay import Stopped
 from zactor.debug.shown import code_of, kind_of, same_value, text_of
@@ -43,7 +43,7 @@ from zactor.recording.objects import Needed
 from zactor.recording.values import ElidedBytes, ElidedPiece, LostValue, NotRecordable, thaw
 from zactor.stateful.durable.delivery import KnownReceivers
 from zactor.stateful.durable.durable_asks import AskAnswered, DurableAsk
-from zactor.stateful.durable.entries import ATTRIBUTES, RNG, ROW, TIMER
+from zactor.stateful.durable.entries import ATTRIBUTES, RNG, ROW, TIMER, Kept
 from zactor.stateful.durable.outbox import is_too_much
 from zactor.stateful.entities.entity import Entity
 from zactor.stateful.entities.messages import FORMER_STATUS_MARK
@@ -68,17 +68,7 @@ class _NotKept(BaseException):
     """The recording lacks something that the rest of this stay needs."""
 
 
-class _ReplayShard(Shard):
-    """A shard that commits nothing."""
-
-    def put(self, row: bytes, value: bytes | None) -> None:
-        """Forget a row."""
-
-    def hold(self, function: Callable[..., None], *values: object) -> None:
-        """Forget an effect."""
-
-
-class EntityReplay(EntityTap):
+class EntityReplay(EntityTap, IdleTap):
     """The replay of one entity, and the tap of both the entity and the kernel.
 
     With a `debugger`, an object goes on into the next stay if the entries match. So the frames of a run survive.
@@ -163,6 +153,7 @@ class EntityReplay(EntityTap):
         for each in stay.inputs:
             self._begin(each)
             self._feed(each)
+            self._entity.shard.commits.held.clear()
 
     def _goes_on(self, stay: EntityStay) -> bool:
         """Return whether this stay continues with the object of the previous stay."""
@@ -192,7 +183,7 @@ class EntityReplay(EntityTap):
         self._entity.adopt(stay.shared, stay.values)
 
     def _new_shard(self, kind: type[Actor], stay: EntityStay) -> Shard:
-        kernel: Any = self._kernel
+        kernel = self._kernel
         kernel.cells.clear()
         kernel.tap = None
         self._given = stay.given
@@ -203,13 +194,13 @@ class EntityReplay(EntityTap):
         except NotRecordable as problem:
             raise UserError(f"{self._address}: {problem}") from None
         check_given(self._address, kind, cell.given)
-        kernel.life._begin(cell)  # its start is never given a turn, so it has no copies
+        kernel.life.boot(cell)  # its start is never given a turn, so it has no copies
         runtime = cell.durable
         assert isinstance(runtime, EntityRuntime), "it has a sharding"
         kernel.tap = self
         runtime.tap = self
-        runtime.outboxes = _ReplayOutboxes(self)  # type: ignore[assignment]
-        shard = _ReplayShard(runtime, None)  # type: ignore[arg-type]
+        runtime.outboxes = _ReplayOutboxes(self)
+        shard = Shard(runtime, None)  # type: ignore[arg-type]  # only the end of a turn would use the store
         shard.shell.open(ShardParked(cell, shard.entries))
         return shard
 
@@ -234,9 +225,9 @@ class EntityReplay(EntityTap):
         ask = None
         is_asked = False
         if each.ask:
-            deadline_ns, sort, is_asked, *more = each.ask
-            run_mark = more[0] if more else 0
-            ask = RemoteAsk("recorded", each.id, deadline_ns, (("$", 0), (sort, 0), ("", run_mark)))
+            is_asked = each.ask.is_asked
+            chain = ("$", 0), (each.ask.sort, 0), ("", each.ask.run_mark)
+            ask = RemoteAsk("recorded", each.id, each.ask.deadline_ns, chain)
         message = self._message(each)
         self._mail = Mail(message, each.id, each.cause, each.root, each.stamp, each.sender, ask)
         kernel.run_for(self._mail, self._handle, message, each, is_asked)
@@ -340,11 +331,6 @@ class EntityReplay(EntityTap):
             return told
         return Interval(*told) if value.__class__ is Interval else tuple(told)
 
-    def output(self, *_values: object) -> None:
-        """Ignore the kernel's inputs and outputs: only the entity's deeds are compared."""
-
-    input = output
-
     def repeat_refusal(self, target: str, count: int) -> bool:
         """If an outbox refused this message of the running handler in the recording, add that deed and return True."""
         is_full = ("full", target, "", count) in (self._input.deeds or ())
@@ -437,7 +423,7 @@ class _ReplayOutboxes:
     def is_full(self, target: str, count: int, size: int) -> bool:
         return self._replay.repeat_refusal(target, count) or is_too_much(count, size)
 
-    def add(self, *_values: object) -> None:
+    def add(self, _address: str, _kept: Kept, _message: Message[object]) -> None:
         pass
 
 

@@ -52,7 +52,7 @@ from zactor.stateful.durable.strikes import Suspect
 from zactor.stateful.entities.entity import Entity
 from zactor.stateful.entities.messages import ListPublished, OfferPublished, ShareStrikes
 from zactor.stateful.entities.operating import SERVED
-from zactor.stateful.entities.outboxes import EntityOutboxes
+from zactor.stateful.entities.outboxes import EntityOutboxes, RuntimeOutboxes
 from zactor.stateful.entities.recorded import EntityRecorder, EntityTap
 from zactor.stateful.entities.routing.bundles import AnswerBundles
 from zactor.stateful.entities.shard import Shard
@@ -186,7 +186,7 @@ class EntityRuntime:
         self.current: Entity | None = None
         self.interruption = ""  # the error, such as Ctrl-C, that has left half a transaction
         self.strikes = Strikes(self)
-        self.outboxes = EntityOutboxes(self)
+        self.outboxes: RuntimeOutboxes = EntityOutboxes(self)
         self.answers = AnswerBundles(cell)
         self.tap: EntityTap = EntityRecorder(self)
         before = cell.durable.subscriber if isinstance(cell.durable, EntityRuntime) else None  # the node restarts
