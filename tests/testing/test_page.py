@@ -30,7 +30,7 @@ def example(pytester: pytest.Pytester) -> pytest.Pytester:
 
 
 def test_the_example_passes(example: pytest.Pytester) -> None:
-    example.runpytest_subprocess().assert_outcomes(passed=4)
+    example.runpytest_subprocess().assert_outcomes(passed=5)
 
 
 def test_its_failure_is_shown_as_it_is(example: pytest.Pytester, golden: Callable[[Path, str], None]) -> None:

@@ -10,9 +10,10 @@ would add a Python call to each message. So the interface is declared, for the t
 A part such as `waits` is no open door: only its declared members may be used. A kernel calls its owner through
 `hooks.py`, and a program without turns sends through `caller.py`.
 
-`tests/kernel/test_interface.py` holds each package to its side. Three groups of files belong to the kernel's own
+`tests/kernel/test_interface.py` holds each package to its side. Four groups of files belong to the kernel's own
 design, and may use everything: the context of `Actor`, which has the fast paths; the replays, which give it its
-turns; and the router of the platform, which the kernel runs as one of its parts.
+turns; `sim/holding.py`, which replaces the way in of messages; and the router of the platform, which the kernel runs
+as one of its parts.
 """
 
 from __future__ import annotations

@@ -23,6 +23,7 @@ from zactor.values.phrases import plural
 
 if TYPE_CHECKING:
     from zactor.testing.faults import Simulated
+    from zactor.testing.held import HeldMessage
     from zactor.testing.probe import Answer, Probe
     from zactor.testing.s3 import S3Server
     from zactor.testing.stage import Stage
@@ -34,6 +35,7 @@ moved.lend_names(
     __name__,
     {
         "zactor.testing.faults": "Simulated",
+        "zactor.testing.held": "HeldMessage",
         "zactor.testing.probe": "Answer Probe",
         "zactor.testing.s3": "S3Server",
         "zactor.testing.stage": "Stage",
@@ -41,7 +43,7 @@ moved.lend_names(
     },
 )
 
-__all__ = ["Answer", "Probe", "S3Server", "Simulated", "Stage", "load"]
+__all__ = ["Answer", "HeldMessage", "Probe", "S3Server", "Simulated", "Stage", "load"]
 
 SEED = 1
 """The seed of a test in the simulated world, unless the command line names another."""
@@ -119,7 +121,7 @@ def virtual(request: pytest.FixtureRequest) -> Iterator[Stage]:
 
 @pytest.fixture
 def simulated(request: pytest.FixtureRequest, zactor_seed: int) -> Iterator[Simulated]:
-    """Give a test a `Simulated` stage, which also has faults: `kill`, `power`, `pause`, `partition`, `trouble`.
+    """Give a test a `Simulated` stage, which also has faults: `kill`, `power`, `pause`, `partition`, `trouble`, `hold`.
 
     `pytest --zactor-seeds 100` runs the test with each of 100 seeds, and `--zactor-seed 17` with one.
     """

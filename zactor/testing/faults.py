@@ -1,4 +1,4 @@
-"""A stage in the simulator, on which a test or its seed causes faults."""
+"""A stage in the simulator, on which a test or its seed causes faults, and a test scripts the order of messages."""
 
 from __future__ import annotations
 
@@ -6,27 +6,37 @@ import random
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar, overload
 
 import msgspec
 
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Message
 from zactor.plugins.registry import did_you_mean
 from zactor.sim import swarm
 from zactor.sim.escapes import guarded
 from zactor.sim.heap import SECOND_NS, Heap
+from zactor.sim.holding import Holding, MessageSelection, WaitingLetter, means
 from zactor.sim.launcher import SimLauncher
-from zactor.sim.world import Knobs, Simulation
-from zactor.testing.probe import also_named, name_of
-from zactor.testing.stage import OUTSIDE, Stage
+from zactor.sim.world import Knobs, ProcessWorld, Simulation
+from zactor.testing.held import HeldMessage, held_message
+from zactor.testing.probe import WITHIN_S, Probe, also_named, name_of
+from zactor.testing.stage import OUTSIDE, PATIENCE_S, Stage
 from zactor.testing.stateful_nodes import RUN_CRASHES
+from zactor.testing.story import shown
 from zactor.testing.worlds import SimulatedBackend
-from zactor.topology.model import PEER_TIMEOUT_NS
+from zactor.topology.model import PEER_TIMEOUT_NS, Process
 from zactor.topology.trials import FAULTS, ON_REQUEST, Fault
-from zactor.units import TimeSpan, to_ns
+from zactor.units import TimeSpan, to_ns, to_seconds
 
 FOR_EVER_NS = 1 << 60
 """The duration of a fault that lasts until `heal`."""
+
+REACTION_S = 1.0
+"""The most virtual seconds for which a step of a script waits until its process is idle. A flooded process never is."""
+
+M = TypeVar("M", bound=Message[Any])
 
 
 class Simulated(Stage):
@@ -38,6 +48,8 @@ class Simulated(Stage):
     A fault hits a process. A test names the process, or a node in it. An entity, or a node with copies, means the
     process that serves it now. Faults without an end last until `heal`.
 
+    To script one schedule, `hold` messages, and then `deliver`, `lose` or `release` them.
+
     Args:
         knobs: Fixed values for latency and the like, which the seed draws otherwise.
     """
@@ -48,6 +60,7 @@ class Simulated(Stage):
         self, seed: int, peer_timeout_s: TimeSpan = PEER_TIMEOUT_NS / SECOND_NS, knobs: Knobs | None = None
     ) -> None:
         self.seed = seed
+        self._holding: Holding | None = None  # made by the first `hold`, so that other tests do not pay for it
         knobs = knobs or swarm.draw_knobs(Heap(seed).stream("knobs"))
         timeout_ns = to_ns(peer_timeout_s)
         super().__init__(
@@ -208,13 +221,207 @@ class Simulated(Stage):
     def heal(self) -> None:
         """End the passing faults, cancel those that have not begun, and start the processes that `stop` has stopped.
 
-        A process that was killed with `stay=True` still waits for `start`. Damaged data, and clocks that were stepped
-        or drift, stay as they are.
+        Held messages go on. A process that was killed with `stay=True` still waits for `start`. Damaged data, and
+        clocks that were stepped or drift, stay as they are.
         """
+        if self._holding is not None:
+            self.release()
         with self._running():
             self._backend.nemesis.disarm()
             self._backend.nemesis.heal()
             self._backend.nemesis.bring_back()
+
+    # --- scripts
+    def hold(self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]]) -> None:
+        """Hold the messages from `source` to `target` that arrive from now on, until `release` or `heal`.
+
+            simulated.hold("peer/1", "peer/0", Vote)
+
+        As in ZeroMQ, messages from one process to another keep their order, so later ones wait behind a held message.
+        Small answers have an order of their own, and so have large messages. Held messages are lost with their
+        connection, as when one of the two processes ends. Heartbeats pass, so nobody notices a hold.
+
+        Args:
+            source: An actor, a node with all its replicas, a process, or a list of them. `*` is all, and the test.
+            target: As `source`. Messages within one process cannot be held.
+            kinds: Classes of messages. A class also means the answers to its messages. The default is all classes.
+
+        Raises:
+            ValueError: There is no such node, or both ends are in one process.
+        """
+        selection = self._selection(source, target, kinds)
+        if self._holding is None:
+            self._holding = Holding()
+            for world in self.sim.processes.values():
+                self._holding.attach(world)
+        self._holding.hold(selection)
+        self._story.mark(self.now_ns, "script", f"hold each {selection}")
+
+    def release(self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]]) -> None:
+        """Stop holding these messages: they arrive when time passes. The arguments are those of `hold`.
+
+        The last call that means a message decides. So you can hold all messages, and then release one path.
+        """
+        selection = self._selection(source, target, kinds)
+        self._story.mark(self.now_ns, "script", f"release each {selection}")
+        if self._holding is not None:
+            self._holding.release(selection)
+
+    def held(self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]]) -> list[HeldMessage]:
+        """Return the messages that wait now, oldest first. No time passes. The arguments are those of `hold`."""
+        return [held_message(letter) for letter in self._waiting_letters(self._selection(source, target, kinds))]
+
+    def deliver(
+        self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]], within: TimeSpan = WITHIN_S
+    ) -> HeldMessage:
+        """Deliver the next held message, and return it. The arguments are those of `hold`.
+
+            assert simulated.deliver("peer/1", "peer/0", Vote).message.granted
+
+        Messages that wait before it on its path arrive first. Time passes until the receiver has handled the message
+        and synced its disk, and until the messages that it has sent meanwhile have arrived or are held.
+
+        Raises:
+            AssertionError: No such message was held in `within` virtual seconds.
+            ValueError: The receiver is paused.
+        """
+        __tracebackhide__ = True
+        holding, letter = self._next_letter(self._selection(source, target, kinds), within)
+        if self._backend.is_paused(letter.lane.world.process):
+            raise ValueError(f"{letter.lane.world.process} is paused, and takes no message: resume it first")
+        message = held_message(letter)
+        holding.deliver(letter)
+        self._let_react(letter.lane.world)
+        return message
+
+    def lose(
+        self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]], within: TimeSpan = WITHIN_S
+    ) -> list[HeldMessage]:
+        """Lose the next held message. The arguments and errors are those of `deliver`.
+
+        ZeroMQ loses a message only with its connection. So all other messages between the two processes are lost, too,
+        and their open asks fail with `ConnectionLost`. The processes connect again at once, and the hold stays.
+
+        Returns:
+            All held messages that were lost, oldest first.
+        """
+        __tracebackhide__ = True
+        holding, letter = self._next_letter(self._selection(source, target, kinds), within)
+        sender = letter.lane.link.process
+        receiver = letter.lane.world.process
+        lost = [held_message(each) for each in holding.cut(sender, receiver)]
+        for each in lost:
+            what = f"the answer to {shown(each.message)}" if each.is_answer else shown(each.message)
+            self._story.add(self.now_ns, each.target, f"never gets {what} from {each.source}")
+        self._story.mark(self.now_ns, "script", f"break the connection of {sender} and {receiver}")
+        self.sim.network.cut(sender, receiver)
+        self.sim.network.cut(receiver, sender)
+        self.run(0.0)  # both processes notice the end
+        return lost
+
+    @overload
+    def until_timer(self, node: Any, kind: type[M], within: TimeSpan = PATIENCE_S) -> M: ...
+
+    @overload
+    def until_timer(self, node: Any, kind: None = None, within: TimeSpan = PATIENCE_S) -> Any: ...
+
+    def until_timer(self, node: Any, kind: type[Message[Any]] | None = None, within: TimeSpan = PATIENCE_S) -> Any:
+        """Let time pass until an actor has handled its next timer of `after` or `every`, and return that message.
+
+            simulated.until_timer("peer/0", ElectionTimeout)
+
+        No timer fires early, so the timers of other actors may fire first. Afterwards time passes as in `deliver`.
+
+        Args:
+            node: An actor, or a node, which means the first timer of any of its replicas.
+            kind: The class of the timer's message. The default is any class.
+
+        Raises:
+            AssertionError: No such timer fired in `within` virtual seconds.
+        """
+        __tracebackhide__ = True
+        name = name_of(node)
+        self._processes_meant(name)
+        if self.is_sharded(name):
+            raise ValueError(f"{name} has keys or copies, so its timers cannot be awaited: use until(condition)")
+        fired: list[tuple[str, Any]] = []
+
+        def note(actor: str, message: Any) -> None:
+            if means(name, actor) and (kind is None or isinstance(message, kind)):
+                fired.append((actor, message))
+
+        before = self._story.on_timer
+        self._story.on_timer = note
+        try:
+            self.until(lambda: bool(fired), within, f"{name} has no timer{f' {kind.__name__}' if kind else ''}")
+        finally:
+            self._story.on_timer = before
+        actor, message = fired[0]
+        for process in self._processes_meant(actor):
+            self._let_react(self.sim.processes[process])
+        return message
+
+    def fill(self, kernel: Kernel, process: Process) -> None:
+        """Add the actors of a process to its new kernel. The world calls this at each start of the process."""
+        super().fill(kernel, process)
+        if self._holding is not None:
+            self._holding.attach(self.sim.processes[process.name])
+
+    def client(self, name: str) -> Probe:
+        """Add a probe that acts as a client. Its name begins with `@`. In a fault or a hold, `*` includes clients."""
+        probe = super().client(name)
+        if self._holding is not None:
+            self._holding.attach(self.sim.processes[name])
+        return probe
+
+    def _selection(self, source: Any, target: Any, kinds: tuple[type[Message[Any]], ...]) -> MessageSelection:
+        """Check the arguments of `hold`. Raises TypeError and ValueError."""
+        for kind in kinds:
+            if not (isinstance(kind, type) and issubclass(kind, Message)):
+                raise TypeError(f"expected a source, a target, and then classes of messages; found {kind!r}")
+        selection = MessageSelection(_names(source), _names(target), kinds)
+        names = (*selection.sources, *selection.targets)
+        processes = {process for name in names for process in self._processes_meant(name)}
+        if len(processes) == 1 and "*" not in names:
+            raise ValueError(f"a {selection} stays in one process, and cannot be held: give each actor its own process")
+        return selection
+
+    def _processes_meant(self, name: str) -> set[str]:
+        """Return the processes of the actors that a name in a script means. Raises ValueError if there is none."""
+        self.begin()
+        homes = {each.name: process.name for process in self._processes for each in process.instances}
+        homes |= {process: process for process in self.sim.processes}
+        if ":" in name:
+            raise ValueError(f"a script cannot single out the entity {name}: name its node, {name.partition(':')[0]}")
+        found = {process for actor, process in homes.items() if means(name, actor) or means(actor, name)}
+        if not found:
+            raise ValueError(f"there is no node {name!r}.{did_you_mean(name, homes)}")
+        return found
+
+    def _waiting_letters(self, selection: MessageSelection) -> list[WaitingLetter]:
+        return [] if self._holding is None else self._holding.waiting(selection)
+
+    def _next_letter(self, selection: MessageSelection, within: TimeSpan) -> tuple[Holding, WaitingLetter]:
+        """Let time pass until a selected message waits, and return the oldest. Raises AssertionError."""
+        __tracebackhide__ = True
+        holding = self._holding
+        if holding is None:
+            raise AssertionError(f"no {selection} is held: call hold(...) before the message is sent")
+        self._advance(within, lambda: bool(holding.waiting(selection)))
+        letters = holding.waiting(selection)
+        if not letters:
+            others = Counter(
+                f"{type(each.message).__name__} from {each.source} to {each.target}" for each in self.held()
+            )
+            listed = ", ".join(f"{count} {what}" for what, count in others.items()) or "nothing"
+            raise AssertionError(f"no {selection} was held in {to_seconds(within):g} s; held now: {listed}")
+        return holding, letters[0]
+
+    def _let_react(self, world: ProcessWorld) -> None:
+        """Let time pass until a process is idle, and the frames that it has sent have arrived."""
+        __tracebackhide__ = True
+        self._advance(REACTION_S, partial(self._backend.is_idle, world))
+        self.run(max(0, self._backend.last_arrival_ns(world) - self.now_ns + 1) / SECOND_NS)
 
     def _fault(
         self, kind: str, nodes: tuple[Any, ...], others: tuple[Any, ...], for_s: TimeSpan | None, more: dict[str, Any]
@@ -280,6 +487,15 @@ class Simulated(Stage):
     def _struck(self, fault: Fault) -> None:
         self._happened.append(fault)
         self._story.mark(self.now_ns, "nemesis", str(fault).partition(" s ")[2])
+
+
+def _names(given: Any) -> tuple[str, ...]:
+    """Return the names for one end of a path: an actor, or several."""
+    if isinstance(given, type):
+        raise TypeError(f"expected a source and a target before the class {given.__name__}; '*' means all nodes")
+    if isinstance(given, set | frozenset):
+        return tuple(sorted(map(name_of, given)))
+    return tuple(map(name_of, given)) if isinstance(given, list | tuple) else (name_of(given),)
 
 
 def _fault_kind(kind: str) -> Any:

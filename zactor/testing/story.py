@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import itertools
 from collections import deque
+from collections.abc import Callable
 from itertools import islice
 from typing import Any
 
@@ -64,6 +65,8 @@ class StageStory:
         self._offered: list[_Event | None] = []
         self._quiet: set[str] = set()  # the actors that keep shards: only their warnings and errors are shown
         self._count = 0
+        self.on_timer: Callable[[str, Any], None] = lambda _actor, _message: None
+        """Called with the name of an actor and the message of its timer, before the handler runs."""
 
     def add(self, at_ns: int, node: str, what: str, mail: Mail | None = None) -> _Event:
         """Add an event. A message becomes text only when the story is read."""
@@ -126,7 +129,10 @@ class StageStory:
             return
         match kind, values:
             case "timer", (mail,):
-                self.add(now_ns, cell.name, kind, Mail(own_message(cell, mail.message), 0, 0, 0, 0, mail.sender))
+                message = own_message(cell, mail.message)
+                self.add(now_ns, cell.name, kind, Mail(message, 0, 0, 0, 0, mail.sender))
+                if not isinstance(message, Down | Up | LinkChanged):
+                    self.on_timer(cell.name, message)
             case "boot", () if cell.generation or (cell.linked is not None and cell.kernel.incarnation > 1):
                 self.mark(now_ns, cell.name, "starts again")
             case "boot", ():

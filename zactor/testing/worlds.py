@@ -140,6 +140,23 @@ class SimulatedBackend:
     def is_timer(self, event: Callable[..., object], values: tuple[Any, ...]) -> bool:  # noqa: ARG002
         return getattr(event, "__func__", None) in _TIMERS
 
+    def is_idle(self, world: ProcessWorld) -> bool:
+        """Return whether a process has no pass to make, and waits for no disk and no handshake that can end."""
+        for to, link in world.kernel.peers.links.items() if world.up else ():
+            is_waiting = link.ours == "greeting" and not all(lane.empty() for lane in link.lanes)
+            if is_waiting and to in self.kernels() and self.can_talk(world.process, to):
+                return False
+
+        def is_no_work(event: Callable[..., object], values: tuple[Any, ...]) -> bool:
+            is_own = getattr(event, "__self__", None) in (world, world.disk_queues)
+            return not is_own or event == world.take or self.is_timer(event, values)
+
+        return self.sim.every(is_no_work)
+
+    def last_arrival_ns(self, world: ProcessWorld) -> int:
+        """Return the time at which all frames that a process has sent so far will have arrived."""
+        return max(max(self.sim.network.way(world.process, other).last_ns) for other in self.sim.processes)
+
 
 _TIMERS = frozenset(
     {
