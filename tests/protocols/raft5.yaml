@@ -1,0 +1,4 @@
+include: raft.yaml
+name: raft5
+nodes:
+  server: {replicas: 5}
