@@ -37,6 +37,9 @@ WATCH_WAIT_S = 10.0
 RENEWALS = 3
 """The number of renewals within a lease's TTL, so that a lost renewal does not end the lease."""
 
+RENEWED_LEASES_MAX = 10_000
+"""The leases whose last `keep_alive` a client remembers for their handles."""
+
 NUMBER_MAX = (1 << 63) - 1
 
 
@@ -55,6 +58,8 @@ class KvClient:
     greatest age for the level `bounded`.
     """
 
+    _renewals_ns: dict[int, int] | None = None  # when each lease was last renewed, the latest last
+
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self.door = door
         self.targets: tuple[Ref[Any], ...] = tuple(targets) if isinstance(targets, Sequence) else (targets,)
@@ -72,7 +77,12 @@ class KvClient:
     @property
     def origin(self) -> int | None:
         """A number that changes when the client finds the store begun again; None before the first answer."""
-        return self._session.origin
+        origin: int | None = vars(self).get("origin", self._session.origin)
+        return origin
+
+    @origin.setter
+    def origin(self, origin: Any) -> None:
+        vars(self)["origin"] = origin  # a program may have its own attribute of this name
 
     # --- changes
     def put(self, key: bytes, value: bytes, *, lease: int = 0, previous: bool = False) -> Awaitable[op.Written]:
@@ -159,13 +169,13 @@ class KvClient:
         or if the store was begun again meanwhile.
         """
         page = await self.range(key, end)
-        origin = self.origin
+        origin = self._session.origin
         watch = op.WatchFrom(key, end, page.revision + 1)
         items = {item.key: item for item in page.items}
         while page.more:
             page = await self.range(_key_after(page), end)
             items.update({item.key: item for item in page.items})
-        if self.origin != origin:
+        if self._session.origin != origin:
             raise begun_anew()
         await self._catch_up(items, watch, page.revision)
         return page.revision, [items[each] for each in sorted(items)]
@@ -253,7 +263,17 @@ class KvClient:
 
     def keep_alive(self, lease: int) -> Awaitable[op.Granted]:
         """Renew a lease, so that its whole TTL begins again. Raises `NoLease`."""
-        return self.change(op.KeepAlive(lease))
+        asked_ns = self.door.now_ns()
+
+        def note(renewed: op.Granted) -> op.Granted:
+            self._renewals_ns = self._renewals_ns or {}
+            renewals = self._renewals_ns
+            renewals[lease] = max(asked_ns, renewals.pop(lease, 0))
+            if len(renewals) > RENEWED_LEASES_MAX:
+                del renewals[next(iter(renewals))]
+            return renewed
+
+        return _Answer(self.change(op.KeepAlive(lease)), note)
 
     def revoke(self, lease: int) -> Awaitable[op.Deleted]:
         """End a lease and delete its keys. Raises `NoLease`."""
@@ -305,7 +325,7 @@ class HeldLease:
         self.ttl_s = ttl_s
         self._begun_ns = begun_ns
         self._is_over = False
-        self._origin = client.origin
+        self._origin = client._session.origin
         self.lock_keys = LockKeys()
 
     @property
@@ -315,10 +335,11 @@ class HeldLease:
         The TTL counts from the *request* of the last renewal, since the answer may have been delayed. The TTL is also
         shortened, since the log's time runs fast while it is drawn towards the time of day.
         """
-        if self._is_over or self._origin not in (None, self.client.origin):
+        if self._is_over or self._origin not in (None, self.client._session.origin):
             return 0.0
         sure_s = self.ttl_s * DRAWN / (DRAWN + 1)
-        passed_s = (self.client.door.now_ns() - self._begun_ns) / 1e9
+        renewed_ns = (self.client._renewals_ns or {}).get(self.id, self._begun_ns)  # by the client's `keep_alive`
+        passed_s = (self.client.door.now_ns() - max(self._begun_ns, renewed_ns)) / 1e9
         return max(0.0, sure_s - passed_s)
 
     async def renew(self) -> None:
@@ -363,7 +384,7 @@ class _Answer(Generic[T]):
 
     __slots__ = ("_answer", "_take")
 
-    def __init__(self, answer: Awaitable[bytes], take: Callable[[bytes], T]) -> None:
+    def __init__(self, answer: Awaitable[Any], take: Callable[[Any], T]) -> None:
         self._answer = answer
         self._take = take
 

@@ -237,7 +237,7 @@ REFUSING = {
     "side by side": WHOLE,
     "imported.py:1: SyntaxError": WHOLE,
     "late.py:1: SyntaxError": WHOLE,
-    "file is gone": WHOLE,
+    "file is gone": {"up --code"},
 }
 
 

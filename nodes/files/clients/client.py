@@ -131,7 +131,12 @@ class FilesClient:
     @property
     def origin(self) -> int | None:
         """A number that changes when the client finds the file system begun again; None before the first answer."""
-        return self._metadata.origin
+        origin: int | None = vars(self).get("origin", self._metadata.origin)
+        return origin
+
+    @origin.setter
+    def origin(self, origin: int | None) -> None:
+        vars(self)["origin"] = origin  # a program may have its own attribute of this name
 
     # --- content
     async def put(

@@ -32,11 +32,12 @@ from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
 from zactor.upgrades.new_code import CodeSurvey, changed_paths, remove_bytecode, syntax_errors
 from zactor.upgrades.state_checks import state_checks
 
-Finding: TypeAlias = Literal["import", "handler", "parking", "doubt"]
+Finding: TypeAlias = Literal["import", "handler", "parking", "removal", "doubt"]
 """The sorts of what is wrong with code, the gravest first.
 
-The code cannot be imported; a message has no handler for good; a durable node would park messages. A doubt may do no
-harm: a module that a handler imports later is broken, fields do not fit, or a handler is missing for a moment.
+The code cannot be imported; a message has no handler for good; a durable node would park messages. A removal has
+taken a module that some function imports, which may never be called. A doubt may do no harm either: a module that a
+handler imports later is broken, fields do not fit, or a handler is missing for a moment.
 """
 
 
@@ -62,7 +63,7 @@ UP = CommandPart({"handler": _TOGETHER, "parking": _TOGETHER}, code_check.advice
 RESTART = CommandPart({"import": "", "handler": ""}, code_check.advice_for_restart, is_ordered=True)
 RESTART_CHANGED = RESTART._replace(refuses={"import": "", "handler": "", "doubt": _BY_NAME}, is_whole=True)
 DEPLOY = RESTART_CHANGED._replace(
-    refuses={"import": "", "handler": "", "doubt": ""}, advice=code_check.advice_for_deploy
+    refuses={"import": "", "handler": "", "removal": "", "doubt": ""}, advice=code_check.advice_for_deploy
 )
 
 
@@ -91,7 +92,7 @@ class PlannedChange:
     def check(self) -> None:
         """Check the code, its messages and the stored state, and find the steps. Raises `Refused`."""
         self._import_code()
-        self._check_messages(self._broken_modules())
+        self._check_messages(self._removed_modules(), self._broken_modules())
         self._check_state()
         if self.part.is_whole:
             self.wanted.check_unchanged()
@@ -126,19 +127,23 @@ class PlannedChange:
                     raise Refused(f"nothing was changed: {problem}") from None
                 say(f"the messages of the code were not checked: {problem}")  # a host may have what is missing here
 
+    def _removed_modules(self) -> list[str]:
+        """Return a line for each import of a module that is gone."""
+        if self.wanted.present is None or not (self.loading or self.part.is_whole):
+            return []
+        return removed_modules(self.command.store, self.running, self.wanted.present.code, self.survey)
+
     def _broken_modules(self) -> list[str]:
         """Return a line for each fault in the modules that only a handler imports."""
         lines = []
         if self.wanted.present is not None and (self.loading or self.part.is_whole):
-            code = self.wanted.present.code
-            lines += late_syntax_errors(self.command.store, self.running, code)
-            lines += removed_modules(self.command.store, self.running, code, self.survey)
+            lines += late_syntax_errors(self.command.store, self.running, self.wanted.present.code)
         for topology in self.wanted.by_code(self.loading):
             lines += syntax_errors(changed_paths(self.survey, topology, self.loading))
         return lines
 
-    def _check_messages(self, doubts: list[str]) -> None:
-        """Find an order in which each message has its handler, and judge what is left together with other `doubts`."""
+    def _check_messages(self, removals: list[str], doubts: list[str]) -> None:
+        """Find an order in which each message has its handler, and judge what is left with the other findings."""
         topology = self.wanted.topology
         self._old = code_check.running_interfaces(self.running, self.survey)
         is_one_step = not self.part.is_ordered or self.consent != NO_CONSENT
@@ -150,6 +155,7 @@ class PlannedChange:
             {
                 "handler": [self.part.advice(each, self.loading) for each in order.lasting],
                 "parking": layouts.parking if "parking" in self.part.refuses else [],  # else the misfits say it
+                "removal": removals,
                 "doubt": [*doubts, *layouts.misfits, *passing, *layouts.in_turns],
             }
         )

@@ -61,7 +61,9 @@ def step_turn(execution: Execution, ended: StepEnded, now_ns: int, forced: Force
         is_spared = execution.size > SIZE_MAX and execution.has_ended  # no code can read it
         return RunTurn(now_ns, RETURNED, promise.number, _NONE if is_spared else ended.body)
     is_final = ended.is_final or promise.is_cancelled
-    counted = ended if forced is None else msgspec.structs.replace(ended, attempt=ended.attempt - forced.count)
+    counted = ended
+    if forced is not None:
+        counted = msgspec.structs.replace(ended, attempt=ended.attempt - forced.count)  # type: ignore[type-var]
     if promise.command.sort == STEP and not is_final and counted.attempt <= promise.details.options.retries:
         pause_ns = pause_after(execution.workflow._cell, promise.details.options, counted)
         if forced is not None and forced.attempt == ended.attempt:
