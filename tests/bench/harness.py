@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal, Self
 
 Measure = Callable[[], Awaitable[float]]
-Unit = Literal["1/s", "B/s", "us", "s", "B", "lost"]
+Unit = Literal["1/s", "B/s", "us", "s", "B", "lost", "count"]
 
 
 class Figure(float):
@@ -226,7 +226,7 @@ def as_json(bench: str, row: Row) -> str:
 
 
 def _or_null(figure: float) -> float | None:
-    return None if math.isnan(figure) else figure
+    return figure if math.isfinite(figure) else None
 
 
 def as_table(rows: Iterable[Row]) -> str:
@@ -306,7 +306,7 @@ def _range(figures: list[float]) -> str:
 
 def _short(figure: float | None) -> str:
     assert figure is not None
-    if math.isnan(figure):
+    if not math.isfinite(figure):  # not measured, or never reached
         return "-"
     for least, divisor, unit in ((1e9, 1e9, "G"), (1e6, 1e6, "M"), (1e4, 1e3, "k")):
         if figure >= least:

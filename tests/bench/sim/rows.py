@@ -1,4 +1,4 @@
-"""`bench sim`: how fast the simulator is, and how long shrinking and the judges take.
+"""`bench sim`: how fast the simulator, shrinking and the judges are, and which bugs the simulator finds.
 
 The simulator runs a chatter of nodes, beside engines that run the same one.
 Histories are made up by a stream of random numbers, of a register for each key that keeps its promises. Some answers
@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 import random
 import sys
+import tempfile
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -20,6 +21,7 @@ import msgspec
 from tests.bench.harness import Bench, Measure, Peer, Row, Scale, figure_of
 from tests.bench.peers import newer
 from tests.bench.sim.chatter import NODES, SPAN_S, chatter
+from tests.bench.sim.hunts import BUDGET_S, QUICK_BUDGET_S, Hunts
 from tests.judges.generators import SERVICES, simulate
 from tests.sim import stage
 from zactor.judges.history import Operation
@@ -150,7 +152,11 @@ def _many_faults(plan: SeedPlan) -> tuple[Fault, ...]:
 
 @asynccontextmanager
 async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
-    yield [*simulating(quick=wanted.quick), shrinking(), *judging()]
+    if wanted.group != "hunt":
+        yield [*simulating(quick=wanted.quick), shrinking(), *judging()]
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        yield Hunts(Path(folder), QUICK_BUDGET_S if wanted.quick else BUDGET_S).rows()
 
 
-BENCH = Bench(_open)
+BENCH = Bench(_open, groups=("speed", "hunt"))
