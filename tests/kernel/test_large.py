@@ -171,7 +171,7 @@ def test_a_full_outbox_does_not_fail_the_workers_of_a_balancer() -> None:
     assert front.dead == {}
 
 
-def test_subscribers_in_one_process_share_one_copy() -> None:
+def test_subscribers_in_one_process_have_a_copy_each() -> None:
     virtual, front, back, outside = pair()
     for kernel, name in ((front, "a"), (front, "b"), (back, "c")):
         kernel.life.add(name, Keeper)
@@ -183,8 +183,8 @@ def test_subscribers_in_one_process_share_one_copy() -> None:
     ask(virtual, outside, "camera", Send(how="publish", shape="field", size=LARGE))
 
     assert_at_rest(virtual)
-    assert np.shares_memory(got(front, "a")[0].pixels, got(front, "b")[0].pixels)
-    assert np.shares_memory(got(back)[0].pixels, got(back, "c")[0].pixels)
+    assert not np.shares_memory(got(front, "a")[0].pixels, got(front, "b")[0].pixels)
+    assert not np.shares_memory(got(back)[0].pixels, got(back, "c")[0].pixels)
 
 
 def test_an_empty_mailbox_takes_a_published_message_of_any_size(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -78,9 +78,10 @@ class Memory:
                 self.borrowed.add(os.dup(file.fileno()))
                 if self.remembers:
                     self.seen[id(file)] = file
-            return receive(source, data, blobs)
+            return receive(source, data, [bytes(memoryview(blob)) for blob in blobs])  # as a socket copies them
 
         kernel.receive = with_descriptor
+        kernel.hooks.owns_blobs = True
         kernel.hooks.shared_memory = self
 
     def wake(self) -> None:
@@ -354,6 +355,123 @@ def test_whatever_happens_each_kept_array_stays(seed: int, monkeypatch: pytest.M
         assert world.pool.size <= 6.5 * MIB
 
     assert 0 < sum(memory.socket_bytes for memory in world.memories.values()) < 60 * MIB
+
+
+# --- a write by C code harms nobody
+def scribble(array: np.ndarray, places: Any = (0, 70_000, -1)) -> None:
+    np.add.at(array, np.array(places, int), 1)  # it ignores the flag
+
+
+@pytest.mark.parametrize("pagemap", ["/proc/self/pagemap", "/no/such/file", "/dev/zero", "/dev/null"])
+def test_a_written_page_hides_no_later_message_of_its_block(pagemap: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shared_memory, "_PAGEMAP", pagemap)
+    world = World()
+
+    for number, places in enumerate([(0,), (), (), (70_000,), (-1,), (), (0, -1), ()], 1):
+        assert world.ask("keeper", filled(number)) == digest(filled(number))
+        pixels = world.take().pixels
+        scribble(pixels, places)
+        assert (int(pixels.sum()), pixels.flags.writeable) == (number * MIB + len(places), False)
+        del pixels
+        world.virtual.run()
+
+    assert (blocks_in(world.pool), world.memories["keeper"].socket_bytes) == (1, 0)
+
+
+def test_a_block_that_nobody_writes_is_mapped_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    world.churn(1)
+    attach = shared_memory.attach
+    attached = []
+    monkeypatch.setattr(shared_memory, "attach", lambda descriptor: attached.append(descriptor) or attach(descriptor))
+
+    world.churn()
+
+    assert attached == []
+
+
+def test_two_letters_in_one_block_see_nothing_of_each_other() -> None:
+    block = block_pool.Block(frozenset(), MIB)
+    borrowed = BorrowedBlocks(lambda *_values: None)
+    views: list[Any] = []
+
+    for descriptors_at_once in (1, 1, 2):
+        for _ in range(descriptors_at_once):
+            borrowed.add(os.dup(block.fileno()))
+        for _ in range(descriptors_at_once):
+            views.append(borrowed.read(block.id, lambda _is_reusable: None))
+            views[-1][1000] += len(views)
+
+    assert [view[1000] for view in (block.view, *views)] == [0, 1, 2, 3, 4]
+
+
+def test_a_block_that_is_mapped_needs_no_further_descriptor_unless_it_was_written() -> None:
+    world = World()
+    world.churn(1)
+    world.memories["keeper"].drops = True
+
+    assert world.ask("keeper", filled(1)) == digest(filled(1))
+    scribble(world.take().pixels)
+    world.virtual.run()
+
+    with pytest.raises(ConnectionLost):
+        world.ask("keeper", filled(2))
+
+
+@pytest.mark.parametrize("size", [1, 100, 100_000, MIB])
+@pytest.mark.parametrize("readers", [("first", "second", "reader"), ("reader", "first", "second")])
+def test_subscribers_in_one_process_share_no_bytes(size: int, readers: tuple[str, ...]) -> None:
+    world = World("a", "b")
+    kernel = world.kernels["a"]
+    for name in readers:
+        kernel.life.add(name, Reader if name == "reader" else Keeper)
+    world.virtual.start()
+    world.subscribe()
+    for name in readers:
+        kernel.subscribing.subscribe(kernel.cells[name], "camera", (Interest(),))
+    world.virtual.run()
+
+    world.ask("camera", Send(how="publish", shape="field", size=size))
+
+    keepers = [world.take("b"), *(got(kernel, name)[0] for name in ("a", "first", "second"))]
+    for message in keepers:
+        assert message.pixels.tobytes() == noise(size)
+        scribble(message.pixels, [0])
+    assert got(kernel, "reader")[0].blobs[0] == noise(size)
+
+
+def test_the_only_receiver_in_a_process_reads_the_block_itself() -> None:
+    world = World()
+    world.subscribe()
+    world.ask("keeper", GetArray(size=MIB))
+
+    world.ask("camera", Send(how="publish", shape="field", size=MIB))
+    world.ask("keeper", filled(1))
+    arrays = [world.take().pixels, world.take().pixels, world.ask("keeper", GetArray(size=MIB))]
+
+    assert [isinstance(array.base, bytes) for array in arrays] == [False] * 3
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_child_and_its_parent_see_no_write_of_each_other() -> None:
+    world = World()
+    world.ask("keeper", filled(7))
+    kept = world.take().pixels
+    scribble(kept, [0])
+    reading, writing = os.pipe()
+    child = os.fork()
+    if not child:
+        os.read(reading, 1)
+        scribble(kept, [-1])
+        os._exit(0 if kept[[0, 1, 70_000, -1]].tolist() == [8, 7, 7, 8] else 1)
+
+    scribble(kept, [1, 70_000])
+    os.write(writing, b"x")
+
+    assert os.waitpid(child, 0)[1] == 0
+    assert kept[[0, 1, 70_000, -1]].tolist() == [8, 8, 8, 7]
+    os.close(reading)
+    os.close(writing)
 
 
 # --- the size of the pool

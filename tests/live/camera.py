@@ -1,4 +1,4 @@
-"""A camera of 4K, and viewers that keep slices, fork, pause and die: the actors of `soak_camera.py`.
+"""A camera of 4K, and viewers that write, keep slices, fork, pause and die: the actors of `soak_camera.py`.
 
 Each viewer signals only its own process. All findings go into a file, since their process may not live to tell them.
 """
@@ -55,6 +55,7 @@ class Camera(Actor):
 
 class Viewer(Actor):
     findings: Path
+    writes: bool = False
 
     def on_start(self) -> None:
         self._kept: list[tuple[np.ndarray, int]] = []
@@ -70,8 +71,12 @@ class Viewer(Actor):
 
     @on
     def frame(self, message: Frame) -> None:
-        way = "socket" if isinstance(message.pixels.base, bytes) else "shared"
+        way = "copy" if isinstance(message.pixels.base, bytes) else "shared"
         self._note(f"frame by {way}", crc32c(message.pixels.data) == message.checksum)
+        if self.writes and self.rng.random() < 0.7:  # else a frame that nobody writes follows a written one
+            places = tuple([self.rng.randrange(length) for _ in range(200)] for length in SHAPE)
+            np.add.at(message.pixels, places, 1)  # C code, which ignores the flag
+            self._note(f"write into a frame by {way}", crc32c(message.pixels.data) != message.checksum)
         if self.rng.random() < 0.3:
             part = message.pixels[self.rng.randrange(100) :: self.rng.randrange(50, 500), ::7]
             self._kept.append((part, zlib.crc32(part.tobytes())))

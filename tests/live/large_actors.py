@@ -25,6 +25,10 @@ class Way(Message[str]):
     pixels: np.ndarray
 
 
+class Sum(Message[int]):
+    pixels: np.ndarray
+
+
 class Checksums(Message[list[int]]):
     pass
 
@@ -51,6 +55,12 @@ class Gallery(Actor):
     @on
     def way(self, message: Way) -> str:
         return "socket" if isinstance(message.pixels.base, bytes) else "shared"
+
+    @on
+    def sum_and_write(self, message: Sum) -> int:
+        total = int(message.pixels.sum())
+        np.add.at(message.pixels, [0, -1], 1)
+        return total
 
     @on
     def checksums(self, message: Checksums) -> list[int]:

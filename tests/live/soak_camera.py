@@ -1,5 +1,7 @@
 """A camera publishes 4K frames to four processes that keep slices, fork, pause and are killed.
 
+Half of the six subscribers write into their frames by C code. Two of those share a process with one that only reads.
+
 Run as `python -m tests.live.soak_camera MINUTES [FRAMES_PER_SECOND]`. It fails unless all that anybody holds keeps its
 checksum, and memory and descriptors are level.
 """
@@ -23,7 +25,7 @@ from zactor import Failure
 from zactor.live.block_pool import POOL_BYTES
 
 ACTORS = Path(__file__).with_name("camera.py")
-VIEWERS = [f"viewer/{index}" for index in range(4)]
+VIEWERS = [f"{node}/{index}" for node in ("viewer", "writer") for index in range(3)]
 
 PEER_TIMEOUT_S = 5
 STEP_S = 4.0
@@ -84,10 +86,18 @@ nodes:
   camera: {{kind: '{ACTORS}:Camera', settings: {{rate: {rate}}}}}
   viewer:
     kind: '{ACTORS}:Viewer'
-    replicas: {len(VIEWERS)}
+    replicas: 3
     subscribe: camera
     settings: {{findings: '{findings}'}}
     restart: {{backoff: 100ms..1s, limit: 100 in 60s}}
+  writer:
+    kind: '{ACTORS}:Viewer'
+    replicas: 3
+    subscribe: camera
+    settings: {{findings: '{findings}', writes: true}}
+    restart: {{backoff: 100ms..1s, limit: 100 in 60s}}
+processes:
+  together: {{nodes: [viewer/0, writer/0, writer/1]}}
 """
     with Launched(folder, topology).ready() as launched:
         samples, deeds = asyncio.run(_disturb(launched, seconds))
@@ -97,7 +107,9 @@ nodes:
     lines = [f"{count:6} {what}" for what, count in sorted((counts + deeds).items())]
     report = "\n".join([*lines, *(f"the most in a third: {peak}" for peak in peaks)])
     assert not any("WRONG" in what for what in counts), report
-    assert all(counts[f"{what} right"] for what in ("frame by shared", "slice in a child", "slice at the end")), report
+    writes = ("write into a frame by shared", "write into a frame by copy")
+    wanted = ("frame by shared", "slice in a child", "slice at the end", *writes)
+    assert all(counts[f"{what} right"] for what in wanted), report
     early = Sample(*map(max, zip(*peaks[:2], strict=True)))
     assert peaks[2].private_mib <= 1.25 * early.private_mib + 100, report
     assert peaks[2].shared_mib <= 1.25 * max(early.shared_mib, POOL_BYTES // MIB), report

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
 import os
 import zlib
@@ -13,9 +14,11 @@ import pytest
 
 from tests.kernel.large import mapped_blocks
 from tests.live import soak_camera
-from tests.live.large_actors import Checksums, Content, Nested, Picture, Way
+from tests.live.large_actors import Checksums, Content, Nested, Picture, Sum, Way
 from tests.live.running import Launched, eventually
 from zactor import Client, TooLarge
+from zactor.live.net import ipc
+from zactor.system.sockets import with_descriptor
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 
@@ -63,6 +66,31 @@ def test_only_socket_files_share_memory_which_an_idle_pool_frees(
             assert set(Path("/dev/shm").glob("*zactor*")) == names_before
             eventually(lambda: not mapped_blocks(launched.pid("back")))
             eventually(lambda: set(mapped_blocks(os.getpid())) <= blocks_before)
+
+
+@pytest.mark.parametrize("refusals", ["rrrr....", "....rr..r.rr"])
+def test_while_the_system_refuses_descriptors_arrays_take_the_socket(
+    tmp_path: Path, runtime: Path, refusals: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Linux has no such limit for root, and counts the descriptors of all of a user's processes. So this pretends."""
+    refused = []
+
+    def refusing(descriptor: int) -> object:
+        if sign == "r":
+            refused.append(number)
+            raise OSError(errno.ETOOMANYREFS, os.strerror(errno.ETOOMANYREFS))
+        return with_descriptor(descriptor)
+
+    monkeypatch.setattr(ipc, "with_descriptor", refusing)
+    with Launched(tmp_path, gallery()).ready() as launched, Client(launched.run_folder() / "book.json") as client:
+        client.ask("gallery", Checksums(), 60)
+        for number, sign in enumerate(refusals):  # noqa: B007 - `refusing` reads both
+            pixels = np.full(20_000_000, number, np.uint8)
+            assert client.ask("gallery", Sum(pixels=pixels), 60) == number * len(pixels)
+
+        assert refused == [number for number, sign in enumerate(refusals) if sign == "r"]
+        assert client.ask("gallery", Way(pixels=pixels), 60) == "shared"
+        assert not [line for line in launched.log_lines("back") if "rejected" in line or "peer_lost" in line]
 
 
 def test_while_a_client_sends_1_gib_to_the_process_of_a_raft_leader_no_election_is_held(

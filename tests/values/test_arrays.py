@@ -71,7 +71,7 @@ class Checked(Message[Result | None]):
     array: np.ndarray
 
     def __post_init__(self) -> None:
-        assert type(self.array) is not arrays._placeholder_class()
+        assert type(self.array) is not arrays._placeholder_class(np.ndarray)
 
 
 class Nested(Message[list[Any]]):
@@ -168,8 +168,8 @@ def test_fields_and_large_answers_travel_beside_the_body() -> None:
         assert len(codec.encoded(body)) < 100
         assert blobs[0] == large.tobytes()
     assert lane_of(Echo(array=GRID)) == BULK
-    arrived = arrays.read_only(large)
-    assert split(Echo(array=arrived))[1][0] is arrived.base
+    arrived = arrays.received(large)
+    assert split(Echo(array=arrived))[1][0] is not arrived.base
     assert split(Echo(array=arrived[::-1]))[1][0] == large[::-1].tobytes()
 
 

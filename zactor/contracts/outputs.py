@@ -130,4 +130,4 @@ def _travels_as_rendered(kind: Any) -> bool:
     if isinstance(own, type) and issubclass(own, msgspec.Struct):
         return not own.__struct_config__.array_like and not own.__struct_config__.omit_defaults
     is_path = isinstance(own, type) and issubclass(own, PurePath)  # a path may travel as bytes
-    return not is_path and getattr(own, "__module__", "") != "numpy"
+    return not is_path and getattr(own, "__module__", "") not in ("numpy", "torch")

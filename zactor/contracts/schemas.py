@@ -293,7 +293,7 @@ class _SchemaWriter:
             return dict(_DECIMAL)
         if own in (datetime.datetime, datetime.time):
             return {"type": "string", "format": "time" if own is datetime.time else "date-time"}
-        if own.__module__ == "numpy":
+        if own.__module__ in ("numpy", "torch"):
             return {"type": "array", "items": {}}
         with contextlib.suppress(TypeError):
             return msgspec.json.schema(int if issubclass(own, enum.Flag) else base_of(own) or own)

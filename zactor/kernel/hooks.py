@@ -69,6 +69,8 @@ class OwnerHooks:
     """Answers a client that asks for the address book. Returns False if the client may not ask."""
     shared_memory: SharedMemory | None = None
     """The memory by which arrays reach other processes of this computer. Only a live world on Linux has it."""
+    owns_blobs: bool = False
+    """Whether nobody else holds the blobs of an arriving frame, so an array needs no copy. A simulated sender does."""
 
     # --- threads
     shared_threads: int = 0

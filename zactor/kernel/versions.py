@@ -68,11 +68,12 @@ def read_message(cell: Cell, message: Opaque) -> Message[object]:
     return read_for(handler, message.body, message.blobs)  # type: ignore[no-any-return]
 
 
-def read_for(handler: Handler, body: bytes | msgspec.Raw, blobs: tuple[bytes, ...]) -> Any:
-    """Decode a message for its handler, with its pieces of bulk. Raises as `read_message` does."""
+def read_for(handler: Handler, body: bytes | msgspec.Raw, blobs: tuple[bytes, ...], *, owns_blobs: bool = False) -> Any:
+    """Decode a message for its handler, with its pieces of bulk, as `put_together` does. Raises as `read_message`."""
     if not (blobs or handler.is_bulk):
         return read(handler.decode, handler.message, body)
-    return put_together(functools.partial(read, handler.decode, handler.message), body, blobs, handler.places)
+    decode = functools.partial(read, handler.decode, handler.message)
+    return put_together(decode, body, blobs, handler.places, owns_blobs=owns_blobs)
 
 
 def other_sort(kind: type[Message[object]]) -> str:
@@ -130,7 +131,13 @@ def decoder_of_several(kind: type[Message[object]]) -> Callable[[msgspec.Raw], l
 
 
 def read_answer(
-    kind: type[Message[object]], body: msgspec.Raw, blobs: tuple[bytes, ...], mark: str, layout: Layout | None
+    kind: type[Message[object]],
+    body: msgspec.Raw,
+    blobs: tuple[bytes, ...],
+    mark: str,
+    layout: Layout | None,
+    *,
+    owns_blobs: bool = False,
 ) -> Any:
     """Decode the answer to a message of that kind. Raises `LayoutMismatch`, `msgspec.MsgspecError`, ValueError."""
     own = answer_layout(kind) if mark else None
@@ -138,10 +145,10 @@ def read_answer(
         if layout is None:
             raise LayoutMismatch(f"it is another version of {own}, whose fields nobody has told")
         how = reading(kind.answer, layout.text)
-        return put_together(_decoder(kind.answer, how), body, blobs, how.blobs)
+        return put_together(_decoder(kind.answer, how), body, blobs, how.blobs, owns_blobs=owns_blobs)
     decode = answer_decoder(kind)
     if blobs:
-        return put_together(functools.partial(read, decode, kind.answer), body, blobs)
+        return put_together(functools.partial(read, decode, kind.answer), body, blobs, owns_blobs=owns_blobs)
     try:
         value = decode(body)
     except msgspec.ValidationError:

@@ -7,7 +7,9 @@ import contextlib
 import os
 import threading
 import weakref
+from collections import deque
 from collections.abc import Callable
+from typing import Any
 
 from zactor.kernel.connections.loans import BLOCK_ID_BYTES
 from zactor.live.block_pool import IDLE_LOOKS_MAX, LOOK_S, BlockPool, CallLater
@@ -63,6 +65,9 @@ os.register_at_fork(after_in_child=_close_all)
 MAPPINGS_MAX = 1024
 """The most blocks that stay mapped for their next messages. Mapping a block again costs a fault for each 64 KiB."""
 
+WAITING_MAX = 64
+"""The most descriptors of a block whose frames have not been read. A block may serve several letters to a process."""
+
 
 class _Forks:
     """Counts the forks of this process. Another thread may run between the two hooks of a fork."""
@@ -82,6 +87,23 @@ _FORKS = _Forks()
 os.register_at_fork(before=_FORKS.begin, after_in_parent=_FORKS.end, after_in_child=_FORKS.end)
 
 
+class _BorrowedBlock:
+    """The memory of one block in this process."""
+
+    def __init__(self) -> None:
+        self.waiting: deque[shared_memory.Mapping | bytearray] = deque(maxlen=WAITING_MAX)  # for unread messages
+        self.used: tuple[shared_memory.Mapping, weakref.ref[Any]] | None = None  # by the last message, and its holder
+        self.idle_looks = 0
+
+    def take_used(self) -> shared_memory.Mapping | None:
+        """Return the mapping of the last message, if nothing sees it any more and it has no written page."""
+        if self.used is None:
+            return None
+        mapping, holder = self.used
+        self.used = None
+        return mapping if holder() is None and not mapping.may_be_written() else None
+
+
 class BorrowedBlocks:
     """Maps the blocks whose descriptors come to one process or client, and notices when a message in one is gone.
 
@@ -90,63 +112,77 @@ class BorrowedBlocks:
     refers, and Python's own count of references says when the last one is gone.
 
     That count knows nothing of a forked child. So a block that was held during a fork is returned as not reusable.
+
+    C code ignores numpy's flag, and writes. So a mapping is private, and serves one message at a time. A written page
+    would hide the block's next message, which therefore gets a new mapping.
     """
 
     def __init__(self, call_later: CallLater) -> None:
         self._call_later = call_later
-        self._mappings: dict[bytes, shared_memory.Mapping] = {}  # by id; the one that came last is last
-        self._idle_looks: dict[bytes, int] = {}
+        self._blocks: dict[bytes, _BorrowedBlock] = {}  # by id; the one that came last is last
         self._is_look_due = False
 
     def add(self, descriptor: int) -> None:
         """Map the block of a descriptor that has come, and close the descriptor. `read` reports a failure."""
         try:
-            block_id = os.pread(descriptor, BLOCK_ID_BYTES, 0)
-            mapping = self._mappings.pop(block_id, None) or shared_memory.attach(descriptor)
+            block = self._block(os.pread(descriptor, BLOCK_ID_BYTES, 0))
+            block.waiting.append(block.take_used() or shared_memory.attach(descriptor))
         except OSError:
             return
         finally:
             os.close(descriptor)
-        self._mappings[block_id] = mapping
-        self._idle_looks[block_id] = 0
-        if len(self._mappings) > MAPPINGS_MAX:
-            self._drop(next(iter(self._mappings)))
-        self._look_soon()
+
+    def add_copy(self, content: bytearray) -> None:
+        """Take the content of a block, which has come in the place of its descriptor."""
+        self._block(bytes(content[:BLOCK_ID_BYTES])).waiting.append(content)
 
     def read(self, block_id: bytes, on_gone: Callable[[bool], None]) -> memoryview | None:
-        """Return a read-only view of a block, or None if the block could not be mapped.
+        """Return a view of a block, whose changes nobody else sees; or None if the block could not be mapped.
 
-        When nothing refers to the view any more, `on_gone(is_reusable)` is called, in any thread and at any moment.
+        When nothing can see the block through it any more, `on_gone(is_reusable)` is called, in any thread and at any
+        moment.
         """
-        mapping = self._mappings.get(block_id)
-        if mapping is None:
+        block = self._blocks.get(block_id)
+        if block is None:
             return None
-        holder = mapping.new_holder()
+        memory = block.waiting.popleft() if block.waiting else block.take_used()  # a descriptor may find no room
+        if memory is None:
+            return None
+        if isinstance(memory, bytearray):
+            on_gone(True)
+            return memoryview(memory)
+        holder = memory.new_holder()
+        block.used = memory, weakref.ref(holder)
         finalizer = weakref.finalize(holder, _gone, on_gone, _FORKS.ended, os.getpid())
         finalizer.atexit = False  # an array may be in use until the very end
-        return memoryview(holder).cast("B").toreadonly()
+        return memoryview(holder).cast("B")
 
     def clear(self) -> None:
         """Unmap all blocks, each as soon as no array is left in it."""
-        self._mappings = {}
-        self._idle_looks = {}
+        self._blocks = {}
 
-    def _drop(self, block_id: bytes) -> None:
-        del self._mappings[block_id]
-        del self._idle_looks[block_id]
+    def _block(self, block_id: bytes) -> _BorrowedBlock:
+        """Return the entry of a block that brings a message now."""
+        block = self._blocks.pop(block_id, None) or _BorrowedBlock()
+        block.idle_looks = 0
+        self._blocks[block_id] = block
+        if len(self._blocks) > MAPPINGS_MAX:
+            del self._blocks[next(iter(self._blocks))]
+        self._look_soon()
+        return block
 
     def _look_soon(self) -> None:
-        if self._mappings and not self._is_look_due:
+        if self._blocks and not self._is_look_due:
             self._is_look_due = True
             self._call_later(LOOK_S, self._look)
 
     def _look(self) -> None:
         """Forget the blocks that have brought no message for a while, so that the system can free them."""
         self._is_look_due = False
-        for block_id in list(self._mappings):
-            self._idle_looks[block_id] += 1
-            if self._idle_looks[block_id] >= IDLE_LOOKS_MAX:
-                self._drop(block_id)
+        for block_id, block in list(self._blocks.items()):
+            block.idle_looks += 1
+            if block.idle_looks >= IDLE_LOOKS_MAX:
+                del self._blocks[block_id]
         self._look_soon()
 
 

@@ -156,7 +156,9 @@ class LiveWorld:
                 self.sockets.carries_descriptors, lambda: self.kernel.armed, self._ring
             )
             self.sockets.take_descriptor = self._shared_memory.borrowed.add
+            self.sockets.take_copy = self._shared_memory.borrowed.add_copy
         self.hooks.shared_memory = self._shared_memory
+        self.hooks.owns_blobs = True
         # A fault replaces `send`, so it is looked up for each frame.
         self._book_server = BookServer(self.sockets.rights_of, lambda to, frame: self.send(to, CONTROL, frame, []))
         self.hooks.rights_of = self.sockets.rights_of

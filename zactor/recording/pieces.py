@@ -58,11 +58,12 @@ def keep_pieces(pieces: Sequence[Piece], full: bool, checksums: Sequence[int] = 
             kept.append(piece.copied() if isinstance(piece, ArrayPiece) else piece)
         elif checksums:
             kept.append(_elided(size, checksums[index]))
-        elif size <= PIECE_BYTES or (isinstance(piece, ArrayPiece) and len(piece.arrays) > 1):
+        elif isinstance(piece, ArrayPiece) and len(piece.arrays) == 1 and PIECE_BYTES < size <= LONG_BYTES:
+            kept.append(keep(piece.copied(), False))  # it loses nothing if it ends with zeros
+        elif size <= PIECE_BYTES or isinstance(piece, ArrayPiece):
             kept.append(_elided(size, checksum_of_piece(piece)))
         else:
-            content = piece.copied() if isinstance(piece, ArrayPiece) else piece  # an array in a mailbox is not copied
-            kept.append(keep(content, False) if size <= LONG_BYTES else _elided(size, recent_checksum_of(content)))
+            kept.append(keep(piece, False) if size <= LONG_BYTES else _elided(size, recent_checksum_of(piece)))
     return kept
 
 
@@ -73,7 +74,7 @@ def checksum_of_piece(piece: Piece | ElidedPiece) -> int:
     if not isinstance(piece, ArrayPiece):
         return checksum_of(piece)
     if len(piece.arrays) == 1:
-        return checksum_of(piece.copied())
+        return checksum_of(next(piece.chunks()))
     checksum = 0
     for chunk in piece.chunks():
         checksum = crc32c(chunk, checksum)

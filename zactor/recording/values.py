@@ -26,7 +26,8 @@ from zactor.recording.objects import Placeholder, attributes_of, error_of, find_
 from zactor.seams.seam import Seam
 from zactor.system.checksum import crc32c
 from zactor.values import classes, codec, models, stored
-from zactor.values.shapes import byte_fields, is_model, is_struct, names_of
+from zactor.values.array_pieces import StandInBytes
+from zactor.values.shapes import byte_fields, is_model, is_struct, is_tensor, names_of
 from zactor.values.times import has_text
 from zactor.world import Append, Call, InThread, Iterate
 
@@ -42,7 +43,7 @@ LIMIT_LINKS: Seam[type[Ref[Any]]] = Seam("limit_links")
 Payload = list[Any]
 
 
-class ElidedBytes(bytes):
+class ElidedBytes(StandInBytes):
     """A stand-in for bytes of which only length and checksum were recorded. The content is all zeros."""
 
     checksum: int
@@ -151,7 +152,7 @@ recent: dict[int, tuple[bytes, int]] = {}
 """The cached checksums, by the id of their bytes. A recorder clears the cache after each pass, to free them."""
 
 
-def checksum_of(value: bytes) -> int:
+def checksum_of(value: bytes | memoryview) -> int:
     """Return the CRC32C of bytes, or of the original of `ElidedBytes`."""
     return value.checksum if isinstance(value, ElidedBytes) else crc32c(value)
 
@@ -242,7 +243,7 @@ class _Freezer:
             fields = [getattr(value, name) for name, _ in names_of(kind)]
             return _tagged("struct", kind.__module__, kind.__qualname__, self._items(value, fields))
         # otherwise the parts may be shared, unnoticed
-        if self._may_share or is_model(kind) or kind.__hash__ is not None:
+        if self._may_share or is_model(kind) or (kind.__hash__ is not None and not is_tensor(value)):
             with contextlib.suppress(stored.Unkeepable):
                 return _tagged("stored", stored.dumps(value))
         raise NotRecordable(f"a {kind.__name__}")

@@ -1,6 +1,8 @@
 """Memory that one process writes and others read: a sealed memfd of Linux, which has no name in any file system.
 
 The system frees such memory with its last descriptor and mapping, also after `kill -9`.
+
+A reader maps the memory privately. So the reader may write, and the system then gives it a copy of that page.
 """
 
 from __future__ import annotations
@@ -26,6 +28,15 @@ _F_SEAL_FUTURE_WRITE = 0x10  # since Linux 5.1
 
 _CGROUPS = Path("/sys/fs/cgroup")
 
+# From admin-guide/mm/pagemap.rst of Linux: the file has an entry for each page, whose highest byte has these flags.
+_PAGEMAP = "/proc/self/pagemap"
+_ENTRY_BYTES = 8
+_FLAGS_AT = 7 if sys.byteorder == "little" else 0
+_PRESENT = 0x80
+_SWAPPED = 0x40
+_OF_FILE = 0x20
+_UNWRITTEN = bytes(flags for flags in range(256) if flags & _OF_FILE or not flags & (_PRESENT | _SWAPPED))
+
 
 class Mapping:
     """A descriptor's memory in this process, until this object and all its views are gone.
@@ -33,15 +44,15 @@ class Mapping:
     Python's own `mmap` would hold a descriptor for each mapping, and a program may keep thousands of arrays.
     """
 
-    def __init__(self, descriptor: int, size: int, *, is_writeable: bool) -> None:
+    def __init__(self, descriptor: int, size: int, *, is_private: bool) -> None:
         import ctypes
 
         self.size = size
         self._address = 0
         self._munmap = _library().munmap
         self._array_class = ctypes.c_ubyte * size
-        protection = mmap.PROT_READ | (mmap.PROT_WRITE if is_writeable else 0)
-        address = _library().mmap(None, size, protection, mmap.MAP_SHARED, descriptor, 0)
+        flags = mmap.MAP_PRIVATE if is_private else mmap.MAP_SHARED
+        address = _library().mmap(None, size, mmap.PROT_READ | mmap.PROT_WRITE, flags, descriptor, 0)
         if address == ctypes.c_void_p(-1).value:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
         self._address = address
@@ -56,6 +67,24 @@ class Mapping:
         holder.mapping = self
         return holder
 
+    def may_be_written(self) -> bool:
+        """Return whether a private mapping has a page of its own, or the system does not say.
+
+        Such a page hides all that the memory's writer writes later.
+        """
+        size = -(-self.size // mmap.PAGESIZE) * _ENTRY_BYTES
+        try:
+            descriptor = os.open(_PAGEMAP, os.O_RDONLY)  # a descriptor that is kept would outlive a fork
+            try:
+                entries = os.pread(descriptor, size, self._address // mmap.PAGESIZE * _ENTRY_BYTES)
+            finally:
+                os.close(descriptor)
+        except OSError:
+            return True
+        flags = entries[_FLAGS_AT::_ENTRY_BYTES]
+        is_answered = len(entries) == size and flags != bytes(len(flags))  # a sandbox may answer with zeros
+        return not is_answered or bool(flags.translate(None, _UNWRITTEN))
+
 
 def create(size: int) -> tuple[int, Mapping]:
     """Return the descriptor of new memory, and the only mapping that can ever write it. Raises OSError.
@@ -68,7 +97,7 @@ def create(size: int) -> tuple[int, Mapping]:
         descriptor = libc.memfd_create(allows_seals=True)
         try:
             os.posix_fallocate(descriptor, 0, size)
-            mapping = Mapping(descriptor, size, is_writeable=True)
+            mapping = Mapping(descriptor, size, is_private=False)
             seals = _F_SEAL_SHRINK | _F_SEAL_GROW | _F_SEAL_FUTURE_WRITE | _F_SEAL_SEAL
             fcntl.fcntl(descriptor, _F_ADD_SEALS, seals)
         except OSError:
@@ -80,13 +109,13 @@ def create(size: int) -> tuple[int, Mapping]:
 
 
 def attach(descriptor: int) -> Mapping:
-    """Map another process's memory for reading. Raises OSError, also if the memory could shrink under the reader."""
+    """Map another process's memory privately. Raises OSError, also if the memory could shrink under the reader."""
     if sys.platform == "linux":
         import fcntl
 
         if not fcntl.fcntl(descriptor, _F_GET_SEALS) & _F_SEAL_SHRINK:
             raise OSError(errno.EINVAL, "the memory is not sealed")
-        return Mapping(descriptor, os.fstat(descriptor).st_size, is_writeable=False)
+        return Mapping(descriptor, os.fstat(descriptor).st_size, is_private=True)
     else:
         raise OSError(errno.ENOSYS, "only Linux can seal shared memory")
 

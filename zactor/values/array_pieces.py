@@ -2,19 +2,28 @@
 
 A small view may stand for gigabytes, and a message may still be refused. So the sender learns the size before it
 copies.
+
+C code ignores numpy's flag, and a tensor has none. So each array that zactor makes has bytes of its own, and an array
+that is sent on is copied again.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 
 from zactor.system.memory import HUGE_BYTES_MIN, new_buffer
+from zactor.values import tensors
+from zactor.values.shapes import is_tensor
 
 ALIGNMENT = 16
 """Each array of a piece begins at a multiple of this, which suits every dtype."""
+
+
+class StandInBytes(bytes):
+    """Bytes that a replay feeds in the place of others. They are never copied, since a copy would be mere zeros."""
 
 
 class ArrayPiece(msgspec.Struct, eq=False):
@@ -24,6 +33,8 @@ class ArrayPiece(msgspec.Struct, eq=False):
     size: int = 0
     body_bytes: int = 0
     """The bytes of further arrays of the message, which stay in its body."""
+    count: int = 0
+    """The number of the message's nested arrays, here and in its body."""
 
     def __len__(self) -> int:
         return self.size
@@ -42,12 +53,13 @@ class ArrayPiece(msgspec.Struct, eq=False):
         self.size = size
         self.body_bytes = body_bytes
 
-    def chunks(self) -> Iterator[bytes]:
-        """Yield the content part by part. An array that has arrived in a message is not copied."""
+    def chunks(self) -> Iterator[bytes | memoryview]:
+        """Yield the content part by part, for use at once. An array in C order is not copied."""
         end = 0
         for offset, array in self.arrays.items():
-            yield bytes(offset - end)
-            yield bytes_of(array)
+            if offset > end:
+                yield bytes(offset - end)
+            yield _stand_in_of(array) or view_of(array)
             end = offset + array.nbytes
 
     def copied(self) -> bytes:
@@ -60,26 +72,39 @@ class ArrayPiece(msgspec.Struct, eq=False):
 
     def write_into(self, target: memoryview) -> None:
         """Copy the content to the start of `target`. Other threads run meanwhile."""
-        import numpy as np
-
         end = 0
         for offset, array in self.arrays.items():
             target[end:offset] = bytes(offset - end)
-            items = array.view(f"V{array.itemsize}")  # a copy by fields would leave out the gaps between them
-            np.copyto(np.ndarray(items.shape, items.dtype, target, offset), items)
             end = offset + array.nbytes
+            if is_tensor(array):
+                tensors.write_into(target[offset:end], array)
+            else:
+                _write_ndarray(target[offset:end], array)
 
 
 def bytes_of(array: Any) -> bytes:
-    """Return the bytes of an array in C order. The bytes of an array that has arrived in a message are not copied."""
-    base = array.base
-    is_fixed = isinstance(base, bytes) and not array.flags.writeable  # an unpickled array writes into its `bytes`
-    if is_fixed and len(base) == array.nbytes and array.flags.c_contiguous:
-        return cast("bytes", base)
+    """Return a copy of the bytes of an array, in C order."""
+    if (stand_in := _stand_in_of(array)) is not None:
+        return stand_in
     if array.nbytes >= HUGE_BYTES_MIN:
         return _in_new_buffer(ArrayPiece({0: array}, array.nbytes))
-    content: bytes = array.tobytes()
-    return content
+    content: bytes = tensors.view_of(array).tobytes() if is_tensor(array) else array.tobytes()
+    return content if len(content) > 1 else own_copy(content)  # Python has one object for each single byte
+
+
+def view_of(array: Any) -> bytes | memoryview:
+    """Return the bytes of an array in C order, for use at once. They are the array's own, if it has that order."""
+    if is_tensor(array):
+        return tensors.view_of(array)
+    if not array.flags.c_contiguous or not array.nbytes:
+        return bytes_of(array)
+    view: memoryview = array.reshape(-1).view("u1").data
+    return view
+
+
+def own_copy(content: bytes | memoryview) -> bytes:
+    """Return a copy that nobody else holds. `bytes(content)` would make none of `bytes`."""
+    return content if isinstance(content, StandInBytes) else as_bytes(memoryview(content))
 
 
 def as_bytes(piece: bytes | memoryview) -> bytes:
@@ -91,6 +116,21 @@ def as_bytes(piece: bytes | memoryview) -> bytes:
     buffer = new_buffer(len(piece))
     buffer.write(piece)
     return buffer.getvalue()
+
+
+def _stand_in_of(array: Any) -> StandInBytes | None:
+    """Return the stand-in that is the whole content of an array, or None."""
+    base = getattr(array, "base", None)
+    if not isinstance(base, StandInBytes) or len(base) != array.nbytes:
+        return None
+    return base if is_tensor(array) or array.flags.c_contiguous else None
+
+
+def _write_ndarray(target: memoryview, array: Any) -> None:
+    import numpy as np
+
+    items = array.view(f"V{array.itemsize}")  # a copy by fields would leave out the gaps between them
+    np.copyto(np.ndarray(items.shape, items.dtype, target), items)
 
 
 def _in_new_buffer(piece: ArrayPiece) -> bytes:

@@ -1,4 +1,6 @@
-"""Encodes a numpy array as a dtype, a shape and bytes. numpy is optional, and is imported only to read an array.
+"""Encodes an array as a dtype, a shape and bytes. An *array* is a `numpy.ndarray`, or a `torch.Tensor` (`tensors.py`).
+
+Both libraries are optional. The type that the reader declares decides which of the two an array becomes.
 
 In a message, an array is a map with `dtype`, `shape` and `data`. If the bytes travel as bulk beside the body, the map
 has `piece` in place of `data`. The decoder then makes a placeholder, which `bulk.unsplit` replaces. `nested_arrays.py`
@@ -10,12 +12,16 @@ from __future__ import annotations
 import functools
 import math
 import typing
+from collections.abc import Callable
 from typing import Any
 
-from zactor.values.array_pieces import ArrayPiece
+from zactor.system.memory import writeable_view
+from zactor.values import tensors
+from zactor.values.array_pieces import ArrayPiece, StandInBytes, own_copy
 from zactor.values.array_pieces import bytes_of as bytes_of
 from zactor.values.nested_arrays import OFFSET, current_piece, offset_for
-from zactor.values.plain import Unkeepable
+from zactor.values.plain import Unkeepable, way_for
+from zactor.values.shapes import class_of, is_tensor, is_tensor_type
 from zactor.values.shapes import is_array as is_array
 from zactor.values.shapes import is_array_type as is_array_type
 
@@ -23,10 +29,22 @@ _NUMBERS = {"b": "b", "i": "biu", "u": "biu", "f": "biuf", "c": "biufc"}
 """For each declared `dtype.kind`, the kinds that input from outside may have: a float may be written as an integer."""
 
 
-def header_of(array: Any) -> dict[str, Any]:
-    """Return an array's dtype and shape. Raises `Unkeepable` if these and the bytes would not rebuild the array."""
-    if not is_array_type(array.__class__):
-        more = ", and send its mask beside it" if hasattr(array, "mask") else ""
+def header_of(array: Any, own: type | None = None) -> dict[str, Any]:
+    """Return an array's dtype and shape. Raises `Unkeepable` if these and the bytes would not rebuild the array.
+
+    `own` is the class of arrays that the reader expects. By default that is the array's own library.
+    """
+    if is_tensor(array) if own is None else is_tensor_type(own):
+        if not is_tensor(array):
+            call = "torch.from_numpy(...)" if is_array(array) else "torch.tensor(...)"
+            raise Unkeepable(f"a {type(array).__name__} is no torch.Tensor: {way_for(type(array)) or f'write {call}'}")
+        if because := tensors.objection(array):
+            raise Unkeepable(because)
+        return tensors.header_of(array)
+    if not is_array_type(array.__class__) or is_tensor(array):
+        more = ", and send its mask beside it" if is_array(array) and hasattr(array, "mask") else ""
+        if is_tensor(array):
+            more = ", or declare a torch.Tensor"
         raise Unkeepable(f"a {type(array).__name__} is no plain numpy.ndarray: write numpy.asarray(...){more}")
     if array.dtype.hasobject:
         raise Unkeepable("an array of objects has no bytes to send or keep: use .astype(...) or .tolist()")
@@ -37,57 +55,85 @@ def header_of(array: Any) -> dict[str, Any]:
 
 def as_map(array: Any) -> dict[str, Any]:
     """Return an array as a dict with `dtype`, `shape` and `data`. Raises `Unkeepable`."""
-    return header_of(array) | {"data": array.tobytes()}
+    return header_of(array) | {"data": _data_of(array)}
 
 
-def as_sent(array: Any) -> dict[str, Any]:
+def as_sent(array: Any, own: type | None = None) -> dict[str, Any]:
     """Return the map of an array within a message: with its bytes, or with their place in the current piece."""
-    header = header_of(array)
+    header = header_of(array, own)
     offset = offset_for(array)
     if offset is None:
-        return header | {"data": array.tobytes()}
+        return header | {"data": _data_of(array)}
     return header | {OFFSET: (offset, array.nbytes)}
 
 
-def read_only(array: Any) -> Any:
-    """Return an array as a read-only array that no sender can change. Raises `Unkeepable` if it cannot be sent.
+def _data_of(array: Any) -> bytes:
+    return tensors.view_of(array).tobytes() if is_tensor(array) else array.tobytes()
 
-    The bytes are copied, unless the array has arrived in a message.
-    """
-    header_of(array)
+
+def received(array: Any, own: type | None = None) -> Any:
+    """Return a copy of an array as a receiver gets it: read-only, unless it is a tensor. Raises `Unkeepable`."""
+    header = header_of(array, own)
+    if is_tensor(array):
+        return array_of(header, bytes_of(array), as_tensor=True)
     return array.__class__(array.shape, array.dtype, bytes_of(array))
 
 
-def array_of(header: Any, content: Any) -> Any:
-    """Make a read-only array from a header and its bytes, without a copy. Raises ValueError if the two do not fit."""
-    import numpy as np
+def array_of(header: Any, content: Any, *, as_tensor: bool = False) -> Any:
+    """Make a read-only array or a tensor from a header and its bytes. Raises ValueError if the two do not fit.
 
+    The bytes are not copied, so nobody else may hold them.
+    """
     try:
-        dtype = _dtype(header["dtype"])
+        dtype = header["dtype"] if as_tensor else _dtype(header["dtype"])
         shape = tuple(header["shape"])
     except (LookupError, TypeError, ValueError, SyntaxError) as problem:
         raise ValueError(f"an array has a dtype and a shape as numpy knows them: {problem}") from None
-    if dtype.hasobject or dtype.shape:
-        raise ValueError(f"an array cannot have the dtype {dtype}")
     is_bytes = isinstance(content, bytes | memoryview)
     if not is_bytes or len(shape) > 64 or not all(n.__class__ is int and n >= 0 for n in shape):
         raise ValueError("an array has bytes, and a shape of whole numbers from 0 on")
+    if not as_tensor:
+        return _ndarray_of(dtype, shape, content)
+    tensor = tensors.tensor_of(dtype, shape, content)
+    if isinstance(content, StandInBytes):
+        tensor.base = content  # as numpy has it
+    return tensor
+
+
+def _ndarray_of(dtype: Any, shape: tuple[int, ...], content: Any) -> Any:
+    import numpy as np
+
+    if dtype.hasobject or dtype.shape:
+        raise ValueError(f"an array cannot have the dtype {dtype}")
     if (size := math.prod(shape) * dtype.itemsize) != len(content):
         raise ValueError(f"an array of {dtype} with the shape {shape} has {size} bytes, and {len(content)} came")
-    if content.__class__ is memoryview:  # numpy would hold the view's object instead, which may be writeable
-        content = np.frombuffer(content, np.uint8)
+    if content.__class__ is memoryview:  # numpy would hold the view's object instead, which is writeable
+        content = np.frombuffer(content.toreadonly(), np.uint8)
     return np.ndarray(shape, dtype, content)
 
 
-def _nested(header: dict[str, Any]) -> Any:
-    """Make an array whose bytes are a part of the current piece. Raises ValueError."""
+def _content_of(plain: dict[str, Any], *, as_tensor: bool = False) -> Any:
+    """Return the bytes of an array that is no piece by itself: from its map, or from the current piece."""
+    if OFFSET not in plain:
+        content = plain.get("data")
+        return own_copy(content) if isinstance(content, bytes | memoryview) else content
     piece = current_piece.get()
-    match header[OFFSET]:
-        case [int(start), int(size)] if piece is not None and 0 <= start <= start + size <= len(piece):
-            if isinstance(piece, ArrayPiece):  # the sender tries whether its value would come back
-                return piece.arrays[start]
-            return array_of(header, piece if size == len(piece) else memoryview(piece)[start : start + size])
+    match plain[OFFSET]:
+        case [int(start), int(size)] if isinstance(piece, bytes | memoryview) and min(start, size) >= 0:
+            if size == len(piece) and not start:
+                return piece
+            if start + size <= len(piece):
+                return (writeable_view(piece) if as_tensor else memoryview(piece))[start : start + size]
     raise ValueError("the bytes of an array did not come")
+
+
+def from_map(plain: dict[str, Any], *, as_tensor: bool = False) -> Any:
+    """Make an array from a map that has its bytes, or their place in the current piece. Raises ValueError."""
+    piece = current_piece.get()
+    if OFFSET in plain and isinstance(piece, ArrayPiece):  # the sender tries whether its value would come back
+        start, _ = plain[OFFSET]
+        return piece.arrays[start]
+    return array_of(plain, _content_of(plain, as_tensor=as_tensor), as_tensor=as_tensor)
 
 
 def from_plain(annotation: Any, plain: Any) -> Any:
@@ -95,47 +141,54 @@ def from_plain(annotation: Any, plain: Any) -> Any:
 
     For a map whose bytes travel as bulk, return a placeholder.
     """
+    as_tensor = is_tensor_type(annotation)
+    if isinstance(plain, list):
+        return tensors.from_lists(plain) if as_tensor else _from_lists(annotation, plain)
     if not isinstance(plain, dict):
-        return _from_lists(annotation, plain)
-    if OFFSET in plain:
-        return _nested(plain)
-    if "piece" not in plain:
-        return array_of(plain, plain.get("data"))
-    placeholder = _placeholder_class()(0)  # an empty array, since msgspec checks the class of its hook's result
+        raise ValueError("expected an array as nested lists")
+    if OFFSET in plain or "piece" not in plain:
+        return from_map(plain, as_tensor=as_tensor)
+    placeholder = _placeholder_class(class_of(annotation))(0)
     placeholder.header = plain
     return placeholder
 
 
 def from_stored(plain: dict[str, Any], is_writeable: bool) -> Any:
-    """Make an array from its map in the stored form. Raises ValueError."""
-    array = _nested(plain) if OFFSET in plain else array_of(plain, plain["data"])
-    return array.copy() if is_writeable else array
+    """Make a numpy array from its map in the stored form. Raises ValueError."""
+    if is_writeable and OFFSET not in plain:
+        return array_of(plain, plain["data"]).copy()
+    return from_map(plain)
 
 
-def filled(value: Any, pieces: tuple[bytes | memoryview, ...]) -> Any:
-    """Turn the placeholder of a decoded numpy array into the array, with its bytes from `pieces`.
+def tensor_for_people(plain: dict[str, Any]) -> Any:
+    """Show a tensor from its map in the stored form, without torch. Raises ValueError."""
+    return tensors.for_people(plain, _content_of(plain))
+
+
+def filled(value: Any, take: Callable[[Any], bytes | memoryview]) -> Any:
+    """Turn the placeholder of a decoded array into the array. `take` returns the piece with a number.
 
     Other values stay unchanged. Raises ValueError.
     """
-    if not is_array(value) or value.__class__ is not _placeholder_class():
+    if not isinstance(value, _Placeholder):
         return value
-    place = value.header["piece"]
-    if place.__class__ is not int or not 0 <= place < len(pieces):
-        raise ValueError("the bytes of an array did not come")
-    return array_of(value.header, pieces[place])
+    return array_of(value.header, take(value.header["piece"]), as_tensor=is_tensor_type(value.own))
 
 
 def as_lists(array: Any) -> Any:
-    """Return an array as nested lists, for JSON. Times become texts."""
-    return (array.astype(str) if array.dtype.kind in "Mm" else array).tolist()
+    """Return an array as nested lists, for JSON. Times become texts, and so does a tensor that has no such lists."""
+    if not is_tensor(array):
+        return (array.astype(str) if array.dtype.kind in "Mm" else array).tolist()
+    try:
+        return array.tolist()
+    except RuntimeError:  # a log event may have any tensor, such as a sparse one
+        return str(array)
 
 
 def _from_lists(annotation: Any, plain: Any) -> Any:
     """Make an array from nested lists from outside. Raises ValueError unless the declared dtype holds the items."""
     import numpy as np
 
-    if not isinstance(plain, list):
-        raise ValueError("expected an array as nested lists")
     declared = [each for part in typing.get_args(annotation)[1:] for each in typing.get_args(part)]
     try:
         dtype = np.dtype(declared[0]) if declared and declared[0] in np.sctypeDict.values() else None
@@ -154,7 +207,7 @@ def _from_lists(annotation: Any, plain: Any) -> Any:
                 array = given.astype(dtype)
             if dtype.kind in "iu" and not np.array_equal(array, given):
                 raise ValueError(f"a number is beyond {dtype}")
-        return read_only(array)
+        return received(array)
     except (ValueError, TypeError, ArithmeticError) as problem:
         raise ValueError(f"this is no array: {problem}") from None
 
@@ -165,11 +218,17 @@ _TEXT_LENGTH_MAX = 2 << 20
 """The most characters in an array of texts from outside. numpy pads each text to the longest, in UTF-32."""
 
 
-@functools.cache
-def _placeholder_class() -> Any:
-    import numpy as np
+class _Placeholder:
+    """An empty array in the place of one whose bytes are still to come. msgspec checks the class of a hook's result."""
 
-    return type("ArrayPlaceholder", (np.ndarray,), {})
+    own: type
+    header: dict[str, Any]
+
+
+@functools.cache
+def _placeholder_class(own: type) -> Any:
+    """Return the class of the placeholders for `numpy.ndarray` or `torch.Tensor`."""
+    return type("ArrayPlaceholder", (own, _Placeholder), {"own": own})
 
 
 @functools.lru_cache(maxsize=256)

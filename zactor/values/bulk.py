@@ -1,6 +1,6 @@
 """Bulk: bytes that travel as separate *pieces* beside the body of a message or an answer, so no encoder copies them.
 
-The bulk of a struct is its `Bulk` fields, or else its numpy arrays. An answer that is a long `bytes` or a large array
+The bulk of a struct is its `Bulk` fields, or else its arrays. An answer that is a long `bytes` or a large array
 is bulk as a whole. Large arrays in other places share one further piece (`nested_arrays.py`).
 
 The sender calls `take_apart` and then `copied_pieces`, and the receiver calls `put_together`. `split` is for streams
@@ -10,17 +10,18 @@ and other places whose values have at most 8 MiB, and keep their nested arrays i
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, TypeAlias
 
 import msgspec
 
 from zactor.errors import TooLarge
 from zactor.values import arrays
-from zactor.values.array_pieces import ALIGNMENT, ArrayPiece, as_bytes
+from zactor.values.array_pieces import ALIGNMENT, ArrayPiece, as_bytes, own_copy
 from zactor.values.nested_arrays import current_piece, mentions_piece
 from zactor.values.packing import packed
 from zactor.values.plain import Pack, Unkeepable, changed, encoded
-from zactor.values.shapes import arms_of, array_fields, bulk_fields, class_of, resolved
+from zactor.values.shapes import arms_of, array_fields, bulk_fields, class_of, is_array_type, resolved
 
 BULK_BYTES_MAX = 1 << 30
 """The most bytes of the arrays and `Bulk` fields of one message or answer together."""
@@ -30,6 +31,9 @@ ARRAY_BYTES_MAX = 8 << 20
 
 LETTER_BYTES = 64 << 10
 """A message or answer with more bytes than this takes the bulk lane, since it would delay other messages."""
+
+MANY_ARRAYS = 1000
+"""From this number of nested arrays on, a body that is too large is blamed on their headers."""
 
 Piece: TypeAlias = bytes | ArrayPiece
 """A piece of bulk on the sender's side, before it is copied."""
@@ -47,6 +51,12 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
         body, pieces = _fields_apart(value, known_as)
     finally:
         current_piece.reset(token)
+    if nested.count >= MANY_ARRAYS and not stays_here:
+        body = msgspec.Raw(encoded(body))
+        if len(body) > ARRAY_BYTES_MAX:
+            found = f"a {type(value).__name__} with {nested.count:,} arrays has {len(body):,} bytes in its body"
+            fix = "join the arrays into one, by numpy.stack or numpy.concatenate, or by torch.stack or torch.cat"
+            raise TooLarge(f"{found}, of at most {ARRAY_BYTES_MAX:,}, since each array has a header there: {fix}")
     if nested.size:
         pieces = (*pieces, nested)  # always the last piece: `put_together` looks there
     if not pieces:
@@ -65,14 +75,14 @@ def copied_pieces(pieces: Sequence[Piece]) -> tuple[bytes, ...]:
 
 
 def packed_alone(pack: Pack, message: Any) -> Any:
-    """Return `pack(message)`, or None if the message has nested arrays that belong into a piece."""
+    """Return `pack(message)`, or None if the message has nested arrays for `take_apart`."""
     nested = ArrayPiece()
     token = current_piece.set(nested)
     try:
         body = pack(message)
     finally:
         current_piece.reset(token)
-    return None if nested.size else body
+    return None if nested.size or nested.count >= MANY_ARRAYS else body
 
 
 def split(value: Any, known_as: Any = None) -> tuple[Any, tuple[bytes, ...]]:
@@ -96,13 +106,16 @@ def put_together(
     body: bytes | msgspec.Raw,
     blobs: tuple[Any, ...],
     places: tuple[int | None, ...] | None = None,
+    *,
+    owns_blobs: bool = False,
 ) -> Any:
     """Decode a body with `decode`, and give the value its pieces of bulk. Raises ValueError, and what `decode` raises.
 
-    `places` has the piece for each `Bulk` field, if another version of the class has written the body.
+    `places` has the piece for each `Bulk` field, if another version of the class has written the body. With
+    `owns_blobs`, nobody else holds the pieces, so large arrays are made of them without a copy.
     """
     has_nested = bool(blobs) and mentions_piece(body) is not None
-    token = current_piece.set(blobs[-1] if has_nested else None)
+    token = current_piece.set(_own_piece(blobs, owns_blobs, len(blobs) - 1) if has_nested else None)
     try:
         value = decode(body)
     finally:
@@ -112,7 +125,7 @@ def put_together(
     # A user's text may have set `has_nested`, so the last piece goes only if it is one too many.
     elif has_nested and len(blobs) == len(bulk_fields(value.__class__)) + 1 and not arrays.is_array(value):
         blobs = blobs[:-1]
-    return unsplit(value, blobs)
+    return unsplit(value, blobs, owns_blobs=owns_blobs)
 
 
 def arranged(blobs: tuple[bytes, ...], places: tuple[int | None, ...]) -> tuple[bytes, ...]:
@@ -120,16 +133,17 @@ def arranged(blobs: tuple[bytes, ...], places: tuple[int | None, ...]) -> tuple[
     return tuple(b"" if place is None else blobs[place] for place in places)
 
 
-def unsplit(value: Any, blobs: tuple[bytes, ...]) -> Any:
+def unsplit(value: Any, blobs: tuple[bytes, ...], *, owns_blobs: bool = False) -> Any:
     """Put the pieces of bulk back into a value that was just decoded. Raises ValueError if the pieces do not fit."""
     kind = value.__class__
     if kind is bytes and len(blobs) == 1:
         return as_bytes(blobs[0])
     fields = bulk_fields(kind)
+    take = partial(_own_piece, blobs, owns_blobs)
     if not fields and arrays.is_array(value):
-        return arrays.filled(value, blobs)
+        return arrays.filled(value, take)
     if array_fields(kind):
-        blobs = tuple(arrays.filled(getattr(value, name), blobs) for name in fields)
+        blobs = tuple(arrays.filled(getattr(value, name), take) for name in fields)
     elif len(fields) != len(blobs):
         raise ValueError(f"{len(blobs)} pieces of bulk came for {type(value).__name__}, which has {len(fields)}")
     else:
@@ -139,6 +153,15 @@ def unsplit(value: Any, blobs: tuple[bytes, ...]) -> Any:
     return value
 
 
+def _own_piece(blobs: tuple[Any, ...], owns_blobs: bool, place: Any) -> Any:
+    """Return a piece as bytes that only its arrays will hold. Raises ValueError if there is no piece at that place."""
+    if place.__class__ is not int or not 0 <= place < len(blobs):
+        raise ValueError("the bytes of an array did not come")
+    piece = blobs[place]
+    # A short piece may still wait in the recorder, and a single byte is one object for all of Python.
+    return piece if owns_blobs and len(piece) > LETTER_BYTES else own_copy(piece)
+
+
 def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
     """Return the packed body of a value, and a piece for each field that is bulk."""
     kind = value.__class__
@@ -146,11 +169,15 @@ def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
         return b"", (value,)  # `unsplit` knows this form by a `bytes` with one piece
     fields = bulk_fields(kind)
     if not fields:
-        if kind.__name__ == "ndarray" and value.nbytes > LETTER_BYTES and _is_declared(kind, known_as):
-            return arrays.header_of(value) | {"piece": 0}, (ArrayPiece({0: value}, value.nbytes),)
+        if kind.__name__ in ("ndarray", "Tensor") and is_array_type(kind) and _is_declared(kind, known_as):
+            header = arrays.header_of(value)
+            if value.nbytes > LETTER_BYTES:
+                return header | {"piece": 0}, (ArrayPiece({0: value}, value.nbytes),)
         return packed(value, known_as or kind), ()
     if array_fields(kind):
-        return _arrays_apart(value, fields) if _is_declared(kind, known_as) else (packed(value, known_as), ())
+        return (
+            _arrays_apart(value, array_fields(kind)) if _is_declared(kind, known_as) else (packed(value, known_as), ())
+        )
     blobs = tuple(getattr(value, name) for name in fields)
     for name, blob in zip(fields, blobs, strict=True):
         if blob.__class__ is not bytes:
@@ -158,17 +185,17 @@ def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
     return packed(changed(value, dict.fromkeys(fields, b"")), kind), blobs
 
 
-def _arrays_apart(value: Any, fields: tuple[str, ...]) -> tuple[Any, tuple[Piece, ...]]:
+def _arrays_apart(value: Any, fields: dict[str, type]) -> tuple[Any, tuple[Piece, ...]]:
     """Split a struct into a body with its arrays' headers, and a piece for each array.
 
     A field that is None gets a piece, too, so all messages of a class take one lane.
     """
     headers = {}
     pieces: list[Piece] = []
-    for place, name in enumerate(fields):
+    for place, (name, own) in enumerate(fields.items()):
         array = getattr(value, name)
         try:
-            headers[name] = None if array is None else arrays.header_of(array) | {"piece": place}
+            headers[name] = None if array is None else arrays.header_of(array, own) | {"piece": place}
         except Unkeepable as problem:
             raise Unkeepable(f"{type(value).__name__}.{name}: {problem}") from None
         pieces.append(b"" if array is None or not array.nbytes else ArrayPiece({0: array}, array.nbytes))

@@ -31,7 +31,7 @@ import msgspec
 
 from zactor.moved import MOVED, main_names
 from zactor.values.lazy_imports import imported
-from zactor.values.shapes import is_model, is_row, is_struct, names_of
+from zactor.values.shapes import is_model, is_row, is_struct, is_tensor, names_of
 
 _OWN_FOLDERS = (__file__.rsplit("/", 2)[0] + "/", __file__.rsplit("/", 3)[0] + "/nodes/")
 
@@ -268,8 +268,13 @@ def made(kind: Any, fields: Mapping[str, Any], is_set: Collection[str] | None = 
     if not hasattr(kind, "__post_init__"):
         return kind(**values)
     # msgspec always runs `__post_init__`. So the struct is made from copies, and then gets the original values.
-    struct = kind(**{name: item if item.__class__.__hash__ else copy.deepcopy(item) for name, item in values.items()})
+    struct = kind(**{name: copy.deepcopy(item) if is_mutable(item) else item for name, item in values.items()})
     return with_attributes(struct, values)
+
+
+def is_mutable(value: Any) -> bool:
+    """Return whether a value is data that can change in place. Such data has no hash, except for a tensor."""
+    return value.__class__.__hash__ is None or (is_tensor(value) and not value.requires_grad and value.is_cpu)
 
 
 def made_as_by_msgspec(kind: Any, fields: Mapping[str, Any]) -> Any:

@@ -11,12 +11,14 @@ from collections import defaultdict, deque
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from zactor.values import tensors
 from zactor.values.classes import attributes_in, field_names, fields_in, generic_of
 from zactor.values.shapes import (
     arms_of,
     class_of,
     is_array_type,
     is_model,
+    is_tensor,
     is_typed_dict,
     item_types,
     pair_types,
@@ -57,7 +59,9 @@ def same(one: Any, other: Any) -> bool:
     if isinstance(one, set | frozenset):
         theirs = {each: each for each in other}  # finds the equal item, which may have another class
         return one == other and all(same(each, theirs[each]) for each in one)
-    if is_array_type(kind) and not one.dtype.hasobject:
+    if tensors.is_plain(one) and tensors.is_plain(other):
+        return tensors.header_of(one) == tensors.header_of(other) and tensors.view_of(one) == tensors.view_of(other)
+    if is_array_type(kind) and not is_tensor(one) and not one.dtype.hasobject:
         return bool((one.dtype, one.shape, one.tobytes()) == (other.dtype, other.shape, other.tobytes()))
     with contextlib.suppress(Exception):  # arrays compare by item, and raise if their shapes differ
         equal = one == other

@@ -26,7 +26,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from zactor.units import Nanoseconds
-from zactor.values import arrays, classes
+from zactor.values import arrays, classes, tensors
 from zactor.values.classes import attributes_in, field_names, fields_in, is_shipped, with_attributes, with_subclasses
 from zactor.values.comparing import is_handle
 from zactor.values.plain import PLAIN, TOO_DEEP, Pack, Unkeepable, refusal
@@ -34,10 +34,12 @@ from zactor.values.secret import Secret, is_secret
 from zactor.values.shapes import (
     Ref,
     arms_of,
+    array_class_of,
     class_of,
     is_model,
-    is_optional_array,
     is_row,
+    is_tensor,
+    is_tensor_type,
     resolved,
     types_in,
     types_of,
@@ -50,6 +52,7 @@ _FIXED = PLAIN | {*_VALUES, datetime.datetime, type(Path()), Nanoseconds, msgspe
 _Mode: TypeAlias = int
 """How strict a copy is. Each mode allows more than the mode before."""
 
+_DECLARES_TENSORS = -1  # a part of a type with tensors: a tensor that could not leave the process is refused
 _SENT = 0  # a part of a message: a handle, such as a connection, is refused
 _SHARING = 1  # a part of a message within a model or an attribute: a handle is shared
 _SETTING = 2  # a part of a setting: a handle is shared, and an array stays writeable
@@ -70,6 +73,14 @@ def copied(value: Any, *, shares_handles: bool = False) -> Any:
     except RecursionError:
         if shares_handles:
             return copy.deepcopy(value)
+        raise Unkeepable(TOO_DEEP) from None
+
+
+def _copied_with_tensors(value: Any) -> Any:
+    """Copy a value whose type declares tensors, as `copied` does."""
+    try:
+        return _copied(value, _DECLARES_TENSORS)
+    except RecursionError:
         raise Unkeepable(TOO_DEEP) from None
 
 
@@ -110,12 +121,13 @@ def _copied(value: Any, mode: _Mode) -> Any:
     if field_names(kind) is not None:
         return _object(value, mode)
     if mode != _SETTING and arrays.is_array(value):
-        return arrays.read_only(value)
+        is_only_local = mode != _DECLARES_TENSORS and is_tensor(value) and tensors.objection(value)
+        return _by_python(value, mode) if is_only_local else arrays.received(value)
     if mode == _SETTING and (copy_other := _copy_other.get()) is not None:
         return copy_other(value)
     if not is_handle(value):
         return _by_python(value, mode)
-    if mode != _SENT or callable(value) or not hasattr(value, "__dict__"):
+    if mode > _SENT or callable(value) or not hasattr(value, "__dict__"):
         return value
     raise Unkeepable(refusal(value, "sent"))
 
@@ -133,7 +145,7 @@ def _by_python(value: Any, mode: _Mode) -> Any:
         return with_attributes(result, _copied(attributes_in(value), max(mode, _SHARING)))
     with contextlib.suppress(TypeError, copy.Error):
         return value if callable(value) else copy.deepcopy(value)
-    if mode != _SENT:
+    if mode > _SENT:
         return value
     raise Unkeepable(refusal(value, "sent"))
 
@@ -206,8 +218,11 @@ def copier(annotation: Any) -> Pack | None:
     """Return a function that copies values of a type, or None if the values cannot change."""
     if not may_change(annotation):
         return None
-    if is_optional_array(annotation):
-        return lambda value: None if value is None else arrays.read_only(value)
+    if (array_class := array_class_of(annotation)) is not None:
+        return lambda value: None if value is None else arrays.received(value, array_class)
+    with contextlib.suppress(NameError):  # the type of a field is not defined
+        if any(map(is_tensor_type, types_in(annotation))):
+            return _copied_with_tensors
     kind = resolved(annotation)
     own = class_of(kind)
     parts = typing.get_args(kind)

@@ -104,9 +104,10 @@ class ExactForm:
                 return {"$Ref": first}
             case "bytearray":
                 return {"$bytearray": base64.b64encode(first).decode()}
-            case "array":
+            case "array" | "tensor":
                 content = base64.b64encode(first["data"]).decode()
-                return {"$ndarray": content, "dtype": first["dtype"], "shape": first["shape"]}
+                name = "$ndarray" if tag == "array" else "$Tensor"
+                return {name: content, "dtype": first["dtype"], "shape": first["shape"]}
             case "other":
                 return self._other(first)
         return {f"${tag}": self._value(first)}

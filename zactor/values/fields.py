@@ -46,7 +46,7 @@ def has_named_fields(own: Any) -> bool:
 
 def is_collection(own: Any) -> bool:
     """Return whether callers write a class as a list, or as a map with any keys. Texts, flags and arrays differ."""
-    if not isinstance(own, type) or own.__module__ == "numpy":
+    if not isinstance(own, type) or own.__module__ in ("numpy", "torch"):
         return False
     return issubclass(own, Collection) and not issubclass(own, str | bytes | bytearray | enum.Enum)
 

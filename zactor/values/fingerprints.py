@@ -43,7 +43,7 @@ from zactor.values.comparing import is_handle, same
 from zactor.values.plain import EXACT, PLAIN, encode, encoded
 from zactor.values.renames import aliases_of, former_names_of
 from zactor.values.secret import BLANK, is_secret
-from zactor.values.shapes import Ref, is_array, is_row
+from zactor.values.shapes import Ref, is_array, is_row, is_tensor
 
 PASTS_MAX = 1024
 """The most combinations of former names and new fields that are tried. This covers ten renames in one argument."""
@@ -235,7 +235,7 @@ class _Digester:
             return self._text(value.name if isinstance(value, Ref) else str(value))
         if base_of(kind) is not None:
             return bytes(value) if isinstance(value, bytearray) else self._form(base_value(value))
-        if is_array(value):
+        if is_array(value) and not is_tensor(value):  # stored runs know a tensor as any other object
             content = value.tolist() if value.dtype.hasobject else value.tobytes()
             return str(value.dtype), value.shape, self._form(content)
         if isinstance(value, BaseException):

@@ -41,7 +41,10 @@ def offset_for(array: Any) -> int | None:
     """Add an array to the current piece, and return its offset. Return None if the array stays in the body."""
     piece = current_piece.get()
     size = array.nbytes
-    if not isinstance(piece, ArrayPiece) or not size:
+    if not isinstance(piece, ArrayPiece):
+        return None
+    piece.count += 1
+    if not size:
         return None
     if size <= SMALL_BYTES and piece.body_bytes + size <= BODY_BYTES_MAX:
         piece.body_bytes += size

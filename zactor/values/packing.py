@@ -54,13 +54,14 @@ from zactor.values.secret import Secret
 from zactor.values.shapes import (
     Ref,
     arms_of,
+    array_class_of,
     class_of,
     hints_of,
     is_array_like,
     is_model,
-    is_optional_array,
     is_row,
     is_struct,
+    is_tensor_type,
     is_typed_dict,
     item_types,
     pair_types,
@@ -166,7 +167,7 @@ class _PackBuilder:
         if is_model(own):
             return functools.partial(self._model, kind)
         if arrays.is_array_type(own):
-            return lambda value: None if value is None else arrays.as_sent(value)
+            return lambda value: None if value is None else arrays.as_sent(value, own)
         if own in (datetime.datetime, datetime.date, datetime.time) or (own is kind and _is_path(own)):
             return functools.partial(self._text, kind)
         return functools.partial(self._other, kind)
@@ -232,7 +233,7 @@ class _PackBuilder:
         for own, pack in arms:
             if concrete(own) not in (None, dict):  # a tuple may stand for a list, and so on
                 by_class |= dict.fromkeys(COLLECTIONS, pack)
-        if is_optional_array(kind):
+        if array_class_of(kind) is not None:
             return next(pack for own, pack in arms if own is not type(None))
         classes = [(own, pack) for own, pack in by_class.items() if isinstance(own, type)]
 
@@ -340,6 +341,9 @@ class _SentWriter(stored.ValueWriter):
     def __init__(self, reader: ValueReader) -> None:
         super().__init__(_number, reader.find)
         self._declared = reader.declared
+
+    def _stays_tensor(self, tensor: Any) -> bool:
+        return any(map(is_tensor_type, self._declared)) or super()._stays_tensor(tensor)
 
     def _name(self, kind: type) -> tuple[str, str]:
         module = module_for_receiver(kind, self._declared)

@@ -17,10 +17,11 @@ from typing import Any, TypeAlias
 import msgspec
 from msgspec.msgpack import Ext
 
+from zactor.values import tensors
 from zactor.values.classes import base_of
 from zactor.values.models import dump_of
 from zactor.values.secret import Secret, marked, secret_of
-from zactor.values.shapes import Ref, class_of, is_model, names_of
+from zactor.values.shapes import Ref, class_of, is_model, is_tensor, names_of
 from zactor.values.times import has_text
 
 NAME_LENGTH_MAX = 255
@@ -78,15 +79,36 @@ class Unkeepable(TypeError):
     """A value would not be read back as it is, so no message and no durable state may hold the value."""
 
 
+_AS_ARROW = "declare Bulk, and send the table's bytes in Arrow's format: see `zactor help arrays`"
+
+_WAYS = {
+    ("pandas", "DataFrame"): "declare Bulk, and send frame.to_parquet(): see `zactor help arrays`",
+    ("pandas", "Series"): "declare a numpy.ndarray, and send series.to_numpy()",
+    ("polars", "DataFrame"): "declare Bulk, and send frame.write_ipc(None).getvalue(), which polars.read_ipc reads",
+    ("pyarrow", "Table"): _AS_ARROW,
+    ("pyarrow", "RecordBatch"): _AS_ARROW,
+    ("PIL", "Image"): "declare a numpy.ndarray, and send numpy.asarray(image), which PIL.Image.fromarray reads",
+}
+"""How to send the objects of well-known classes, by package and name."""
+
+
+def way_for(kind: type) -> str:
+    """Return how to send the objects of a well-known class that no message can hold, such as a DataFrame; else ""."""
+    names = ((base.__module__.partition(".")[0], base.__name__) for base in kind.__mro__)
+    return next((_WAYS[name] for name in names if name in _WAYS), "")
+
+
 def refusal(value: Any, verb: str) -> str:
     """Return the error text for a value that cannot be sent or kept, with a fix. `verb` is "sent" or "kept here"."""
     base = base_of(value.__class__)
     hint = "use plain values, containers, enums, dataclasses, structs or pydantic models"
-    if hasattr(value, "tolist") and hasattr(value, "shape"):  # an array in the place of a list, or a tensor
+    if hasattr(value, "tolist") and hasattr(value, "shape"):  # an array in the place of a list
         hint = "write .tolist(), or declare a numpy.ndarray and give one"
+    if is_tensor(value):
+        hint = tensors.objection(value) or "write .tolist(), or declare a torch.Tensor"
     if base:
         hint = f"make a plain {base.__name__} of it"
-    return f"a {type(value).__name__} cannot be {verb}: {hint}"
+    return f"a {type(value).__name__} cannot be {verb}: {way_for(value.__class__) or hint}"
 
 
 def unchanged(value: Any) -> Any:

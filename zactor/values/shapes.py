@@ -176,14 +176,26 @@ def is_array_like(kind: Any) -> bool:
 
 
 def is_array_type(kind: Any) -> bool:
-    """Return whether a type is `numpy.ndarray`, also as `NDArray[float32]`. This does not import numpy."""
+    """Return whether a type is `numpy.ndarray`, also as `NDArray[float32]`, or `torch.Tensor`. This imports neither."""
     ndarray = getattr(sys.modules.get("numpy"), "ndarray", None)
-    return ndarray is not None and class_of(kind) is ndarray
+    tensor = getattr(sys.modules.get("torch"), "Tensor", None)
+    return (ndarray is not None and class_of(kind) is ndarray) or (tensor is not None and kind is tensor)
 
 
 def is_array(value: Any) -> bool:
-    """Return whether a value is a numpy array, also of a subclass. This does not import numpy."""
-    return isinstance(value, getattr(sys.modules.get("numpy"), "ndarray", ()))
+    """Return whether a value is a numpy array or a tensor, also of a subclass. This imports neither library."""
+    ndarray = getattr(sys.modules.get("numpy"), "ndarray", ())
+    return isinstance(value, (ndarray, getattr(sys.modules.get("torch"), "Tensor", ())))
+
+
+def is_tensor_type(kind: Any) -> bool:
+    """Return whether a type is `torch.Tensor`. This does not import torch."""
+    return kind is not None and kind is getattr(sys.modules.get("torch"), "Tensor", None)
+
+
+def is_tensor(value: Any) -> bool:
+    """Return whether a value is a tensor, also of a subclass. This does not import torch."""
+    return isinstance(value, getattr(sys.modules.get("torch"), "Tensor", ()))
 
 
 def is_row(kind: Any) -> bool:
@@ -292,7 +304,7 @@ def names_of(kind: Any) -> list[tuple[str, str]]:
 @functools.cache
 def bulk_fields(kind: type) -> tuple[str, ...]:
     """Return the names of a struct's fields that travel beside its body: the `Bulk` fields, or else the arrays."""
-    return byte_fields(kind) or array_fields(kind)
+    return byte_fields(kind) or tuple(array_fields(kind))
 
 
 @functools.cache
@@ -303,16 +315,17 @@ def byte_fields(kind: type) -> tuple[str, ...]:
 
 
 @functools.cache
-def array_fields(kind: Any) -> tuple[str, ...]:
-    """Return the names of a struct's fields whose numpy arrays travel as bulk. All other arrays are in the body."""
+def array_fields(kind: Any) -> dict[str, type]:
+    """Return the class of the arrays in each field of a struct that travels as bulk. Other arrays are in the body."""
     if not issubclass(kind, msgspec.Struct) or byte_fields(kind):
-        return ()
+        return {}
     if hasattr(kind, "__post_init__") or kind.__struct_config__.dict:  # the struct's own code has to see the arrays
-        return ()
-    return tuple(name for name in kind.__struct_fields__ if is_optional_array(hints_of(kind).get(name)))
+        return {}
+    found = {name: array_class_of(hints_of(kind).get(name)) for name in kind.__struct_fields__}
+    return {name: own for name, own in found.items() if own is not None}
 
 
-def is_optional_array(annotation: Any) -> bool:
-    """Return whether a type is `numpy.ndarray`, with or without `| None`."""
+def array_class_of(annotation: Any) -> type | None:
+    """Return `numpy.ndarray` or `torch.Tensor` if a type is that class, with or without `| None`; else None."""
     arms = [arm for arm in map(resolved, arms_of(resolved(annotation))) if arm is not type(None)]
-    return len(arms) == 1 and is_array_type(arms[0])
+    return arms[0] if len(arms) == 1 and is_array_type(arms[0]) else None

@@ -37,7 +37,7 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 from msgspec.msgpack import Ext
 
-from zactor.values import arrays, classes, models
+from zactor.values import arrays, classes, models, tensors
 from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
 from zactor.values.comparing import same
 from zactor.values.plain import (
@@ -55,7 +55,7 @@ from zactor.values.plain import (
 from zactor.values.plain import Unkeepable as Unkeepable
 from zactor.values.renames import former_names_of
 from zactor.values.secret import BLANK, Secret, holds_secret, is_secret, parts_in, unwrapped, wrapped
-from zactor.values.shapes import Ref, arms_of, class_of, is_model, names_of
+from zactor.values.shapes import Ref, arms_of, class_of, is_model, is_tensor, names_of
 from zactor.values.times import has_text, time_of, zone_of
 
 TAG = 6
@@ -65,7 +65,9 @@ _SEQUENCES: dict[str, Any] = {kind.__name__: kind for kind in (list, tuple, set,
 _MAPPINGS: dict[str, Any] = {kind.__name__: kind for kind in (dict, Counter, OrderedDict)}
 _FACTORIES: dict[str, Any] = _SEQUENCES | _MAPPINGS | {kind.__name__: kind for kind in (int, float, str, bool, deque)}
 # Each tag is stored, and needs a branch in `_unpacked` or an entry in `_SIMPLE`.
-_OTHERS = ("deque", "defaultdict", "bytearray", "ref", "class", "other", "object", "time", "dump", "unset", "array")
+_OTHERS = (
+    "deque", "defaultdict", "bytearray", "ref", "class", "other", "object", "time", "dump", "unset", "array", "tensor",
+)  # fmt: skip
 _TAGS = {name: Ext(TAG, name.encode()) for name in (*_SEQUENCES, *_MAPPINGS, *_OTHERS)}
 _OBJECT = re.compile(rb"\x06(?:class|object)")  # the bytes of two tags: 6 is `TAG`. `has_objects` has them, too.
 _KEYS = frozenset((str, int, bytes))
@@ -214,13 +216,24 @@ class ValueWriter:
         if is_secret(value) and hasattr(value, "_secret_value"):
             return _TAGS["object"], *self._name(kind), self._packed(self._secret(value.get_secret_value())), {}
         if arrays.is_array(value):
-            if self._is_sent:
-                return _TAGS["array"], arrays.as_sent(value), False  # a received array is not writeable
-            return _TAGS["array"], arrays.as_map(value), value.flags.writeable
+            return self._array(value)
         if classes.can_be_derived(value):
             more = self._packed_more(self._attributes(value))
             return _TAGS["object"], *self._name(kind), self._packed(classes.base_value(value)), more
         return _TAGS["other"], self._other(value)
+
+    def _array(self, array: Any) -> Any:
+        """Pack a numpy array or a tensor."""
+        as_map = arrays.as_sent if self._is_sent else arrays.as_map
+        if not is_tensor(array):
+            return _TAGS["array"], as_map(array), array.flags.writeable and not self._is_sent
+        if self._stays_tensor(array):
+            return _TAGS["tensor"], as_map(array)
+        return _TAGS["other"], self._other(array)
+
+    def _stays_tensor(self, tensor: Any) -> bool:
+        """Return whether a tensor is written as one. A single number is sent as a number, as one of numpy is."""
+        return tensors.is_plain(tensor) and (tensor.ndim > 0 or not self._is_sent)
 
     def _with_fields(self, value: Any) -> Any:
         """Pack a struct, a dataclass or a named tuple."""
@@ -491,6 +504,8 @@ def _unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObj
         return _SIMPLE[name](first, *rest)
     if name == "other":
         return other(first)
+    if name == "tensor":
+        return arrays.tensor_for_people(first) if make is None else arrays.from_map(first, as_tensor=True)
     if name == "dump":
         dump = _unpacked(first, other, make)
         return dump if make is None else FieldDump(dump)

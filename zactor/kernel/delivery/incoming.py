@@ -141,7 +141,7 @@ class IncomingMail:
                     if letter.ask.is_stream is not handler.message._is_stream:  # type: ignore[union-attr]
                         raise TypeError(other_sort(handler.message))
                 if bulk or handler.is_bulk:
-                    mail.message = read_for(handler, letter.body, bulk)
+                    mail.message = read_for(handler, letter.body, bulk, owns_blobs=kernel.hooks.owns_blobs)
                 else:
                     try:
                         mail.message = handler.decode(letter.body)
@@ -331,8 +331,9 @@ class IncomingMail:
             answer = Opaque(name="", body=body, blobs=bulk, load=letter.load, layout=layout)
             self._kernel.settle(wait, answer, None)
             return
+        owns_blobs = self._kernel.hooks.owns_blobs
         try:
-            value = read_answer(kind, letter.body, bulk, name.removeprefix(REPLY), layout)
+            value = read_answer(kind, letter.body, bulk, name.removeprefix(REPLY), layout, owns_blobs=owns_blobs)
         except Exception as problem:
             self._kernel.settle(wait, None, Unhandled(f"the answer of {wait.target and wait.target.name}: {problem}"))
         else:

@@ -253,7 +253,7 @@ class Publishing:
         if size > MESSAGE_SIZE_MAX - ENVELOPE_BYTES:
             limit = f"at most {MESSAGE_SIZE_MAX - ENVELOPE_BYTES} are published"
             raise TooLarge(f"{message.wire} has {size} bytes; {limit}, besides 1 GiB of arrays and Bulk fields")
-        if pieces and (fan.cells or topic.name in state.kept):  # one copy of each array then serves all receivers
+        if pieces and topic.name in state.kept:  # the kept pieces must not change with the publisher's arrays
             message = detached(message)
             value, pieces = take_apart(message)
             body = encoded(value)
@@ -269,7 +269,7 @@ class Publishing:
         trace = current.trace and outgoing(current.trace)
         mail = Mail(message, number, current.id, current.root or number, kernel.hlc, cell, None, 0, trace)
         if topic.name in state.kept:
-            kept = Mail(detached(message), number, mail.cause, mail.root, mail.hlc, cell)
+            kept = Mail(message if pieces else detached(message), number, mail.cause, mail.root, mail.hlc, cell)
             size += sum(map(len, pieces))
             state.kept[topic.name].add(key_of(message), _KeptMessage(topic.name, kept, body, pieces), size)
         kernel.surroundings.spread(fan, mail, body, pieces)

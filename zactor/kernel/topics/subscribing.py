@@ -190,7 +190,10 @@ class Subscribing:
             capacity = min(count, self._capacity(feed.cell, size))
             if capacity > 0:
                 if form not in decoded or may_change(form):
-                    decoded[form] = _as_mail(_decoded(handler, kind, layout, letter, bulk), publisher, letter, size)
+                    # Only one subscriber's arrays are made of the blobs themselves, and an `Opaque` holds those, too.
+                    owns_blobs = kernel.hooks.owns_blobs and name == targets[-1] and Opaque not in decoded
+                    messages = _decoded(handler, kind, layout, letter, bulk, owns_blobs)
+                    decoded[form] = _as_mail(messages, publisher, letter, size)
                 mail = decoded[form]
                 if capacity < count or len(mail) < count:
                     mail = [each for each in mail if each.id < letter.id + capacity]
@@ -279,10 +282,10 @@ def _as_mail(messages: list[Any], publisher: str, letter: Letter, size: int) -> 
 
 
 def _decoded(
-    handler: Handler | None, kind: str, layout: Layout | None, letter: Letter, bulk: tuple[bytes, ...]
+    handler: Handler | None, kind: str, layout: Layout | None, letter: Letter, bulk: tuple[bytes, ...], owns_blobs: bool
 ) -> list[Any]:
     """Return the messages of a letter, with None for each bad message. Without a handler, return `Opaque`s."""
-    messages = [_decode_one(handler, kind, layout, letter.body, bulk)]
+    messages = [_decode_one(handler, kind, layout, letter.body, bulk, owns_blobs)]
     if letter.count:
         try:
             messages += _decode_further(handler, kind, layout, letter)[: letter.count]
@@ -297,16 +300,21 @@ def _decode_further(handler: Handler | None, kind: str, layout: Layout | None, l
             return decoder_of_several(handler.message)(letter.more)
         except Exception:  # noqa: S110 - each of them is tried alone, and counted
             pass
-    return [_decode_one(handler, kind, layout, each.body, ()) for each in list(unfolded([letter]))[1:]]
+    return [_decode_one(handler, kind, layout, each.body, (), False) for each in list(unfolded([letter]))[1:]]
 
 
 def _decode_one(
-    handler: Handler | None, kind: str, layout: Layout | None, body: msgspec.Raw, bulk: tuple[bytes, ...]
+    handler: Handler | None,
+    kind: str,
+    layout: Layout | None,
+    body: msgspec.Raw,
+    bulk: tuple[bytes, ...],
+    owns_blobs: bool,
 ) -> object:
     if handler is None:
         body, bulk = opaque_parts(object, body, bulk)  # all subscribers here get the same `Opaque`
         return Opaque(name=kind.partition(MARK)[0], body=body, blobs=bulk, layout=layout)
     try:
-        return read_for(handler, body, bulk)
+        return read_for(handler, body, bulk, owns_blobs=owns_blobs)
     except Exception:  # a message may check itself, with its own code and errors
         return None

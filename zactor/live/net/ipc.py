@@ -3,12 +3,17 @@
 To the other side the inbox is a ROUTER and each lane a DEALER, as by TCP. No thread is in between, so an ask costs each
 side four system calls instead of 30. All connections are in one poller, which the loop watches. So the kernel runs once
 for all frames that came together, and one sync of a journal serves many clients.
+
+A frame may have the descriptor of a block of shared memory. The system refuses a descriptor while too many of this
+user are in flight. The frame has its number by then, so it cannot be taken back. Then a *copy* of the block goes before
+the frame: a message whose first part is empty, and whose other parts have the block's content.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import socket
 import time
@@ -41,6 +46,9 @@ BUFFER_BYTES = 1 << 20
 PIECES_MAX = 1024
 """Pieces that the system takes in one call (IOV_MAX)."""
 
+COPY_PART_BYTES = 4 << 20
+"""The size of a part in the copy of a block. The largest block then has a quarter of `PARTS_MAX`."""
+
 ACCEPTS_MAX = 64
 """Most connections that are accepted before the existing connections are read again."""
 
@@ -49,6 +57,24 @@ class _WithFile(list[bytes | memoryview]):
     """The pieces of a message, and the `file` whose descriptor leaves with the first of them."""
 
     file: Any = None
+
+
+def _send_with_file(connected: socket.socket, pieces: _WithFile) -> int:
+    """Send the first bytes of a message with its descriptor, and return their number. Raises OSError.
+
+    If the system refuses the descriptor, send nothing, and put a copy of the block before the message.
+    """
+    try:
+        sent = connected.sendmsg(pieces[:PIECES_MAX], with_descriptor(pieces.file.fileno()), QUIET)
+    except OSError as problem:
+        if problem.errno != errno.ETOOMANYREFS:
+            raise
+        view = pieces.file.view
+        parts = [view[start : start + COPY_PART_BYTES] for start in range(0, len(view), COPY_PART_BYTES)]
+        pieces[:0] = zmtp.message([b"", *parts])
+        sent = 0
+    pieces.file = None  # the descriptor must not leave with the rest
+    return sent
 
 
 class UnixConnection(ABC):
@@ -108,8 +134,7 @@ class UnixConnection(ABC):
                 pieces = unsent[0]
                 whole = 0
                 if isinstance(pieces, _WithFile) and pieces.file is not None:
-                    sent = self._socket.sendmsg(pieces[:PIECES_MAX], with_descriptor(pieces.file.fileno()), QUIET)
-                    pieces.file = None  # the descriptor has left, and must not leave again with the rest
+                    sent = _send_with_file(self._socket, pieces)
                 else:
                     sent = self._socket.sendmsg(pieces[:PIECES_MAX], (), QUIET)
                 self._has_sent = True
@@ -158,9 +183,21 @@ class UnixConnection(ABC):
                 return
             if not self._is_ready or decoder.pong:
                 self._answer()
+            if self._takes_descriptors and self.source:
+                messages = self._without_copies(messages)
             self._take(messages, len(data))
             if not events & HUP and (missing or decoder.missing <= READ_BYTES):
                 return
+
+    def _without_copies(self, messages: list[list[bytes]]) -> list[list[bytes]]:
+        """Give the owner each copy of a block, and return the other messages."""
+        others = []
+        for parts in messages:
+            if parts[0] or len(parts) == 1:
+                others.append(parts)
+            else:
+                self._ipc.owner.take_copy(bytearray().join(parts))
+        return others
 
     def _answer(self) -> None:
         """React to a ZMTP command: after READY send the queued messages, and answer PING with PONG."""

@@ -68,6 +68,7 @@ class Sockets:
         self.take_in = take_in
         self.refused: Callable[[str, str], None] = lambda _process, _because: None
         self.take_descriptor: Callable[[int], None] = os.close  # of shared memory, just before its frame
+        self.take_copy: Callable[[bytearray], None] = lambda _content: None  # in the place of such a descriptor
         self.is_bound = False
         self._silence_ms = silence_ms
         self._loop = asyncio.get_running_loop()

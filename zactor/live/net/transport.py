@@ -99,6 +99,7 @@ class Owner(Protocol):
     note_rejection: Callable[[str, str, str], None]
     take_in: Callable[..., None]
     take_descriptor: Callable[[int], None]
+    take_copy: Callable[[bytearray], None]
     is_bound: bool
 
     def meet(self, identity: bytes, outlet: Outlet | None) -> str: ...

@@ -53,8 +53,8 @@ def _in_order(names: tuple[str, ...]) -> tuple[str, ...]:
 
 def differs(value: object, given: object) -> bool:
     """Return whether the actor has changed a setting. A copy of NaN, or of a class without `==`, is no change."""
-    with contextlib.suppress(ValueError):  # arrays compare by item
-        if value == given and not is_array(value):
+    with contextlib.suppress(ValueError, RuntimeError):  # arrays within it compare by item
+        if not is_array(value) and value == given:
             return False
     return not same(value, given)
 

@@ -62,6 +62,7 @@ from zactor.stateful.sql.scans.messages import ScanState
 from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
+from zactor.values.classes import is_mutable
 from zactor.values.hints import attribute_hints, written_annotations
 from zactor.values.shapes import arms_of, byte_fields
 
@@ -135,7 +136,7 @@ class Durable:
     def changeable(self) -> dict[str, Any]:
         """The defaults of settings that a handler could change in place."""
         settings = describe(self._kind).settings
-        return {name: each.default for name, each in settings.items() if each.default.__class__.__hash__ is None}
+        return {name: each.default for name, each in settings.items() if is_mutable(each.default)}
 
     @functools.cached_property
     def defaults(self) -> dict[str, Any]:
@@ -144,7 +145,7 @@ class Durable:
         found: dict[str, Any] = {name: Table() for name, hint in hints.items() if hint is Table}
         for name, value in _members(self._kind):
             is_constant = name.isupper() or name[:2] == "__" or hints.get(name) is typing.ClassVar
-            if value.__class__.__hash__ is None and not is_constant:
+            if is_mutable(value) and not is_constant:
                 found[name] = value
         return found
 
