@@ -20,7 +20,7 @@ from __future__ import annotations
 import inspect
 import re
 import traceback
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Mapping
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
@@ -29,15 +29,27 @@ import msgspec
 
 from zactor.actor import Actor, Down, Up, assemble, describe
 from zactor.classes.callables import RETURNED, UNRUN, check_result
-from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, DiskFailed, Failure, Refused, UserError
+from zactor.errors import (
+    ActorFailed,
+    ActorStopped,
+    AskTimeout,
+    ConnectionLost,
+    Corrupt,
+    DiskFailed,
+    DiskFull,
+    Failure,
+    Refused,
+    UserError,
+)
 from zactor.kernel.actors.awaiting import advice_for
 from zactor.kernel.actors.dispatcher import Dispatcher
 from zactor.kernel.actors.stopping import KILLED, UNFINISHED
 from zactor.kernel.actors.tasks import begin
 from zactor.kernel.actors.timing import label_of, time_handlers_of
 from zactor.kernel.addresses import Sharding
-from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, mails_of, sender_name
+from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, Wait, is_shielded, mails_of, sender_name
 from zactor.kernel.envelopes import shown_text
+from zactor.kernel.events import stamps
 from zactor.kernel.formats.wire import JOB
 from zactor.kernel.tracing import report_handler_failure
 from zactor.message import NAME_LENGTH_MAX, Keyed, Ref, format_id
@@ -62,6 +74,11 @@ CHILDREN_NS = 10_000_000
 TEXT_LENGTH_MAX = 20_000
 """Most characters of the text of an exception, in the log and for its asker."""
 
+UNFINISHED_ADVICE = (
+    "the handler ended at this error and nobody asked, so the actor goes on with the changes made so far: "
+    "catch the error, or change the state only after the await"
+)
+
 NAME = re.compile(r"[a-z0-9@][a-z0-9_-]*")
 
 
@@ -74,6 +91,7 @@ class Lifecycle:
         self._has_begun = False  # whether the code of any actor has run
         self.leaving: dict[Cell, str] = {}
         """The actors that wait for an async `on_stop`, their own or a child's, with the reasons for the stops."""
+        self._unfinished: Counter[tuple[type, type, type]] = Counter()  # by the classes of actor, message and error
 
     # --- start
     def add(
@@ -498,6 +516,7 @@ class Lifecycle:
         A `Refused` from a handler is an answer, and no failure. `where` is "handler", "child", or the name of a hook.
         """
         if isinstance(error, Refused) and where == "handler":
+            self._warn_if_unfinished(cell, mail, error)  # first: an answer takes the traceback away
             self._kernel.answer(cell, mail.ask, None, error)
             if mail.ask is None:
                 self._kernel.log("info", cell, "refused", {"error": str(error), "to": sender_name(mail)})
@@ -509,6 +528,27 @@ class Lifecycle:
             self.end(cell, f"{cell.name}: the disk failed: {error}")
             return
         self._supervise(cell, mail, error, starting=where == "on_start")
+
+    def _warn_if_unfinished(self, cell: Cell, mail: Mail, error: Refused) -> None:
+        """Warn of a handler that a refusal has ended by surprise, such as `DiskFull`, if no asker learns of that.
+
+        The actor goes on, since a restart would cost a careful actor its memory and its timers.
+        """
+        if all(_is_awaited(each, None) for each in mails_of(mail)) or _is_raised_on_purpose(error):
+            return
+        case = (cell.kind, type(mail.message), type(error))
+        self._unfinished[case] += 1
+        count = self._unfinished[case]
+        if count.bit_count() > 1:  # a full disk ends each handler, and the log needs space, too
+            return
+        fields = stamps(self._kernel.hlc, mail) | {
+            "message": shown_text(cell, mail.message)[:200],
+            "error": readable(f"{type(error).__name__}: {_text(error)}"),
+            "count": count,
+            "because": UNFINISHED_ADVICE,
+            "traceback": _rendered(error),
+        }
+        self._kernel.world.log("warning", cell.name, "handler_unfinished", fields)  # older recordings lack this output
 
     def report(
         self, cell: Cell, mail: Mail, error: BaseException, where: str, name: str = "", is_asked: bool | None = None
@@ -659,6 +699,12 @@ def _is_awaited(mail: Mail, is_asked: bool | None) -> bool:
     if mail.ask is not None and mail.ask.flags & JOB:
         return False
     return mail.ask is not None if is_asked is None else is_asked
+
+
+def _is_raised_on_purpose(error: Refused) -> bool:
+    """Return whether a refusal is the handler's own. Others come from the disk, or out of an `await`."""
+    codes = [frame.f_code for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return not isinstance(error, DiskFull | Corrupt) and Wait.__await__.__code__ not in codes
 
 
 def _is_told_by_another(cell: Cell, mail: Mail) -> bool:
