@@ -1,17 +1,21 @@
-"""Which tasks of a `map` are sent again, how often, and one at a time or together. Pure."""
+"""Which tasks of a `map` are sent again, how often, and in which groups. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, Overloaded, Refused, WorkerLost
 from zactor.kernel.asking.mapping import UNSENT_MAX, MapOptions, TaskWindow
 from zactor.kernel.asking.retries import PAUSE_NS_MIN
 from zactor.message import Message
+
+OUTCOMES = (None, WorkerLost("gone"), ConnectionLost("gone"), Overloaded("full"))
 
 
 class Read(Message[int], idempotent=True):
@@ -23,14 +27,15 @@ class Change(Message[int]):
 
 
 class Node:
-    """The transport of a map. The test ends each attempt, and a pause passes at once."""
+    """The transport of a map. The test ends each attempt, and the pauses pass after that."""
 
     def __init__(self, *tasks: Message[int], retries: int = 2, timeout_s: float = 60) -> None:
         self.at_ns = 0
         self.in_flight: dict[int, Callable[[Any], None]] = {}
         self.deadlines_ns: list[int] = []  # of each attempt
         self.cancelled: list[int] = []
-        self.window = TaskWindow(self, MapOptions(10, True, retries, True, timeout_s))
+        self.pauses: list[tuple[int, Callable[[], None]]] = []
+        self.window = TaskWindow(self, MapOptions(100, True, retries, True, timeout_s))
         for task in tasks:
             self.window.add(task)
 
@@ -47,14 +52,21 @@ class Node:
         self.cancelled.append(ask)
 
     def after(self, pause_ns: int, function: Callable[[], None]) -> None:
-        self.at_ns += pause_ns
-        function()
+        self.pauses.append((pause_ns, function))
 
     def wake(self) -> None:
         pass
 
     def end(self, number: int, error: Exception | None = None) -> None:
-        self.in_flight.pop(number)(SimpleNamespace(value=number, error=error))
+        self.end_together([number], error)
+
+    def end_together(self, numbers: Iterable[int], error: Exception | None = None) -> None:
+        for number in list(numbers):
+            self.in_flight.pop(number)(SimpleNamespace(value=number, error=error))
+        while self.pauses:
+            pause_ns, function = self.pauses.pop(0)
+            self.at_ns += pause_ns
+            function()
 
 
 @pytest.mark.parametrize(
@@ -91,21 +103,71 @@ def test_a_task_that_found_no_room_needs_no_retry_but_time(left_ns: int, is_repe
     assert (bool(node.in_flight), bool(node.window.done)) == (is_repeated, not is_repeated)
 
 
+def rounds_of(node: Node, killer: int | None = None) -> list[list[int]]:
+    """Return the tasks that are in flight together, round by round. All that share a round with `killer` are lost."""
+    rounds = []
+    while node.in_flight:
+        rounds.append(list(node.in_flight))
+        node.end_together(rounds[-1], WorkerLost("gone") if killer in rounds[-1] else None)
+    return rounds
+
+
 @pytest.mark.parametrize(
-    ("error", "retries", "again"),
-    [(WorkerLost("gone"), 2, [0]), (ConnectionLost("gone"), 2, [0, 1, 2]), (ConnectionLost("gone"), 1, [0])],
+    ("error", "retries", "killer", "rounds"),
+    [
+        (WorkerLost("gone"), 2, None, [[0, 1, 2], [3, 4]]),
+        (WorkerLost("gone"), 2, 1, [[0, 1, 2], [3, 4], [0], [1], [2]]),
+        (WorkerLost("gone"), 4, 1, [[0, 1, 2], [3, 4], [0, 1], [2], [0], [1], [1]]),
+        (WorkerLost("gone"), 1, 1, [[0], [1], [2], [3], [4]]),
+        (ConnectionLost("gone"), 2, None, [[0, 1, 2, 3, 4]]),
+        (ConnectionLost("gone"), 1, None, [[0], [1], [2], [3], [4]]),
+    ],
 )
-def test_suspects_go_one_at_a_time(error: Exception, retries: int, again: list[int]) -> None:
-    node = Node(*(Read(number=number) for number in range(3)), retries=retries)
+def test_suspects_go_in_halves_and_last_attempts_alone(error, retries: int, killer: int | None, rounds) -> None:
+    node = Node(*(Read(number=number) for number in range(5)), retries=retries)
 
-    for number in range(3):
-        node.end(number, error)
-    assert [*node.in_flight] == again
+    node.end_together(range(5), error)
 
-    for number in range(3):
-        assert len(node.in_flight) <= len(again)
-        node.end(number)
-    assert [task.value for task in node.window.done] == [0, 1, 2]
+    assert rounds_of(node, killer) == rounds
+    assert [task.error is None for task in node.window.done] == [number != killer for number in range(5)]
+
+
+def test_a_task_that_was_lost_with_its_half_has_its_last_attempt_without_any_other_task() -> None:
+    node = Node(*(Read(number=number) for number in range(5)))
+    node.end_together(range(4), WorkerLost("gone"))
+    node.end_together([0, 1], WorkerLost("gone"))
+    node.end_together([2, 3])
+
+    node.window.add(Read(number=5))
+
+    assert rounds_of(node) == [[4], [0], [1], [5]]
+    assert node.deadlines_ns[-1] == node.at_ns + 60 * 10**9, "the time of the new task begins when it is sent"
+
+
+def test_a_task_that_was_lost_by_itself_holds_up_no_other_task() -> None:
+    node = Node(Read(number=0), Read(number=1))
+    node.end(0, WorkerLost("gone"))
+    node.end(0, WorkerLost("gone"))
+
+    node.window.add(Read(number=2))
+
+    assert [*node.in_flight] == [1, 0, 2]
+
+
+@given(st.integers(0, 4), st.lists(st.tuples(st.sets(st.integers(0, 11)), st.sampled_from(OUTCOMES)), max_size=30))
+def test_each_task_ends_within_its_retries_whatever_is_lost(retries: int, steps) -> None:
+    node = Node(*(Read(number=number) for number in range(8)), retries=retries)
+    count = 8
+    for numbers, error in steps:
+        node.end_together([number for number in node.in_flight if number in numbers], error)
+        if count < 12:
+            node.window.add(Read(number=count))
+            count += 1
+
+    rounds_of(node)
+
+    assert [task.message.number for task in node.window.done] == list(range(count))
+    assert max(task.attempts for task in node.window.done) <= retries
 
 
 def test_closing_cancels_the_newest_task_first_and_repeats_nothing() -> None:

@@ -6,8 +6,11 @@ open. `TaskWindow` makes all decisions, a `TaskTransport` sends, and a `TaskInpu
 - The loop waits for the input and for answers together. An input that is made from earlier answers would deadlock a
   loop that only waited for the input.
 - An error of the input is raised after the answers of all earlier tasks, so that no finished work is lost.
-- A task that kills a worker fails the worker's other tasks, too. Repeating these together would fail all again. So such
-  *suspects* are repeated one at a time.
+- A task that kills a worker fails the worker's other tasks, too. Repeating these together would fail all again, and
+  repeating them one at a time would leave each batch with one task. So such *suspects* are repeated in two halves, one
+  after the other, and a half that is lost is halved again. A task's last attempt runs without other suspects.
+  A task that was lost with its half has paid an attempt for another task's fault. So its last attempt is *shielded*: it
+  waits until no other task is in flight, and new tasks wait for it. Otherwise a second killer could end it.
 """
 
 from __future__ import annotations
@@ -97,7 +100,7 @@ class TaskInput(Protocol):
 class MapTask:
     """One message of a `map`."""
 
-    __slots__ = ("ask", "attempts", "deadline_ns", "error", "is_done", "message", "refusals", "value")
+    __slots__ = ("ask", "attempts", "deadline_ns", "error", "had_company", "is_done", "message", "refusals", "value")
 
     def __init__(self, message: Message[object], deadline_ns: int) -> None:
         self.message = message
@@ -105,6 +108,7 @@ class MapTask:
         self.attempts = 0  # failed attempts that a worker may have begun
         self.refusals = 0  # failed attempts that nobody has begun
         self.is_done = False
+        self.had_company = False  # it was repeated together with other suspects
         self.ask: Any = None  # the transport's handle for the attempt in flight
         self.value: Any = None
         self.error: BaseException | None = None
@@ -131,7 +135,11 @@ class TaskWindow:
         self._timeout_ns = to_ns(options.timeout_s)
         self._order: deque[MapTask] = deque()  # if `ordered`: tasks from the first one that is not done on
         self._in_flight: dict[MapTask, None] = {}
-        self._suspects: deque[MapTask] = deque()  # retries that go one at a time; the first one is in flight
+        self._suspects: list[MapTask] = []  # lost tasks that are in no group yet
+        self._groups: deque[list[MapTask]] = deque()  # groups of suspects that wait for their turn
+        self._group: set[MapTask] = set()  # the open tasks of the group that has its turn
+        self._is_turn_planned = False  # a pause runs, after which the next group is sent
+        self._held: list[MapTask] | None = None  # the new tasks, while shielded attempts have their turns
 
     @property
     def wants_task(self) -> bool:
@@ -152,7 +160,10 @@ class TaskWindow:
         self.open_count += 1
         if self.options.ordered:
             self._order.append(task)
-        self._send(task, self._timeout_ns)
+        if self._held is None:
+            self._send(task, self._timeout_ns)
+        else:
+            self._held.append(task)
 
     def close(self) -> None:
         """Cancel all tasks, newest first. Otherwise each cancellation would let a worker begin the next task."""
@@ -188,13 +199,14 @@ class TaskWindow:
             self._finish(task)
             if self.done:
                 self.transport.wake()
+        if self._held is not None and not self._in_flight:
+            self._plan_turn(0)
 
     def _finish(self, task: MapTask) -> None:
         task.is_done = True
-        if self._suspects and self._suspects[0] is task:
-            self._suspects.popleft()
-            if self._suspects:
-                self.transport.after(0, partial(self._send_again, self._suspects[0]))
+        if task in self._group:
+            self._group.remove(task)
+            self._plan_turn(0)
         if not self.options.ordered:
             self.done.append(task)
         while self._order and self._order[0].is_done:
@@ -212,15 +224,54 @@ class TaskWindow:
         elif is_passing(error) and is_idempotent(task.message) and task.attempts < self.options.retries:
             task.attempts += 1
             # A lost balancer fails the whole window. Such tasks become suspects only for their last attempt.
-            is_suspect = isinstance(error, WorkerLost) or task.attempts == self.options.retries
-            if is_suspect and not (self._suspects and self._suspects[0] is task):
+            if isinstance(error, WorkerLost) or task.attempts == self.options.retries:
+                self._group.discard(task)
                 self._suspects.append(task)
-                if len(self._suspects) > 1:  # `_finish` of the suspect before it sends this task
-                    return True
+                self._plan_turn(pause_ns)  # the worker's other tasks fail during this pause
+                return True
         else:
             return False
         self.transport.after(pause_ns, partial(self._send_again, task))
         return True
+
+    def _plan_turn(self, pause_ns: int) -> None:
+        """Have the next group of suspects sent after a pause, unless a group has its turn."""
+        is_needed = self._suspects or self._groups or self._held is not None
+        if is_needed and not (self._group or self._is_turn_planned):
+            self._is_turn_planned = True
+            self.transport.after(pause_ns, self._send_group)
+
+    def _send_group(self) -> None:
+        """Give the next group its turn, unless that is a shielded attempt and other tasks are still in flight."""
+        self._is_turn_planned = False
+        self._groups += _groups_of(self._suspects, self.options.retries)
+        self._suspects = []
+        group = self._groups[0] if self._groups else []
+        if not any(task.had_company and task.attempts == self.options.retries for task in group):
+            self._send_held()
+        elif self._held is None:
+            self._held = []
+        if not group or (self._held is not None and self._in_flight):  # the end of the last of these plans a turn
+            return
+        self._group = set(self._groups.popleft())
+        for task in group:
+            task.had_company |= len(group) > 1
+            self._send_again(task)
+
+    def _send_held(self) -> None:
+        held = self._held or []
+        self._held = None
+        for task in held:
+            task.deadline_ns = self.transport.now_ns() + self._timeout_ns  # its time begins when it is sent
+            self._send_again(task)
+
+
+def _groups_of(suspects: list[MapTask], retries: int) -> list[list[MapTask]]:
+    """Split lost tasks into two halves. Each task with only one attempt left is a group of its own."""
+    shared = [task for task in suspects if task.attempts < retries]
+    alone = [[task] for task in suspects if task.attempts == retries]
+    middle = (len(shared) + 1) // 2
+    return [group for group in (shared[:middle], shared[middle:], *alone) if group]
 
 
 class AsyncMap(Generic[T]):
