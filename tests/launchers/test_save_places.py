@@ -239,7 +239,7 @@ def test_a_compressed_stream_may_have_several_members_and_needs_its_end(compress
             restore("packed")
 
 
-@pytest.mark.parametrize("module", ["gzip", "compression.zstd"])
+@pytest.mark.parametrize("module", ["gzip", "bz2", "lzma", "compression.zstd"])
 def test_a_compressed_stream_may_be_padded_to_a_block(module: str) -> None:
     compression = pytest.importorskip(module, reason="Python has zstd from 3.14 on")
     whole = stream()
@@ -544,3 +544,11 @@ def test_no_save_is_picked_from_a_tar_with_several_and_its_padding_is_read(tops:
     source = io.BytesIO(tar_of(*((f"{top}/{archive.ABOUT}", tarfile.REGTYPE) for top in tops)) + bytes(200_000))
 
     assert (unpack(source, "it", Path("out")), source.read()) == (Path(found), b"")
+
+
+@pytest.mark.parametrize("size", [4, 12, 20_000])
+def test_the_streams_of_an_xz_file_may_each_be_padded(size: int) -> None:
+    whole = stream()
+    Path("packed").write_bytes(b"".join(lzma.compress(part) + bytes(size) for part in (whole[:700], whole[700:])))
+
+    assert restore("packed") == FILES

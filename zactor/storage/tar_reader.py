@@ -10,13 +10,17 @@ bound for memory. The reader blocks.
 from __future__ import annotations
 
 import importlib
+import io
 import re
 import tarfile
 from collections.abc import Callable, Iterator
-from typing import Any, Protocol, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from zactor.errors import UserError, ZactorError
 from zactor.system.checksum import crc32c
+
+if TYPE_CHECKING:
+    from lzma import LZMADecompressor
 
 READ_SIZE = 1 << 20
 """The most bytes that are read, and that a piece of content has."""
@@ -31,6 +35,8 @@ _ZEROS = bytes(tarfile.BLOCKSIZE)
 _PAX_TYPES = (tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
 _NAME_TYPES = (tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE_LONGLINK)
 _PAX_RECORD = re.compile(rb"(\d{1,9}) [^=\n]+=")
+
+_XZ_MAGIC = b"\xfd7zXZ\x00"
 
 _COMPRESSIONS = {
     "gzip": rb"\x1f\x8b\x08",
@@ -125,9 +131,10 @@ def _decompressed(source: ByteSource, name: str) -> _TarStream:
     if module is None:
         return stream
     try:
-        file = importlib.import_module(module).open(stream)
+        library = importlib.import_module(module)
     except ImportError:
         raise UserError(f"this Python has no {module}; decompress {name} first") from None
+    file = _XzStreams(stream, library.LZMADecompressor) if start.startswith(_XZ_MAGIC) else library.open(stream)
 
     def read_some(size: int) -> bytes:
         if file.closed:
@@ -143,6 +150,45 @@ def _decompressed(source: ByteSource, name: str) -> _TarStream:
             raise DamagedArchive(str(problem) or type(problem).__name__) from None
 
     return _TarStream(read_some)
+
+
+class _XzStreams:
+    """Decompresses the streams of an xz file. `lzma.open` takes the zeros that may pad them for a cut stream.
+
+    The .xz File Format, 2.2, allows that padding. As `lzma.open` does, this reader ignores other bytes at the end.
+    """
+
+    def __init__(self, source: _TarStream, new_decompressor: Callable[[], LZMADecompressor]) -> None:
+        self.closed = False
+        self._source = source
+        self._new_decompressor = new_decompressor
+        self._decompressor = new_decompressor()
+
+    def read1(self, size: int) -> bytes:
+        """Return up to `size` plain bytes, or b"" at the end. Raises EOFError and LZMAError."""
+        while not self.closed:
+            if self._decompressor.eof:
+                self._begin_next_stream()
+                continue
+            compressed = b""
+            if self._decompressor.needs_input and not (compressed := self._source.read(io.DEFAULT_BUFFER_SIZE)):
+                raise EOFError("it ends within its compressed data")
+            if plain := self._decompressor.decompress(compressed, size):
+                return plain
+        return b""
+
+    def close(self) -> None:
+        self.closed = True
+
+    def _begin_next_stream(self) -> None:
+        rest = self._decompressor.unused_data.lstrip(b"\0")
+        while len(rest) < len(_XZ_MAGIC) and (more := self._source.read(io.DEFAULT_BUFFER_SIZE)):
+            rest = (rest + more).lstrip(b"\0")
+        if rest and _XZ_MAGIC.startswith(rest[: len(_XZ_MAGIC)]):
+            self._source.give_back(rest)
+            self._decompressor = self._new_decompressor()
+        else:
+            self.close()
 
 
 class _HeaderCheck:
