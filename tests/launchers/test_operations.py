@@ -253,7 +253,8 @@ def test_what_is_not_ready_in_time_says_what_it_waits_for_and_goes_on(tmp_path: 
         outcome = await story.run.start_nodes(["a"], 0.01)
 
         assert outcome.late
-        assert outcome.failed == {"a": "not ready in time: a waits for its on_start (created)"}
+        late = "not ready in time: a waits for its on_start (created); if it needs more time, give a longer --timeout"
+        assert outcome.failed == {"a": late}
         assert story.run.pids()["a"]
 
     asyncio.run(main())

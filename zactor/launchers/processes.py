@@ -63,12 +63,18 @@ ERROR_LENGTH_MAX = 200
 """Most characters of a node's last error in the book, which all processes get."""
 
 
+_LATE = "not ready after "
+
+
 class StartFailed(ZactorError):
     """A process or node did not start. The text has its name and the reason."""
 
     def explained(self, topology: str, logs: str) -> str:
         """Return a message of several lines for the user who launched the topology."""
-        return "\n  ".join([f"{topology} did not come up", *str(self).splitlines(), f"logs: {logs}"])
+        lines = [f"{topology} did not come up", *str(self).splitlines()]
+        if str(self).startswith(_LATE):
+            lines.append("if the start needs more time, give `up` a longer --timeout, or `launch` a longer timeout_s")
+        return "\n  ".join([*lines, f"logs: {logs}"])
 
 
 class Processes:
@@ -142,7 +148,7 @@ class Processes:
                     await self._until(lambda: self._broken() or self._are_ready())
             except TimeoutError:
                 missing = "; ".join(self._missing(name for name, node in self.nodes.items() if node.wanted).values())
-                raise StartFailed(f"not ready after {startup_s:g} s: {missing}") from None
+                raise StartFailed(f"{_LATE}{startup_s:g} s: {missing}") from None
             if broken := self._broken():
                 raise StartFailed("\n".join(f"{name}: {because}" for name, because in broken.items()))
             self._is_up = True

@@ -448,7 +448,8 @@ class Run(Processes):
                 await self._until(lambda: all(member.has_come_up(name) for name, member in homes.items()))
         except TimeoutError:
             outcome.late = True
-            outcome.failed = {name: f"not ready in time: {why}" for name, why in self._missing(homes).items()}
+            fix = "if it needs more time, give a longer --timeout"
+            outcome.failed = {name: f"not ready in time: {why}; {fix}" for name, why in self._missing(homes).items()}
         for name, member in homes.items():
             if (because := member.failure(name)) is not None:
                 outcome.failed[name] = because

@@ -245,7 +245,7 @@ def test_what_does_not_come_up_says_why_and_where_the_logs_are(folder: Path, inl
 def test_it_is_given_up_when_its_time_is_over(folder: Path) -> None:
     (folder / "t.yaml").write_text(NEVER)
 
-    with pytest.raises(StartFailed, match=r"not ready after 0.5 s: late waits for its on_start"):
+    with pytest.raises(StartFailed, match=r"not ready after 0.5 s: late waits for its on_start.*\n.*timeout_s"):
         zactor.launch("t.yaml", timeout_s=0.5).__enter__()
 
 

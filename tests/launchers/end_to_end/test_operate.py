@@ -171,7 +171,8 @@ def test_a_deadline_that_passes_is_said_and_what_was_begun_goes_on(tmp_path: Pat
 
         refused = zactor("restart", "node", "--timeout", "500ms", folder=tmp_path, code=124)
 
-        exact = "zactor: node: not ready in time: node waits for its on_start (created)\n"
+        exact = "zactor: node: not ready in time: node waits for its on_start (created); "
+        exact += "if it needs more time, give a longer --timeout\n"
         assert refused.stderr == exact or "not done after 500ms" in refused.stderr  # if the checks were slow
         (tmp_path / ".zactor/slow/state/node/go").touch()
         eventually(lambda: rows(launched)["node"]["state"] == "ready")
