@@ -40,6 +40,7 @@ from zactor.launchers.terminal.node_output import showing_output
 from zactor.launchers.terminal.writer import TerminalWriter
 from zactor.live import stdout
 from zactor.live.arguments import taken_arguments
+from zactor.live.breakpoints import go_on_at_breakpoints
 from zactor.live.commandline import hide_overrides
 from zactor.live.loop import NodeLoop
 from zactor.live.process import calm_allocator
@@ -266,6 +267,8 @@ async def _serve(
         calm_allocator()
         gc.collect()
         gc.freeze()
+        if apart is not None:
+            go_on_at_breakpoints(["-r", str(home.run_folder(run).absolute())])
         caught = _signals(asked, lambda: os._exit(INTERRUPTED))  # inline nodes have no process to kill but this one
     else:
         caught = _signals(asked, launcher.run.kill)

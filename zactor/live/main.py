@@ -30,6 +30,7 @@ from zactor.kernel.queries.inspection import activity
 from zactor.live import rehearsal, stdout
 from zactor.live.arguments import take_arguments
 from zactor.live.assignment import Assignment, CodePlace, Command, ProcessReport
+from zactor.live.breakpoints import go_on_at_breakpoints
 from zactor.live.collector import Collector
 from zactor.live.exit import NodeEnding
 from zactor.live.loop import NodeLoop
@@ -217,6 +218,13 @@ def _use_code(place: CodePlace, folder: str) -> None:
     kept_imports.use(code)
 
 
+def _run_arguments(assignment: Assignment) -> list[str]:
+    """Return the arguments that name this run for a command. Given names, a command fetches the files from hosts."""
+    if assignment.curve:
+        return ["-t", assignment.topology, "-r", assignment.run]
+    return ["-r", os.path.dirname(assignment.recording)]
+
+
 def _print(what: str) -> None:
     print(what, file=sys.stderr)  # the log is closed, and the launcher keeps this
 
@@ -308,6 +316,7 @@ def main() -> NoReturn:
     pipes = Pipes()
     assignment = msgspec.json.decode(pipes.first_line(), type=Assignment)
     ScriptLimit(assignment.open_files or first_limit()).install()
+    go_on_at_breakpoints(_run_arguments(assignment))
     ending = NodeEnding()
     loop = NodeLoop()
     asyncio.set_event_loop(loop)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import pdb
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -98,9 +99,12 @@ def replay(
             changed_fields=set_ or [],
             on_log=_log_printer(log, as_json),
             stop_at=stop,
-            debugger=pdb.Pdb() if debugger else None,
+            debugger=_new_debugger() if debugger else None,
             as_json=as_json,
         )
+        if request.debugger is not None and stop:
+            stack.callback(setattr, sys, "breakpointhook", sys.breakpointhook)
+            sys.breakpointhook = partial(_break_once_begun, request.debugger)
         code = FAILED
         try:
             if _is_entity(where, node):
@@ -111,6 +115,18 @@ def replay(
             if code != OK and not as_json and project.has_other_code():
                 say("your files differ from the code that was recorded; replay that code with --recorded-code")
         return code
+
+
+def _new_debugger() -> pdb.Pdb:
+    debugger = pdb.Pdb()
+    debugger.quitting = False  # pdb sets this only at its start, and a replay asks for it before
+    return debugger
+
+
+def _break_once_begun(debugger: pdb.Pdb, *_values: object, **_named: object) -> None:
+    """Do a `breakpoint()` of the actor's code, but not in the messages before `--stop-at`."""
+    if hasattr(debugger, "botframe"):  # pdb has this attribute from its start on
+        debugger.set_trace(sys._getframe(1))
 
 
 def _replay_all(request: ReplayRequest) -> int:
