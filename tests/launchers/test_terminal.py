@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from nodes.hello import Greeter
 from tests.live.running import eventually
 from zactor import Actor
+from zactor.debug.event_text import text_of
 from zactor.launchers.terminal import node_output, writer
 from zactor.launchers.terminal.node_output import BURST_LINES, LineAllowance, LogTail
 from zactor.launchers.terminal.writer import TerminalWriter
@@ -26,7 +27,7 @@ from zactor.live.world import BOTH, SHIPPED, USER, author_of, is_called_by_user
 from zactor.system import libc
 from zactor.system.folder_watch import FolderWatch
 from zactor.system.support import IS_LINUX
-from zactor.system.terminal import is_service
+from zactor.system.terminal import is_service, shows_colours, takes_escapes
 from zactor.topology.read import load
 
 PRINT = {"level": "info", "hlc": 1, "node": "shop", "process": "shop", "event": "printed"}
@@ -297,3 +298,33 @@ def test_one_line_stands_for_other_hosts_whose_fetched_logs_are_not_shown(tmp_pa
     notice, line = capsys.readouterr().err.splitlines()
     assert re.fullmatch(r"zactor: the output of the nodes on there is not shown here; see: .*logs -f -t far", notice)
     assert line.endswith("] from near")
+
+
+@pytest.mark.parametrize(
+    ("printed", "shown"),
+    [
+        ("1/3\r2/3\r3/3", "3/3"),
+        ("\r 50%|#  |\r100%|###|", "100%|###|"),  # tqdm
+        ("\rinner 4/5\x1b[A", "inner 4/5"),  # a nested bar of tqdm
+        ("\r\x1b[2Kone\r\x1b[2Ktwo\r   \r", "two"),
+        ("a line of Windows\r", "a line of Windows"),
+        ("no bar\x1b[2K", "no bar\\x1b[2K"),
+    ],
+)
+def test_a_line_that_redraws_itself_shows_its_last_state(printed, shown):
+    assert text_of(PRINT | {"text": printed}).partition("] ")[2] == f"{shown}\n"
+
+
+def test_a_bar_that_only_removes_itself_is_no_line():
+    texts = ("\r   \x1b[A", "", "\rdone")
+
+    assert [node_output._only_erases(PRINT | {"text": text}) for text in texts] == [True, False, False]
+
+
+@pytest.mark.parametrize(("name", "is_able"), [("xterm", True), ("dumb", False)])
+def test_a_dumb_terminal_gets_no_colours_and_no_bars(monkeypatch, name, is_able):
+    monkeypatch.setenv("TERM", name)
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    terminal = SimpleNamespace(isatty=lambda: True)
+
+    assert (shows_colours(terminal), takes_escapes(terminal)) == (is_able, is_able)

@@ -35,7 +35,7 @@ def width() -> int | None:
 
 
 def has_colours() -> bool:
-    """Whether standard output is a terminal, and `NO_COLOR` is not set."""
+    """Whether standard output is a terminal that is not dumb, and `NO_COLOR` is not set."""
     return shows_colours(sys.stdout)
 
 

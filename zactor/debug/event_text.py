@@ -23,6 +23,9 @@ LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}
 _NO_FIELDS = HIDDEN | {"level", "node", "event", "traceback"}
 _NO_FIELDS_OF_PRINTED = _NO_FIELDS | {"text", "goes_on"}
 
+_REDRAWING = re.compile(r"\x1b\[(?:\d*[AK]|\?25[hl])")
+"""The sequences with which a progress bar moves up, erases its line, and hides the cursor."""
+
 _is_word = re.compile(r'[^ "=\n]+').fullmatch
 _clock_of_second = functools.lru_cache(1)(lambda second: clock_of(second * 10**9)[:-3])  # without the milliseconds
 
@@ -41,7 +44,7 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> st
     name = event.get("event", "")
     left_out = _NO_FIELDS
     if name == PRINTED and BY_USER not in event and "text" in event:
-        name = event["text"]
+        name = last_state(str(event["text"]))
         left_out = _NO_FIELDS_OF_PRINTED
     # The common types are tested in line, to save a call for each field.
     pairs = [
@@ -75,6 +78,14 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> st
     if traceback := event.get("traceback"):
         line += "".join(f"    {harmless(each)}\n" for each in str(traceback).splitlines())
     return line
+
+
+def last_state(printed: str) -> str:
+    """Return the last state of a printed line that redraws itself by carriage returns, as a progress bar does."""
+    if "\r" not in printed:
+        return printed
+    states = _REDRAWING.sub("", printed).split("\r")
+    return next((state for state in reversed(states) if state.strip()), "")
 
 
 def _is_failure(event: Event) -> bool:

@@ -7,6 +7,8 @@ import os
 import sys
 import time
 
+from zactor.system.terminal import is_dumb
+
 TERMINAL_S = 0.1
 LOG_S = 5.0
 """Seconds between two lines of progress: on a terminal, where each replaces the one before, and in a file."""
@@ -28,7 +30,7 @@ class ProgressLine:
     """Shows the progress of long work, but not within the first `silent_s`."""
 
     def __init__(self, silent_s: float = 0.0) -> None:
-        self._is_terminal = sys.stderr.isatty() if _handle is None else os.isatty(_handle)
+        self._is_terminal = not is_dumb() and (sys.stderr.isatty() if _handle is None else os.isatty(_handle))
         self._next_s = time.monotonic() + silent_s
         self._has_shown = False
 

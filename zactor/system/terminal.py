@@ -28,8 +28,18 @@ def is_terminal(stream: TextIO | None) -> bool:
 
 
 def shows_colours(stream: TextIO | None) -> bool:
-    """Return whether a stream is a terminal, and `NO_COLOR` is not set."""
-    return is_terminal(stream) and not os.environ.get("NO_COLOR")
+    """Return whether a stream takes escape sequences, and `NO_COLOR` is not set."""
+    return takes_escapes(stream) and not os.environ.get("NO_COLOR")
+
+
+def takes_escapes(stream: TextIO | None) -> bool:
+    """Return whether a stream is a terminal on which a line can be drawn again."""
+    return is_terminal(stream) and not is_dumb()
+
+
+def is_dumb() -> bool:
+    """Return whether `TERM` says that the terminal understands no escape sequences, as in the shell of Emacs."""
+    return os.environ.get("TERM") == "dumb"
 
 
 def pipe_load(descriptor: int) -> float:

@@ -23,6 +23,7 @@ from typing import IO, Any, Generic, TypeVar, cast
 
 from zactor.storage.atomic import is_no_file
 from zactor.system.polling import becomes_readable
+from zactor.system.terminal import takes_escapes
 from zactor.units import format_size
 from zactor.values.text import harmless, readable
 
@@ -307,7 +308,7 @@ def progress_bar(what: str, size: int | None, *, quiet: bool = False) -> Iterato
 
     The block gets a function to call with the bytes so far. It gets None if `quiet` is set, or without a terminal.
     """
-    if quiet or not sys.stderr.isatty():
+    if quiet or not takes_escapes(sys.stderr):
         yield None
         return
     label = harmless(readable(what))

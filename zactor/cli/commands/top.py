@@ -39,6 +39,7 @@ from zactor.errors import UserError
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.formats.reports import ActorReport, HistogramReport, MeasuresReport, ProcessInspection
 from zactor.kernel.metrics import quantile
+from zactor.system.terminal import takes_escapes
 from zactor.values.text import harmless
 
 app = typer.Typer()
@@ -77,7 +78,7 @@ def top(
     interval_s = seconds(interval)
     if interval_s < INTERVAL_S_MIN:
         raise UserError(f"--interval is at least {INTERVAL_S_MIN * 1000:g}ms, not {interval}")
-    is_live = not as_json and sys.stdout.isatty() and sys.stdin.isatty()
+    is_live = not as_json and takes_escapes(sys.stdout) and sys.stdin.isatty()
 
     async def work(client: TopologyClient) -> None:
         before = await look(client)

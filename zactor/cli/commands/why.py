@@ -23,6 +23,7 @@ from zactor.cli.node_reports import SHARD_REPORTS, ShardSummary
 from zactor.clients.addresses import is_routed, node_of
 from zactor.clients.node_states import NodeRow, states
 from zactor.debug.crashes import Reports
+from zactor.debug.event_text import last_state
 from zactor.debug.runlog import Event, RunLog, stamp_of, time_ns
 from zactor.errors import Failure, UserError
 from zactor.home.folders import Home, command_name
@@ -253,7 +254,8 @@ def _show(
     if history.printed:
         sys.stdout.write("printed last:\n")
     for event in history.printed:
-        sys.stdout.write(f"  {clock_of(time_ns(event))}  {harmless(event['text'][:PRINTED_LENGTH_MAX])}\n")
+        text = last_state(event["text"])
+        sys.stdout.write(f"  {clock_of(time_ns(event))}  {harmless(text[:PRINTED_LENGTH_MAX])}\n")
 
 
 def _show_failure(failure: Event | None, gaps: LogGaps) -> None:

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.debug.event_text import text_of
+from zactor.debug.event_text import last_state, text_of
 from zactor.debug.runlog import Event, event_in, stamp_of
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
@@ -157,6 +157,8 @@ class NodeOutput:
                 self._tails.pop(tail.inode).close()
         is_coloured = bool(events) and shows_colours(sys.stderr)
         for event in sorted(events, key=stamp_of):
+            if _only_erases(event):
+                continue
             is_failure = event.get("level") == "error" or "traceback" in event
             self.writer.put(_line_of(event, is_coloured), is_urgent=is_failure)
 
@@ -200,6 +202,12 @@ def _line_of(event: Event, is_coloured: bool) -> str:
     if is_coloured and own_name(event) == PRINTED and "\x1b" in str(event.get("text")):
         return _ESCAPED_COLOURS.sub("\x1b\\1", line.removesuffix("\n")) + RESET + "\n"
     return line
+
+
+def _only_erases(event: Event) -> bool:
+    """Return whether an event is a printed line in which a progress bar only removes itself."""
+    text = str(event.get("text", ""))
+    return "\r" in text and own_name(event) == PRINTED and not last_state(text)
 
 
 def _shown(folder: Path) -> str:

@@ -33,6 +33,7 @@ from zactor.stateful.sql.statement import SqlStatement, quoted
 from zactor.stateful.sql.supervision import in_thread
 from zactor.storage.atomic import write_output
 from zactor.system.files import SQLITE_NEEDS_A_NAME
+from zactor.system.terminal import takes_escapes
 from zactor.values.phrases import counted
 from zactor.values.text import harmless, one_line
 from zactor.values.words import plain, to_json
@@ -78,7 +79,7 @@ class QueryCommand:
 
     async def run(self, source: StateSource) -> None:
         """Run the query on a running topology's state or on a save, and write the result."""
-        engine = QueryEngine(source, self._timeout_s, self._bar.show if sys.stderr.isatty() else None)
+        engine = QueryEngine(source, self._timeout_s, self._bar.show if takes_escapes(sys.stderr) else None)
         try:
             if self._form == "sqlite":
                 await self._export(engine)

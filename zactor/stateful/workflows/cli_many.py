@@ -23,6 +23,7 @@ from zactor.stateful.workflows.history import PARKED, RUNNING
 from zactor.stateful.workflows.messages import CancelFoundRun, RetryFoundRun, RetryRun, RunStatus
 from zactor.stateful.workflows.run_filter import FoundRun, RunSelection, find_runs
 from zactor.stateful.workflows.run_state import FORCED_MAX
+from zactor.system.terminal import takes_escapes
 from zactor.values.phrases import counted
 from zactor.values.text import one_line
 
@@ -116,7 +117,7 @@ class ManyRuns:
         self._timeout_s = timeout_s
         self._as_json = as_json
         self._outcomes: Counter[str] = Counter()
-        self._is_terminal = sys.stderr.isatty()
+        self._is_terminal = takes_escapes(sys.stderr)
         self._progress_s = time.monotonic() + LOG_S
 
     async def run(self, nodes: Collection[str], wanted: RunSelection, *, is_dry_run: bool) -> int:
