@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Gener
 from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
 from zactor.classes.callables import check_hooks, place_of, slots_of
+from zactor.classes.class_line import DURABLE_OPTIONS, check_body, refused_option
 from zactor.classes.constructors import InitCall
 from zactor.classes.handlers import ASYNC as ASYNC
 from zactor.classes.handlers import INTERLEAVED as INTERLEAVED
@@ -48,7 +49,8 @@ from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
 from zactor.topics import Topic
 from zactor.tracing.current import outgoing
-from zactor.units import TimeSpan, to_ns
+from zactor.units import LONG_S, TimeSpan, to_ns
+from zactor.values.class_options import check_flag
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -133,9 +135,6 @@ def _tell_other_process(sender: Cell, target: Ref[Any], message: Message[object]
     if letters == 1:  # the first letter of a frame has the link flushed at the end of the pass
         kernel.peers.touch(peer)
     return True
-
-
-_DURABLE_OPTIONS = {"version", "snapshot_bytes", "keyed", "feed_items"}
 
 
 def _bases_after_actor(kind: type) -> tuple[type, ...]:
@@ -261,15 +260,34 @@ class Actor:
     def __init_subclass__(cls, *, durable: bool | None = None, **options: Any) -> None:
         if cls._durability is not None and durable is False:
             raise TypeError(f"{cls.__name__} has durable=False and a durable base; give both a plain base instead")
+        check_flag(cls, cls.__name__, "durable", durable)
         durable = durable or cls._durability is not None
-        chosen = {name: options.pop(name) for name in options.keys() & _DURABLE_OPTIONS if durable}
+        chosen = {name: options.pop(name) for name in options.keys() & DURABLE_OPTIONS if durable}
         if "keyed" in options and not any("__init_subclass__" in vars(base) for base in _bases_after_actor(cls)[:-1]):
             raise TypeError(f"{cls.__name__} is keyed, so it has to be durable: write durable=True, keyed=True")
-        super().__init_subclass__(**options)
+        try:
+            super().__init_subclass__(**options)
+        except TypeError as problem:
+            if "takes no keyword arguments" in str(problem) and (refusal := refused_option(cls, options)):
+                raise refusal from None
+            raise
         bind_overrides(cls)  # first: the next steps must see each override of a `@method` as a `@method`
         check_method_names(cls, COMMON_NAMES)
         cls._own_handlers = read_own_handlers(cls, {})  # as defined: a method that is replaced later keeps its message
         _read_class(cls, chosen if durable else None)
+        check_body(cls, cls._durability)
+
+    if not typing.TYPE_CHECKING:  # a type checker must report the arguments of a call
+
+        def __new__(cls, *values, **named):
+            if values and isinstance(values[0], type) and cls.__init__ is object.__init__:
+                name = values[0].__name__
+                raise TypeError(f"{cls.__name__} is a base class, and no decorator; write class {name}({cls.__name__})")
+            if super().__new__ is not object.__new__:  # that of a mixin
+                return super().__new__(cls, *values, **named)
+            if (values or named) and cls.__init__ is object.__init__ and cls.__new__ is Actor.__new__:
+                raise TypeError(f"{cls.__name__}() takes no arguments")  # as Python says for a class without `__new__`
+            return object.__new__(cls)
 
     @classmethod
     def __zactor_refresh__(cls) -> None:
@@ -477,7 +495,8 @@ class Actor:
             return cell.kernel.ask_again(cell, later, target, message, to_ns(timeout_s))
         if later is not None:
             return cell.kernel.ask_for(cell, later, target, message, to_ns(timeout_s))
-        timeout_ns = int(timeout_s * 1e9) if timeout_s.__class__ is float else to_ns(timeout_s)
+        # The usual case of `to_ns`, written out to save a call.
+        timeout_ns = int(timeout_s * 1e9) if timeout_s.__class__ is float and timeout_s <= LONG_S else to_ns(timeout_s)
         return cell.kernel.ask(cell, target, message, timeout_ns)
 
     if typing.TYPE_CHECKING:

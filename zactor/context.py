@@ -13,6 +13,7 @@ from zactor.clocks.clock import Interval, Lease, Steering
 from zactor.clocks.steps import Step
 from zactor.errors import Failure, ReplyDropped
 from zactor.storage.disk import Disk as Disk
+from zactor.units import TimeSpan, to_ns
 from zactor.values.event_names import renamed
 from zactor.world import Hear, Listen, ListenAs, ListenWithKeys, Say
 
@@ -303,9 +304,9 @@ class ClusterClock(msgspec.Struct):
         raw_ns, wall_ns, _ = self._told(self.cell.kernel.clock.clocks())
         return raw_ns, wall_ns
 
-    def lease(self, ttl_s: float) -> Lease:
+    def lease(self, ttl_s: TimeSpan) -> Lease:
         """Begin a lease, before asking for it. The `Lease` tells how long it surely lasts, by the raw clock alone."""
-        return Lease(self.raw_ns(), int(ttl_s * 1e9))
+        return Lease(self.raw_ns(), to_ns(ttl_s))
 
     def steer(self, steering: Steering | None, *, is_step: bool = False) -> None:
         """Set the estimate of the time for all actors of this process. The actor that asks the source calls this."""

@@ -14,8 +14,11 @@ import contextlib
 import functools
 import sys
 import warnings
+from types import FrameType
 from typing import Any, ClassVar
+from weakref import WeakKeyDictionary
 
+_OWN_FOLDER = __file__.rsplit("/", 1)[0] + "/"
 _SHIPPED_FOLDER = __file__.rsplit("/", 2)[0] + "/nodes/"
 
 
@@ -257,3 +260,23 @@ _warned: dict[Any, Any] = {}
 def warn_user(text: str) -> None:
     """Issue a `UserWarning` about code that may still work. The text names its place, so no line of zactor is shown."""
     warnings.warn_explicit(text, UserWarning, "zactor", 0, module="zactor", registry=_warned)
+
+
+WARNINGS_BY_CLASS: WeakKeyDictionary[type, set[str]] = WeakKeyDictionary()
+"""The texts of `warn_of_class`."""
+
+
+def warn_of_class(kind: type, text: str) -> None:
+    """Warn of a form in a user's class, and keep the text for `zactor check`, which hides what an import prints."""
+    WARNINGS_BY_CLASS.setdefault(kind, set()).add(text)
+    warn_user(text)
+
+
+def place_of_caller() -> str:
+    """Return `file:line: ` of the user's code that has called zactor, or "" if zactor's own task or thread runs."""
+    frame: FrameType | None = sys._getframe()
+    while frame is not None and frame.f_code.co_filename.startswith((_OWN_FOLDER, _SHIPPED_FOLDER, "<frozen")):
+        frame = frame.f_back
+    if frame is None or str(frame.f_globals.get("__name__")).startswith(("asyncio.", "threading")):
+        return ""
+    return f"{frame.f_code.co_filename}:{frame.f_lineno}: "

@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Generic, Protocol, Self, TypeVar
 import msgspec
 
 from zactor.errors import InvalidKey, UserError, plugin_name
+from zactor.values.class_options import check_flag, unknown_option, warn_of_option_in_body
 from zactor.values.codec import NAME_LENGTH_MAX as NAME_LENGTH_MAX
 from zactor.values.codec import UNDECODABLE as UNDECODABLE
 from zactor.values.codec import decoder as decoder
@@ -167,6 +168,24 @@ def _set_answer(kind: Any, answer_type: Any) -> None:
     kind.answer = answer_type
 
 
+_OPTIONS = ("idempotent", "repeated", "wire")
+
+
+def _unknown_in(problem: str, options: dict[str, Any]) -> str | None:
+    """Return the option of a class that an error of msgspec names."""
+    return next((name for name in options if repr(name) in problem), None)
+
+
+def _check_options(kind: Any, body: dict[str, Any], options: dict[str, Any]) -> None:
+    """Warn of a text in the place of True or False, and of an option that stands in the body of a message's class."""
+    for name, given in options.items():
+        if name != "wire":
+            check_flag(kind, kind.__qualname__, name, given)
+        written = body.get(name, given)
+        if isinstance(written, bool | str) and written != given and name not in kind.__struct_fields__:
+            warn_of_option_in_body(kind, name, written, "Stream[...]" if kind._is_stream else "Message[...]")
+
+
 if typing.TYPE_CHECKING:
     # Checkers see no Struct here: mypy lets the transform declared on msgspec's own metaclass win over
     # the one below it, and then overlooks that fields are frozen and keyword-only.
@@ -223,13 +242,19 @@ else:
             options = {"frozen": True, "kw_only": True, "array_like": True, **options}
             former = {key: value.was for key, value in namespace.items() if value.__class__ is Renamed}
             namespace |= {key: namespace[key].of_struct for key in former}
-            cls = super().__new__(mcls, name, bases, namespace, **options)
+            try:
+                cls = super().__new__(mcls, name, bases, namespace, **options)
+            except TypeError as problem:
+                if "keyword argument" in str(problem) and (unknown := _unknown_in(str(problem), options)):
+                    raise unknown_option(f"class {name}", unknown, _OPTIONS) from None
+                raise
             if bases != (msgspec.Struct, Generic):  # each class but `Message` itself
                 for taken in sorted(CLASS_ATTRIBUTES.intersection(cls.__struct_fields__)):
                     raise TypeError(f"{name} has the field `{taken}`, which each message has; choose another name")
                 cls.wire = wire or f"{plugin_name(cls.__module__)}.{name}"
                 cls.idempotent = idempotent
                 cls._is_repeated = bool(repeated)
+                _check_options(cls, namespace, {"wire": cls.wire, "idempotent": idempotent, "repeated": repeated})
                 cls.signed = NEVER_SIGNED if cls._is_stream else UNSIGNED
                 cls.former_names = former_names_of.__wrapped__(cls) | former
                 cls._may_change = True  # not inherited: a subclass may add a mutable field
@@ -241,6 +266,11 @@ else:
                         cls._item_type = typing.get_args(base)[0]
                 _set_answer(cls, answer_type)
             return cls
+
+        def __setattr__(cls, name, value):  # noqa: N805
+            if name == "__match_args__":  # `@dataclass` sets this, and msgspec would say only "readonly attribute"
+                raise TypeError(f"{cls.__name__} is a Message, which makes its own fields; remove @dataclass")
+            super().__setattr__(name, value)
 
     class Message(msgspec.Struct, Generic[A_co], metaclass=MessageType):
         """The base class of messages: frozen values with typed fields. The type in brackets is that of the answer.

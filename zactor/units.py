@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import ipaddress
 import re
+import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from fractions import Fraction
 from typing import Annotated, Any, NamedTuple, TypeAlias
 
-from zactor.errors import UserError
+from zactor.errors import UserError, place_of_caller, warn_user
 
 SIZE_BYTES = {
     "TiB": 1 << 40,
@@ -93,26 +94,75 @@ NEVER_NS = 1 << 61
 """The time that stands for infinity: 73 years. The present time plus this value still fits into 63 bits."""
 
 
-def to_ns(span: TimeSpan) -> int:
-    """Convert seconds, a `timedelta` or `Nanoseconds` to nanoseconds. Raises TypeError and ValueError.
+YEAR_S = 31_557_600
+LONG_S = 10 * YEAR_S
+LONG_NS = LONG_S * 10**9
+"""A finite wait of over ten years gets a warning. Most likely it is a number of nanoseconds that counts as seconds."""
 
-    The type of `span` decides its unit, and never its size.
+WAIT_NS_MAX = 1 << 62
+"""The longest finite wait: 146 years. A longer one would not fit into a frame or a recording."""
+
+_NEVER_LEFT_NS = range(NEVER_NS - 30 * DURATION_NS["d"], NEVER_NS + 10**9)
+"""The time that is left of an infinite wait. A retry, for example, passes that on as its own timeout."""
+
+_places_of_long_waits: set[str] = set()
+
+
+def to_ns(span: TimeSpan) -> int:
+    """Convert the time of a timer or a timeout to nanoseconds. Raises TypeError and ValueError.
+
+    The type of `span` decides its unit, and never its size. A finite time of over ten years gets a warning.
     """
     if span.__class__ is Nanoseconds:
-        return int(span)
-    if isinstance(span, timedelta):
-        return ((span.days * 86_400 + span.seconds) * 10**6 + span.microseconds) * 1000
-    try:
-        return int(span * 1e9)
-    except OverflowError:
-        return NEVER_NS if span > 0 else 0
-    except TypeError:
-        raise TypeError(f"expected seconds as a number, a timedelta or a Duration setting, found {span!r}") from None
+        span_ns = int(span)
+    elif isinstance(span, timedelta):
+        span_ns = timedelta_ns(span)
+    else:
+        try:
+            span_ns = int(span * 1e9)
+        except OverflowError:
+            return NEVER_NS if span > 0 else 0
+        except TypeError:
+            expected = "seconds as a number, a timedelta or a Duration setting"
+            raise TypeError(f"expected {expected}, found {span!r}") from None
+    if span_ns > LONG_NS:
+        _warn_of_long_wait(span_ns)
+        return min(span_ns, WAIT_NS_MAX)
+    return span_ns
 
 
 def to_seconds(span: TimeSpan) -> float:
-    """Convert seconds, a `timedelta` or `Nanoseconds` to seconds."""
-    return to_ns(span) / 1e9 if isinstance(span, Nanoseconds | timedelta) else span
+    """Convert seconds, a `timedelta` or `Nanoseconds` to seconds. Warns as `to_ns` does."""
+    if isinstance(span, Nanoseconds | timedelta):
+        return to_ns(span) / 1e9
+    if isinstance(span, int | float) and span > LONG_S:
+        to_ns(span)  # for its warning
+    return span
+
+
+def timedelta_ns(span: timedelta) -> int:
+    """Convert a `timedelta` to nanoseconds, exactly."""
+    return ((span.days * 86_400 + span.seconds) * 10**6 + span.microseconds) * 1000
+
+
+def _warn_of_long_wait(span_ns: int) -> None:
+    """Warn once for each line of a user's code. Never raises, since the kernel may be in the middle of its work."""
+    if span_ns in _NEVER_LEFT_NS:
+        return
+    place = place_of_caller()
+    # Without a place, a task of zactor most likely passes on a time that has had its warning.
+    if place in _places_of_long_waits or (_places_of_long_waits and not place):
+        return
+    _places_of_long_waits.add(place)
+    text = (
+        f"{place}a timer, timeout or sleep waits {span_ns / (YEAR_S * 10**9):,.0f} years. A plain number counts as "
+        "seconds, and a Duration setting that is divided is a plain number of nanoseconds: write `self.expiry / 2e9` "
+        "for half of it. To wait for ever, write math.inf"
+    )
+    try:
+        warn_user(text)
+    except UserWarning:  # a filter has made errors of warnings
+        warnings.showwarning(text, UserWarning, "zactor", 0)
 
 
 def _parse(text: str, units: dict[str, int], forms: str) -> int:

@@ -14,9 +14,8 @@ import inspect
 from collections.abc import Iterator
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MemberDescriptorType
 from typing import Any
-from weakref import WeakKeyDictionary
 
-from zactor.errors import warn_user
+from zactor.errors import warn_of_class
 from zactor.introspection.members import closure_of
 from zactor.values.hints import signature_of
 
@@ -65,9 +64,6 @@ _OCCASIONAL_HOOKS = frozenset(
     ("status", "early_warnings", "checkpoint", "from_checkpoint", "on_given_up", "on_synced", "on_disk_failed")
 )
 """The hooks that an actor can do without. A program may work although such a method of its class cannot be a hook."""
-
-WARNINGS_BY_CLASS: WeakKeyDictionary[type, set[str]] = WeakKeyDictionary()
-"""The texts of `warn_of_class`."""
 
 _CLASS_HOOKS = ("check_config", "misplaced", "needs", "disk_bytes", "room_on_disk")
 
@@ -255,12 +251,6 @@ def check_hooks(kind: type, members: dict[str, Any]) -> None:
         if name not in _OCCASIONAL_HOOKS:
             raise TypeError(problem)
         warn_of_class(kind, problem)
-
-
-def warn_of_class(kind: type, text: str) -> None:
-    """Warn of a form in an actor's class, and keep the text for `zactor check`, which hides what an import prints."""
-    WARNINGS_BY_CLASS.setdefault(kind, set()).add(text)
-    warn_user(text)
 
 
 def _is_called_as_hook(kind: type, name: str, member: Any, written: Any) -> bool:

@@ -18,13 +18,14 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar, overload
 import msgspec
 
 from zactor.classes import constructors
-from zactor.classes.callables import is_async, is_marked, never_runs, place_of, warn_of_class
+from zactor.classes.callables import is_async, is_marked, never_runs, place_of
 from zactor.classes.method_messages import MessageMethod, has_keywords, spreading
 from zactor.classes.methods import ClassMethod, classes_of, members_of
 from zactor.context import Later
-from zactor.errors import Failure
+from zactor.errors import Failure, warn_of_class
 from zactor.message import Message, bulk_fields, check_sendable, decoder, is_stream, item_type
 from zactor.units import TimeSpan, to_ns
+from zactor.values.class_options import check_flag, checks_arguments
 from zactor.values.hints import type_hints, written_annotations
 from zactor.values.shapes import arms_of
 
@@ -119,6 +120,7 @@ def on(
     batch: int | None = None,
     wait_s: TimeSpan | None = None,
 ) -> Callable[[F], F]: ...
+@checks_arguments("write @on alone, and name the message in the signature: def show(self, message: Show)")
 def on(
     function: Any = None,
     /,
@@ -458,6 +460,7 @@ def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
 
 
 def _mode(where: str, method: ClassMethod, concurrency: int, *, interleave: bool) -> int:
+    check_flag(method.owner, f"{method.owner.__name__}.{method.name}", "interleave", interleave)
     if method.is_async:
         return INTERLEAVED if interleave or concurrency else ASYNC
     if concurrency:

@@ -25,9 +25,11 @@ import msgspec
 from zactor.classes.callables import is_async, is_marked, is_method, layers_of, place_of
 from zactor.classes.methods import OWN_MODULES, classes_of
 from zactor.context import Later
+from zactor.errors import warn_of_class
 from zactor.introspection.bytecode import calls_with, code_of, uses_of
 from zactor.introspection.members import FunctionHolder
 from zactor.message import CLASS_ATTRIBUTES, Envelope, Message, MessageType, Ref, Stream, check_sendable
+from zactor.values.class_options import checks_arguments
 from zactor.values.codec import is_sendable
 from zactor.values.hints import names_a_member, signature_of, type_hints, written_annotations
 from zactor.values.renames import Renamed, renamed_parameters_of
@@ -143,6 +145,7 @@ class _Signature:
                 raise TypeError(f"{self.where} takes {stars}{each.name}, but a message has fixed fields; {fix}")
         self.parameters = parameters[1:]
         self.hints = self._hints()
+        self._check_self(parameters[0].name)
         for each in self.parameters:
             self._check(each.name)
         for part in (part for part, hint in self.hints.items() if names_a_member(hint)):
@@ -166,6 +169,16 @@ class _Signature:
         except NameError as problem:
             fix = f"define or import it above {self.owner.__name__}, and not under TYPE_CHECKING"
             raise TypeError(f"{self.where} has a type whose {problem}; {fix}") from None
+
+    def _check_self(self, name: str) -> None:
+        """Warn if the first parameter was meant as a field. An actor may have another name than `self`."""
+        if name == "self":
+            return
+        kinds = [class_of(bare(each)) for each in arms_of(self.hints.get(name, Any))]
+        is_value = all(_is_class_of_values(each, self.owner) for each in kinds)
+        if is_value or "self" in self.written.__code__.co_names:
+            fix = f"write def {self.name}(self, {name}, ...)"
+            warn_of_class(self.owner, f"{self.where} takes no `self`, so `{name}` gets the actor; {fix}")
 
     def _check(self, name: str) -> None:
         if name not in self.hints:
@@ -208,6 +221,13 @@ class _Signature:
     def fields(self) -> list[tuple[str, bool, Any]]:
         """Return the name, whether it is keyword-only, and the type of each field."""
         return [(each.name, each.kind is each.KEYWORD_ONLY, self.hints[each.name]) for each in self.parameters]
+
+
+def _is_class_of_values(kind: Any, actor_class: type) -> bool:
+    """Return whether a type is a class of which an actor of this class is certainly no instance."""
+    if not isinstance(kind, type) or kind is Any or Protocol in kind.__bases__:
+        return False
+    return not issubclass(actor_class, kind) and not hasattr(kind, "__zactor_methods__")
 
 
 def _excludes_none(hint: Any) -> bool:
@@ -380,6 +400,7 @@ def method(
     repeated: bool = False,
     wire: str | None = None,
 ) -> MethodDecorator: ...
+@checks_arguments("write @method alone, or with a name as @method(wire=...); for a class of messages write @on")
 def method(
     function: Any = None,
     /,
@@ -417,7 +438,7 @@ def method(
         if isinstance(handler, property):
             raise TypeError(f"{place_of(handler.fget)}: a method cannot be a property; remove one of the decorators")
         if not callable(handler) and not isinstance(handler, classmethod):
-            raise TypeError(f"@method takes options by keyword, as in @method(wire={handler!r})")
+            raise TypeError(f"@method belongs above a `def`, and got a {type(handler).__name__}; remove that decorator")
         options = MessageOptions(wire, idempotent, repeated)
         return MessageMethod(handler, options, interleave=interleave, concurrency=concurrency)
 

@@ -632,6 +632,8 @@ def _guarded(what: str, folder: Path | None, run: Callable[[], T]) -> T:
         place = place_of(error, folder)
         if "cannot contain null bytes" in text:  # Windows PowerShell writes UTF-16, which Python does not read
             text += "; if the file is UTF-16, save it as UTF-8"
+        if text == "Extra positional arguments provided":  # of msgspec; a check of our own would slow each message
+            text += "; write class Add(Message[int]), with square brackets, and give fields by keyword: Add(amount=2)"
         import_failed(text)
         raise UserError(f"{what}: {place}{type(error).__name__}: {text}") from error
 

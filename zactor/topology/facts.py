@@ -10,8 +10,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from zactor.actor import HOST_ZONE, Actor, NodeConfig, describe
-from zactor.classes.callables import WARNINGS_BY_CLASS
-from zactor.errors import UserError
+from zactor.errors import WARNINGS_BY_CLASS, UserError
 from zactor.kernel.runtime import HOOK_NAMES, class_of
 from zactor.message import Opaque
 from zactor.plugins import registry
@@ -80,7 +79,7 @@ def _of_kind(kind: type[Actor]) -> dict[str, Any]:
 def idle_settings(kind: type[Actor], node: NodeConfig) -> Iterator[str]:
     """Yield a sentence for each setting, link or hook of a node that has no effect, for `zactor check`."""
     about = describe(kind)
-    yield from sorted(WARNINGS_BY_CLASS.get(kind, ()))
+    yield from sorted({text for each in (kind, *kind._handlers) for text in WARNINGS_BY_CLASS.get(each, ())})
     is_durable = kind._durability is not None
     size = node.settings.get(_POOL, getattr(kind, _POOL, None))
     if size is not None and (not isinstance(size, int) or size < 0):

@@ -11,7 +11,7 @@ import typing
 from datetime import timedelta
 from typing import Any
 
-from zactor.units import Nanoseconds, Unit, parse_duration, to_ns
+from zactor.units import Nanoseconds, Unit, parse_duration, timedelta_ns
 from zactor.values.hints import type_hints
 from zactor.values.shapes import arms_of, bare
 
@@ -34,7 +34,7 @@ def with_durations(value: Any, annotation: Any) -> Any:
     """Return a value with `Nanoseconds` wherever its type says `Duration`. The given value is not modified."""
     for arm in arms_of(annotation):
         if _is_duration(arm) and value.__class__ in (int, timedelta):
-            return Nanoseconds(value if value.__class__ is int else to_ns(value))
+            return Nanoseconds(timedelta_ns(value) if isinstance(value, timedelta) else value)
         if not _is_duration(arm) and has_durations(arm) and (found := _within(value, bare(arm))) is not value:
             return found
     return value
