@@ -765,14 +765,18 @@ class Actor:
 
     def now_ns(self) -> int:
         """Return the nanoseconds of a clock that never goes back. The value is constant within a turn."""
-        return self._cell.kernel.now_ns
+        kernel = self._cell.kernel
+        kernel.hooks.has_used_time = True
+        return kernel.now_ns
 
     def wall_ns(self) -> int:
         """Return the nanoseconds since 1970, as a log event would have them. They never go back.
 
         They are for people to read. A protocol that decides by the time uses `clock`.
         """
-        return self._cell.kernel.hlc & WALL_MASK
+        kernel = self._cell.kernel
+        kernel.hooks.has_used_date = True
+        return kernel.hlc & WALL_MASK
 
     @property
     def rng(self) -> random.Random:
@@ -800,6 +804,7 @@ class Actor:
         cell = self._cell
         if cell.time is None:  # kept, since some read it for each message
             cell.time = ClusterClock(cell)
+            cell.kernel.hooks.has_used_date = True
         return cell.time
 
     log = _OwnLog()

@@ -126,7 +126,11 @@ IDLE_FLAGS: dict[str, tuple[IdleFlags, ...]] = {
     **dict.fromkeys(("logs", "lost", "trace", "why", "diagram", "export perfetto", "time plot"), (_NAMED_RUN,)),
     "restore": (IdleFlags("--yes --discard-state --rehearsal", beside="--check"),),
     "view": (IdleFlags("--port", beside="--html"), IdleFlags("-t", beside="what=*/* what=*.yaml what=*.yml what=*.py")),
-    "sim": (IdleFlags("-j --for", beside="--story"), IdleFlags("--seed -j --for", beside="file=*.json")),
+    "sim": (
+        IdleFlags("-j --for", beside="--story"),
+        IdleFlags("--lines", beside="--json"),
+        IdleFlags("--seed -j --for --lines", beside="file=*.json"),
+    ),
     "state query": (IdleFlags("-t", beside="--save"),),
     "workflow check": (IdleFlags("--timeout", beside="--runs"),),
     "export kubernetes": (IdleFlags("--yes", beside="--offline"), _SAVE_EVERY),

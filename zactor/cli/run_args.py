@@ -54,7 +54,7 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
 
 def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path:
     """Return the folder with the recordings of a bundle. If the folder is missing, simulate the bundle again."""
-    from zactor.cli.commands.sim import bundles_of
+    from zactor.cli.campaigns.failures import bundles_of
     from zactor.debug.sim_info import FILE
     from zactor.sim import runner
     from zactor.sim.bundle import read_bundle

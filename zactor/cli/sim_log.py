@@ -7,15 +7,34 @@ out.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
-from zactor.cli.common import with_units
+from zactor.cli.common import print_json, with_units
 from zactor.judges.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 from zactor.sim.world import Log
 from zactor.values.event_names import BY_USER, STAMPS
 
 LEFT_OUT = STAMPS | {"traceback", BY_USER}
+
+
+@contextmanager
+def printing_log(*, as_json: bool) -> Iterator[Callable[[Log], None]]:
+    """Yield a function that prints the log events of one simulated run, as text or as JSON."""
+    if as_json:
+        yield _print_json
+        return
+    story = StoryPrinter()
+    try:
+        yield story.hear
+    finally:
+        story.end()
+
+
+def _print_json(log: Log) -> None:
+    at_ns, level, node, event, fields = log
+    print_json({"at_ns": at_ns, "level": level, "node": node, "event": event} | fields)
 
 
 class StoryPrinter:

@@ -37,6 +37,10 @@ class OwnerHooks:
     """An ask to another process has ended with this failure, which the asker gets next."""
     on_unasked_failure: Callable[[str, type[BaseException], str, str], None] = lambda _actor, _kind, _text, _trace: None
     """An actor's code has failed, and no asker gets that: the class of the exception, its text and its traceback."""
+    has_used_time: bool = False
+    """Whether an actor has read `now_ns`, or has set a timer. Else the rate of its clock made no difference."""
+    has_used_date: bool = False
+    """Whether an actor has read `wall_ns` or `clock`, or has set a timer by the calendar."""
 
     # --- the log
     log_of_kind: Callable[[str, str, str, dict[str, Any], type], None] | None = None

@@ -106,6 +106,7 @@ class OwnedKernel(RuntimeKernel, Driven, Protocol):
 
     armed: bool
     handled: int
+    shipped: int
 
     def discard(self) -> None: ...
 

@@ -68,6 +68,12 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.cli.commands.save": {"zactor.cli.backups.saving": "LOST_S"},
     "zactor.cli.apply": {"zactor.cli.deploys.plain": "change_running show_changes"},
     "zactor.cli.deploys.plan": {"zactor.cli.retired": "warn"},
+    "zactor.cli.commands.sim": {
+        "zactor.cli.campaigns.campaign": "MANY_SEEDS RECORDED_MAX",
+        "zactor.cli.campaigns.failures": "FAILURES bundles_of keep",
+        "zactor.cli.campaigns.seeds": "name_of",
+        "zactor.cli.campaigns.summary": "line_of never_seen summary",
+    },
     "zactor.cli.common": {"zactor.units": "AMOUNT_MAX UNITS=_FORMATS"},
     "zactor.cli.screen": {"zactor.system.terminal": "CYAN DIM"},
     "zactor.cli.doctor": {"zactor.system.sockets": "SOCKET_PATH_MAX"},

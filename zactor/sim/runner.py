@@ -28,13 +28,16 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, Opaque
 from zactor.plugins import registry
 from zactor.sim import swarm
+from zactor.sim.departures import Departures
 from zactor.sim.escapes import guarded
-from zactor.sim.heap import SECOND_NS, IntegerRng
+from zactor.sim.failure import FailurePlace, OperationEnd, ends_of
+from zactor.sim.heap import SECOND_NS, START_NS, IntegerRng
 from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.operator import SimOperator
 from zactor.sim.procedures import LEAST, Procedures
 from zactor.sim.seen import LONGER_FOR_RARE, ClientHistory
+from zactor.sim.tally import Tally
 from zactor.sim.timelines import timelines
 from zactor.sim.world import Knobs, Log, ProcessWorld, Simulation
 from zactor.topology.hosts import zone_of
@@ -72,6 +75,7 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     faults: tuple[Fault, ...]
     for_ns: int
     sharding: dict[str, dict[str, int]] = {}
+    operations: dict[int, int] = {}  # by client: after how many operations it leaves; only shrinking sets this
 
 
 class SeedResult(msgspec.Struct, kw_only=True):
@@ -91,6 +95,9 @@ class SeedResult(msgspec.Struct, kw_only=True):
     faults: dict[str, int] = {}
     acted: dict[str, int] = {}
     marks: dict[str, int] = {}
+    wrong_ns: int | None = None  # when the violation showed: in a pass, or at the last end in `evidence`
+    evidence: tuple[OperationEnd, ...] = ()  # of the operations that a judge has named
+    place: FailurePlace | None = None  # a second run finds it: see `zactor.trials.causes`
 
 
 def plan_of(topology: Topology, seed: int) -> SeedPlan:
@@ -233,16 +240,26 @@ Booted = Callable[[Kernel, Sequence[Instance]], None]
 
 
 def run(
-    topology: Topology, plan: SeedPlan, listen: Callable[[Log], None] | None = None, booted: Booted | None = None
+    topology: Topology,
+    plan: SeedPlan,
+    listen: Callable[[Log], None] | None = None,
+    booted: Booted | None = None,
+    *,
+    tally: Tally | None = None,
+    limit_s: float | None = None,
 ) -> SeedResult:
-    """Simulate a topology under a plan, and return the verdict. `listen` gets each log event."""
+    """Simulate a topology under a plan, and return the verdict. `listen` gets each log event.
+
+    The run's messages and latencies are added to `tally`. A run that has no verdict after `limit_s` simulated seconds
+    is given up as "unknown".
+    """
     topology = as_drawn(topology, plan.replicas, plan.sharding)
-    whole = _Run(topology, plan, listen, booted)  # kinds are imported before the guard
+    whole = _Run(topology, plan, listen, booted, limit_s)  # kinds are imported before the guard
     enabled = gc.isenabled()
     gc.disable()  # a cycle with a Later would be freed at another moment in each run
     try:
         with guarded(now_ns=whole.now_ns, seed=plan.seed) as escapes:
-            return whole.run(escapes)
+            return whole.run(escapes, tally)
     finally:
         whole.close()
         del whole  # collected at once
@@ -269,7 +286,9 @@ class _Run:
         plan: SeedPlan,
         listen: Callable[[Log], None] | None,
         booted: Booted | None,
+        limit_s: float | None,
     ) -> None:
+        self._limit_ns = None if limit_s is None else START_NS + round(limit_s * SECOND_NS)
         self._topology = topology
         self._plan = plan
         self._trial = trial_of(topology)
@@ -310,6 +329,9 @@ class _Run:
         self._marks: Counter[str] = Counter(dict.fromkeys(self._trial.sometimes, 0))
         if self._marks:
             sim.listen.append(self._mark)
+        if plan.operations:
+            sim.listen.append(Departures(sim, self._seen, plan.operations).hear)
+        self._evidence: tuple[OperationEnd, ...] = ()
 
     def now_ns(self) -> int:
         return self._sim.now_ns
@@ -319,7 +341,7 @@ class _Run:
         self._sim.close()
 
     # --- the course of a run
-    def run(self, escapes: list[str]) -> SeedResult:
+    def run(self, escapes: list[str], tally: Tally | None) -> SeedResult:
         self._escapes = escapes
         try:
             self._course()
@@ -328,6 +350,8 @@ class _Run:
             over = end
         if self._bug is not None:
             raise self._bug
+        if tally is not None:
+            tally.add_run(self._sim, self._seen.history.operations())
         return self._result(over)
 
     def _course(self) -> None:
@@ -357,7 +381,8 @@ class _Run:
         self._nemesis.bring_back()
         if self._settles or self._last_client:
             for name in names:
-                self._sim.end(self._sim.processes[name])
+                if self._sim.processes[name].up:
+                    self._sim.end(self._sim.processes[name])
         if self._last_client:
             self._run_last(self._last_client)
         self._settle()
@@ -403,6 +428,8 @@ class _Run:
         sim = self._sim
         end_ns = sim.now_ns + span_ns
         while sim.now_ns < end_ns and not (enough is not None and enough()):
+            if self._limit_ns is not None and sim.now_ns >= self._limit_ns:
+                raise TrialEnd("unknown", "the run was given up at its limit of time")
             before = sim.inputs()
             try:
                 sim.run_until(min(end_ns, sim.now_ns + STEP_NS), lambda: sim.inputs() - before > INPUTS_MAX)  # noqa: B023
@@ -511,6 +538,7 @@ class _Run:
         found = self._seen.judge(judges, Path(self._topology.folder), apart)
         if found is not None:
             name, verdict = found
+            self._evidence = ends_of(verdict.evidence)
             raise TrialEnd(verdict.word, "\n".join(lines(verdict)), name)
 
     def _result(self, over: TrialEnd) -> SeedResult:
@@ -533,6 +561,8 @@ class _Run:
             faults=faults,
             acted=acted,
             marks=dict(self._marks),
+            wrong_ns=max((end.at_ns for end in self._evidence), default=sim.wrong_ns),
+            evidence=self._evidence,
         )
 
     def _idle(self) -> str:

@@ -57,6 +57,7 @@ class ClientHistory:
         self.history = History(now_ns, model, write)
         self._accuse = accuse
         self.finished_clients: set[str] = set()
+        self.gone_clients: set[str] = set()  # they have left on purpose, and so are never `late`
         self._open: dict[tuple[str, int], tuple[int, str]] = {}
         self._answered: Counter[str] = Counter()
         self._functions: set[str] = set()  # functions that were asked and answered
@@ -120,6 +121,8 @@ class ClientHistory:
     def late(self, clients: Iterable[str]) -> list[str]:
         """Return the clients and the functions that have not succeeded often enough since all faults were undone."""
         found = [name for name in clients if self._answered[name] < ENOUGH_AFTER]
+        if self.gone_clients:  # some function may have been called only by these
+            return [name for name in found if name not in self.gone_clients]
         return found + [f"any {function}" for function in sorted(self._known - self._functions)]
 
     def lacks_only_calls(self, clients: Iterable[str]) -> bool:
@@ -128,7 +131,7 @@ class ClientHistory:
         Clients choose their calls at random, so this may be chance, and says nothing against the system yet.
         """
         uncalled = self._known - self._functions - self._called
-        return bool(uncalled) and len(self.late(clients)) == len(uncalled)
+        return bool(uncalled) and not self.gone_clients and len(self.late(clients)) == len(uncalled)
 
     def finished(self) -> int:
         """Return how many operations of the whole run were answered. Failed and unknown operations do not count."""

@@ -1,81 +1,189 @@
-"""Shrinking: find the smallest run that still fails the same way, by delta debugging over the faults, then the clients.
+"""Shrinking: finds a small and short run that still fails the same way.
 
-Zeller and Hildebrandt 2002, "Simplifying and Isolating Failure-Inducing Input" (ddmin). Two failures count as the same
-when they violate the same rule.
+Faults and clients are removed by delta debugging (Zeller and Hildebrandt 2002, "Simplifying and Isolating
+Failure-Inducing Input"). The remaining faults are moved to earlier times and shortened, the end is cut, and clients
+leave after fewer operations. Each change alters all later timing, so each is tried in a run.
+
+Two failures count as the same when they violate the same rule. Invariant: an accepted run is never longer than the
+run before it. Else a run without faults, in which the bug shows by chance after minutes, would count as smaller.
 """
 
 from __future__ import annotations
 
+import itertools
+from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
+from zactor.judges.workload import INVOKED
+from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS
 from zactor.sim.runner import SeedPlan, SeedResult, run
+from zactor.sim.world import Log
 from zactor.topology.model import Topology
+from zactor.topology.trials import Fault
 
 T = TypeVar("T")
 
+RUNS_MAX = 500
+
+SPAN_NS_MIN = 100 * MILLISECOND_NS
+"""A shorter pause between two faults, or a shorter fault, is left as it is."""
+
+PERCENTS_CUT = (95, 85, 70, 50, 25)
+"""The shares of a span that shrinking tries to cut. A cut may fail by chance, so there are several."""
+
 
 class Shrunk(msgspec.Struct, frozen=True):
-    """The result of shrinking: the smallest failing plan, that plan's result, and the number of runs that were
-    tried.
-    """
+    """The smallest failing plan that was found, its result, and the number of runs that were tried."""
 
     plan: SeedPlan
     result: SeedResult
     runs: int
 
 
-def shrink(topology: Topology, plan: SeedPlan, result: SeedResult, runs_max: int = 500) -> Shrunk:
-    """Return the smallest plan found, in at most `runs_max` runs, that still fails by the same rule.
+def shrink(
+    topology: Topology,
+    plan: SeedPlan,
+    result: SeedResult,
+    runs_max: int = RUNS_MAX,
+    on_run: Callable[[Shrunk], None] = lambda _best: None,
+) -> Shrunk:
+    """Return the smallest plan found, in at most `runs_max` runs, that fails by the same rule and takes no longer.
 
-    Faults and clients are removed, and then the time is shortened.
+    `on_run` gets the best plan so far after each run.
     """
-    runs = 0
-    best = plan
-    best_result = result
+    shrinker = _Shrinker(topology, Shrunk(plan, result, 0), runs_max, on_run)
+    before = None
+    while shrinker.plan != before and shrinker.has_runs_left:  # one cut can make another possible
+        before = shrinker.plan
+        shrinker.cut_end()
+        shrinker.remove_faults()
+        shrinker.remove_clients()
+        shrinker.close_gaps()
+        shrinker.shorten_faults()
+    # A client that has left is no excuse for a violation. But it may be the reason why others are stuck.
+    if result.verdict == "violation" and shrinker.has_runs_left:
+        shrinker.cut_operations()
+    return shrinker.best
 
-    def fails(smaller: SeedPlan) -> bool:
-        nonlocal runs, best, best_result
-        if runs >= runs_max:
+
+class _Shrinker:
+    """The best plan so far, and the ways to make it smaller."""
+
+    def __init__(self, topology: Topology, first: Shrunk, runs_max: int, on_run: Callable[[Shrunk], None]) -> None:
+        self._topology = topology
+        self._runs_max = runs_max
+        self._on_run = on_run
+        self._tried = {msgspec.json.encode(first.plan)}
+        self.best = first
+
+    @property
+    def plan(self) -> SeedPlan:
+        return self.best.plan
+
+    @property
+    def has_runs_left(self) -> bool:
+        return self.best.runs < self._runs_max
+
+    def _accepts(self, **changes: Any) -> bool:
+        """Run the best plan with some fields changed. If it fails alike and in time, it becomes the best plan."""
+        plan = replace(self.plan, **changes)
+        key = msgspec.json.encode(plan)
+        if key in self._tried or not self.has_runs_left:
             return False
-        runs += 1
-        found = run(topology, smaller)
-        same = (found.verdict, found.rule) == (result.verdict, result.rule)
-        if same:
-            best = smaller
-            best_result = found
-        return same
+        self._tried.add(key)
+        before = self.best.result
+        found = run(self._topology, plan, limit_s=before.simulated_s)
+        is_same = (found.verdict, found.rule) == (before.verdict, before.rule)
+        is_accepted = is_same and found.simulated_s <= before.simulated_s
+        runs = self.best.runs + 1
+        self.best = Shrunk(plan, found, runs) if is_accepted else replace(self.best, runs=runs)
+        self._on_run(self.best)
+        return is_accepted
 
-    _minimize(plan.faults, lambda faults: fails(msgspec.structs.replace(best, faults=tuple(faults))))
-    _minimize(
-        plan.clients, lambda clients: bool(clients) and fails(msgspec.structs.replace(best, clients=tuple(clients)))
-    )
-    end_ns = int(result.simulated_s * 1e9)
-    for part in (4, 2):
-        shorter = msgspec.structs.replace(best, for_ns=min(best.for_ns, end_ns) // part)
-        if all(fault.at_ns < shorter.for_ns for fault in best.faults) and fails(shorter):
-            break
-    return Shrunk(best, best_result, runs)
+    def cut_end(self) -> None:
+        """Remove the faults after the failure, and end all faults as early as possible."""
+        result = self.best.result
+        # Faults count their time from when all nodes are ready, so this is a little later than the failure.
+        end_ns = round(result.simulated_s * SECOND_NS) if result.wrong_ns is None else result.wrong_ns - START_NS
+        self._end_at(end_ns)
+        while any(self._end_at(_cut(self.plan.for_ns, percent)) for percent in PERCENTS_CUT):
+            pass
+
+    def _end_at(self, end_ns: int) -> bool:
+        if end_ns < SPAN_NS_MIN:
+            return False
+        return self._accepts(for_ns=end_ns, faults=tuple(each for each in self.plan.faults if each.at_ns <= end_ns))
+
+    def remove_faults(self) -> None:
+        _minimize(self.plan.faults, lambda faults: self._accepts(faults=tuple(faults)))
+
+    def remove_clients(self) -> None:
+        _minimize(self.plan.clients, lambda clients: bool(clients) and self._accepts(clients=tuple(clients)))
+
+    def close_gaps(self) -> None:
+        """Shorten the time before the first fault and between faults, and so cut the operations of that time."""
+        times_ns = sorted({0, *(fault.at_ns for fault in self.plan.faults)})
+        gained_ns = 0
+        for before_ns, at_ns in itertools.pairwise(times_ns):
+            gap_ns = at_ns - before_ns
+            for percent in PERCENTS_CUT if gap_ns >= SPAN_NS_MIN else ():
+                by_ns = gap_ns - _cut(gap_ns, percent)
+                if self._move_up(at_ns - gained_ns, by_ns):
+                    gained_ns += by_ns
+                    break
+
+    def _move_up(self, since_ns: int, by_ns: int) -> bool:
+        """Try the faults from `since_ns` on, and the end, at an earlier time."""
+        faults = [
+            replace(each, at_ns=each.at_ns - by_ns) if each.at_ns >= since_ns else each for each in self.plan.faults
+        ]
+        for_ns = self.plan.for_ns - by_ns if self.plan.for_ns >= since_ns else self.plan.for_ns
+        return self._accepts(faults=tuple(faults), for_ns=for_ns)
+
+    def shorten_faults(self) -> None:
+        for index, fault in enumerate(self.plan.faults):
+            for percent in PERCENTS_CUT if fault.for_ns >= SPAN_NS_MIN else ():
+                faults: list[Fault] = list(self.plan.faults)
+                faults[index] = replace(fault, for_ns=_cut(fault.for_ns, percent))
+                if self._accepts(faults=tuple(faults)):
+                    break
+
+    def cut_operations(self) -> None:
+        """Let each client leave as early as possible, by bisection."""
+        counts: Counter[str] = Counter()
+
+        def count(log: Log) -> None:
+            _, _, client, event, _ = log
+            if event == INVOKED:
+                counts[client] += 1
+
+        run(self._topology, self.plan, count)
+        for client in self.plan.clients:
+            too_few = 0
+            enough = counts[f"@client-{client}"]
+            while enough - too_few > 1:
+                middle = (too_few + enough) // 2
+                if self._accepts(operations=self.plan.operations | {client: middle}):
+                    enough = middle
+                else:
+                    too_few = middle
 
 
-def _minimize(items: Sequence[T], fails: Callable[[list[T]], bool]) -> list[T]:
-    """Return a part of the items that still fails, from which no single item can be removed."""
+def _cut(span_ns: int, percent: int) -> int:
+    return span_ns * (100 - percent) // 100
+
+
+def _minimize(items: Sequence[T], fails: Callable[[list[T]], bool]) -> None:
+    """Call `fails` with ever smaller parts of the items. Go on from each part for which it returns True."""
     kept = list(items)
-    if kept and fails([]):
-        return []
-    parts = 2
-    while len(kept) >= 2:
-        size = max(1, len(kept) // parts)
-        for start in range(0, len(kept), size):
-            smaller = kept[:start] + kept[start + size :]
-            if smaller and fails(smaller):
-                kept = smaller
-                parts = max(parts - 1, 2)
-                break
-        else:
-            if size == 1:
-                break
-            parts = min(2 * parts, len(kept))
-    return kept
+    size = len(kept)
+    while size and kept:
+        for start in reversed(range(0, len(kept), size)):  # late items first: the run stays the same up to them
+            fewer = kept[:start] + kept[start + size :]
+            if fails(fewer):
+                kept = fewer
+        size = min((size + 1) // 2, len(kept)) if size > 1 else 0

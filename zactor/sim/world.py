@@ -91,7 +91,7 @@ class Simulation(Heap):
         self.stand_ins: StandIns = {}
         self.deaths = 0
         self.inputs_before = 0  # inputs of incarnations that have ended
-        self._kernels: list[Kernel] = []
+        self.worlds: list[ProcessWorld] = []  # all incarnations, also those that have ended
 
     def boot(self, process: str, number: int, incarnation: int, host: str = "") -> ProcessWorld:
         """Create a new incarnation of a process, with the disk and the clock of the previous incarnation.
@@ -107,7 +107,7 @@ class Simulation(Heap):
             self.boots[process] = list(self._computers).index(computer)
         world = ProcessWorld(self, process, number, incarnation)
         self.processes[process] = world
-        self._kernels.append(world.kernel)
+        self.worlds.append(world)
         return world
 
     def neighbours(self, process: str) -> tuple[str, ...]:
@@ -119,12 +119,12 @@ class Simulation(Heap):
         for world in self.processes.values():
             world.up = False
             world.steps.unload()
-        for kernel in self._kernels:
-            for cell in kernel.cells.values():
+        for world in self.worlds:
+            for cell in world.kernel.cells.values():
                 _end_tasks(cell)
         self.heap.clear()
-        for kernel in self._kernels:
-            kernel.discard()
+        for world in self.worlds:
+            world.kernel.discard()
 
     def end(self, world: ProcessWorld) -> None:
         """End a process between two events. Its disk keeps what was written."""
@@ -207,6 +207,7 @@ class ProcessWorld:
         self.write_synced = self.disk_queues.write_synced
         self.read_cached = self.disk_queues.read_cached
         self.overwrite = self.disk_queues.overwrite
+        self.hooks = OwnerHooks(on_state=self._observed, on_local_mail=self._hash_mail, failure_detail=repeatable)
         self.kernel: Kernel = Kernel(
             self,
             process=process,
@@ -215,7 +216,7 @@ class ProcessWorld:
             run="sim",
             key="sim",
             peer_timeout_ns=sim.peer_timeout_ns,
-            hooks=OwnerHooks(on_state=self._observed, on_local_mail=self._hash_mail, failure_detail=repeatable),
+            hooks=self.hooks,
         )
         self.boot = sim.boots[process]
 

@@ -27,6 +27,7 @@ from zactor.recording.recorder import Recorder
 from zactor.sim import runner
 from zactor.sim.heap import WALL_NS
 from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.sim.tally import Tally
 from zactor.sim.world import Log, ProcessWorld
 from zactor.topology.model import Instance, Topology
 from zactor.values.words import encode
@@ -42,17 +43,22 @@ class _Boot(NamedTuple):
 
 
 def run_recorded(
-    topology: Topology, plan: SeedPlan, folder: Path, listen: Callable[[Log], None] | None = None
+    topology: Topology,
+    plan: SeedPlan,
+    folder: Path,
+    listen: Callable[[Log], None] | None = None,
+    *,
+    tally: Tally | None = None,
 ) -> SeedResult:
     """Simulate a plan, write its log, recordings and crash reports into `folder`, and return the result.
 
     Each incarnation of each process is recorded, even with `record: off`.
 
-    The new `folder` replaces an old folder as a whole. `listen` gets each log event. Raises `DiskFull`.
+    The new `folder` replaces an old folder as a whole. `listen` and `tally` are as in `runner.run`. Raises `DiskFull`.
     """
     make_folder(folder.parent)
     with tempfile.TemporaryDirectory(prefix=f"{folder.name}.", dir=folder.parent) as part:
-        result = _run_into(Path(part) / folder.name, topology, plan, listen)
+        result = _run_into(Path(part) / folder.name, topology, plan, listen, tally)
         shutil.rmtree(folder, ignore_errors=True)
         with contextlib.suppress(OSError):  # another process has written the same run first
             (Path(part) / folder.name).rename(folder)
@@ -61,7 +67,9 @@ def run_recorded(
     return result
 
 
-def _run_into(folder: Path, topology: Topology, plan: SeedPlan, listen: Callable[[Log], None] | None) -> SeedResult:
+def _run_into(
+    folder: Path, topology: Topology, plan: SeedPlan, listen: Callable[[Log], None] | None, tally: Tally | None
+) -> SeedResult:
     folder.mkdir(mode=0o700)
     recordings: dict[str, MemoryRecording] = {}
     boots: list[_Boot] = []
@@ -82,7 +90,7 @@ def _run_into(folder: Path, topology: Topology, plan: SeedPlan, listen: Callable
         if listen is not None:
             listen(log)
 
-    result = runner.run(topology, plan, write_down, begin)
+    result = runner.run(topology, plan, write_down, begin, tally=tally)
     lines.close()
     for name, memory in recordings.items():
         memory.write(folder / name)

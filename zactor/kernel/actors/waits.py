@@ -155,6 +155,7 @@ class Waits:
     def hold_until(self, token: int, wall_ns: int) -> None:
         """Let a timer fire no earlier than at a time of the wall clock."""
         self.timers[token].wall_ns = wall_ns
+        self._kernel.hooks.has_used_date = True
 
     def _postpone(self, token: int, timer: _Timer) -> bool:
         """Plan a timer again if its time of day has not come, and return whether it was. A `Cron` fires here first."""
@@ -208,6 +209,7 @@ class Waits:
 
     def _add_timer(self, cell: Cell, token: int, mail: Mail | None) -> None:
         self.timers[token] = _Timer(cell, mail)
+        self._kernel.hooks.has_used_time = True
         if cell.timers is None:
             cell.timers = set()
         cell.timers.add(token)

@@ -1,0 +1,90 @@
+"""A campaign takes the reports of seeds as they come: it prints each, keeps the failures, and sums all up."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from pathlib import Path
+
+from zactor.cli.campaigns.failures import FAILURES, bundles_of, keep, print_result, print_shrunk, say_recorded, shrunk
+from zactor.cli.campaigns.seeds import SeedReport, name_of
+from zactor.cli.campaigns.summary import CampaignSummary, coverage_lines
+from zactor.cli.common import FAILED, OK, VIOLATION, say, shown
+from zactor.debug import capture
+from zactor.debug.capture.listeners import InTurns
+from zactor.home.folders import command_name
+from zactor.sim import runner
+from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.topology.model import Topology
+from zactor.trials.recorded_sim import run_recorded
+
+MANY_SEEDS = 100
+"""From this many seeds on, a campaign fails if an event that is marked `sometimes` never happened."""
+
+RECORDED_MAX = 10
+"""The most failures that a campaign records unasked. A later failure is recorded when its bundle is run."""
+
+
+class Campaign:
+    """Prints the results of simulated seeds as they come, writes a bundle for each failure, and prints a summary."""
+
+    def __init__(
+        self, topology: Topology, folder: Path | None, *, smaller: bool, record: str | None, as_json: bool
+    ) -> None:
+        self._topology = topology
+        self.bundles = bundles_of(topology, folder)
+        self._smaller = smaller
+        self._record = record
+        self._recorded = 0
+        self._as_json = as_json
+        self.summary = CampaignSummary()
+
+    def add_report(self, report: SeedReport) -> None:
+        """Print a seed's result, and keep its bundle if the seed failed."""
+        result = report.result
+        self.summary.add(result)
+        self.summary.tally.merge(report.tally)
+        self.summary.coverage.merge(report.coverage)
+        print_result(result, as_json=self._as_json)
+        if result.verdict in FAILURES:
+            self._keep(report.plan, result)
+        elif self._record == "full":
+            say_recorded(result, self.bundles / name_of(result.seed))
+
+    def add(self, result: SeedResult) -> None:
+        """Do `add_report` for the result of a seed's drawn plan, as programs for earlier releases do."""
+        self.add_report(SeedReport(runner.plan_of(self._topology, result.seed), result))
+
+    @capture.listening(InTurns(is_simulated=True))
+    def _keep(self, plan: SeedPlan, result: SeedResult) -> None:
+        """Write the bundle, the file that repeats a failed seed. Shrink and record the failure as the flags ask."""
+        path = keep(self._topology, plan, result, self.bundles)
+        say(f"seed {result.seed}: run it again with: {command_name()} sim {shown(path)}")
+        is_recorded = self._record == "full"
+        if self._smaller:
+            self._smaller = False
+            is_recorded = False
+            found = shrunk(self._topology, plan, result, partial(keep, self._topology, folder=self.bundles))
+            if not self._as_json:
+                print_shrunk(plan, result, found)
+            plan = found.plan
+            result = found.result
+        if not is_recorded:
+            if self._record == "off" or self._recorded >= RECORDED_MAX:
+                return
+            self._recorded += 1
+            if run_recorded(self._topology, plan, path.with_suffix("")).trace != result.trace:
+                say(f"seed {result.seed} does not repeat: something in the code depends on more than the seed")
+        say_recorded(result, path.with_suffix(""))
+
+    def end(self) -> int:
+        """Print the summary, and return the exit code. A single seed has no summary, but for watched lines."""
+        summary = self.summary
+        if not self._as_json and (summary.count > 1 or summary.coverage.lines):
+            for line in summary.lines() if summary.count > 1 else coverage_lines(summary.coverage):
+                sys.stdout.write(f"{line}\n")
+        if any(summary.verdicts[word] for word in FAILURES):
+            return VIOLATION
+        if summary.count >= MANY_SEEDS and summary.never_seen():
+            return FAILED
+        return OK if summary.verdicts["ok"] == summary.count else FAILED

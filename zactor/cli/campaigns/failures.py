@@ -1,0 +1,157 @@
+"""Keeps a failed seed as a bundle, shrinks it, and runs a bundle again."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Callable
+from contextlib import nullcontext
+from pathlib import Path
+
+import msgspec
+
+from zactor.cli.campaigns.progress import clear_progress, show_progress
+from zactor.cli.campaigns.seeds import name_of
+from zactor.cli.campaigns.summary import line_of, reason_of
+from zactor.cli.common import FAILED, OK, STANDARD, VIOLATION, home_for, print_json, say, shown
+from zactor.cli.sim_log import printing_log
+from zactor.home.folders import command_name, make_folder
+from zactor.sim import runner
+from zactor.sim.bundle import Bundle
+from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.sim.shrink import Shrunk, shrink
+from zactor.topology.model import Topology
+from zactor.trials.causes import examine, located
+from zactor.trials.recorded_sim import run_recorded
+from zactor.trials.story import story_of
+from zactor.version import VERSION
+
+FAILURES = ("violation", "stuck")
+"""The verdicts for which a bundle is written."""
+
+
+def bundles_of(topology: Topology, folder: Path | None) -> Path:
+    """Return the folder for a topology's bundles and their recordings."""
+    return home_for(topology, folder).folder / "sim"
+
+
+def keep(topology: Topology, plan: SeedPlan, result: SeedResult, folder: Path) -> Path:
+    """Write the bundle of a failure into a folder, and return its path."""
+    make_folder(folder)
+    path = folder / f"{name_of(result.seed)}.json"
+    bundle = Bundle(
+        version=VERSION,
+        file=topology.file,
+        text=topology.text,
+        plan=plan,
+        result=result,
+        command=f"{command_name()} sim {shown(path)}",
+    )
+    bundle.write(path)
+    return path
+
+
+def print_result(result: SeedResult, *, as_json: bool) -> None:
+    """Print the result of a seed at once, also into a pipe."""
+    if as_json:
+        print_json(result)
+    else:
+        sys.stdout.write(f"{line_of(result)}\n")
+    sys.stdout.flush()
+
+
+def say_recorded(result: SeedResult, folder: Path) -> None:
+    """Say how to replay an actor of a recorded run: if possible, up to the message after which the run went wrong."""
+    run = shlex.quote(shown(folder))
+    place = result.place
+    if place is None or not place.stop_at:
+        say(f"seed {result.seed}: replay an actor with: {command_name()} replay NODE -r {run}")
+        return
+    command = f"{command_name()} replay {shlex.quote(place.replay)} -r {run} --stop-at {place.stop_at}"
+    say(f"seed {result.seed}: stop before that message with: {command}")
+
+
+def shrunk(
+    topology: Topology, plan: SeedPlan, result: SeedResult, save: Callable[[SeedPlan, SeedResult], object]
+) -> Shrunk:
+    """Shrink a failure, and give the smallest one to `save`. At Ctrl-C, that is the smallest so far."""
+    best = Shrunk(plan, result, 0)
+
+    def note(found: Shrunk) -> None:
+        nonlocal best
+        best = found
+        size = f"{len(found.plan.faults)} faults, {found.result.simulated_s:.1f} s"
+        show_progress(f"shrinking seed {result.seed}: {size} after {found.runs} runs")
+
+    try:
+        best = shrink(topology, plan, result, on_run=note)
+        best = msgspec.structs.replace(best, result=located(topology, best.plan, best.result))
+    finally:
+        clear_progress()
+        save(best.plan, best.result)
+    return best
+
+
+def print_shrunk(plan: SeedPlan, result: SeedResult, found: Shrunk) -> None:
+    """Print how a failure has shrunk, its remaining faults, and its reason."""
+    faults = f"{len(plan.faults)} to {len(found.plan.faults)} faults"
+    clients = f"{len(plan.clients)} to {len(found.plan.clients)} clients"
+    operations = f"{result.operations} to {found.result.operations} operations"
+    seconds = f"{result.simulated_s:.1f} to {found.result.simulated_s:.1f} s"
+    sys.stdout.write(f"  shrunk from {faults} and from {clients} in {found.runs} runs:\n")
+    for fault in found.plan.faults:
+        sys.stdout.write(f"    {fault}\n")
+    sys.stdout.write(f"  the run went from {operations} and from {seconds}\n{reason_of(found.result)}\n")
+
+
+def run_again(
+    topology: Topology,
+    bundle: Bundle,
+    path: Path,
+    folder: Path | None,
+    *,
+    smaller: bool,
+    story: bool,
+    record: str | None,
+    as_json: bool,
+) -> int:
+    """Simulate the failure in a bundle again, print the result, and return the exit code.
+
+    With `smaller`, the bundle's file is replaced by a shrunk failure, and the story is that of the shrunk failure.
+    """
+    if path == STANDARD:
+        path = bundles_of(topology, folder) / f"{name_of(bundle.result.seed)}.json"
+    kept = bundles_of(topology, folder) / path.stem
+    plan = bundle.plan
+    with printing_log(as_json=True) if story and as_json else nullcontext() as listen:
+        result = runner.run(topology, plan, listen) if record == "off" else run_recorded(topology, plan, kept, listen)
+    result = located(topology, plan, result)
+    is_shrinking = smaller and result.verdict in FAILURES
+    if story and not as_json and not is_shrinking:
+        _print_story(topology, plan, result)
+    print_result(result, as_json=as_json)
+    if result.trace != bundle.result.trace:
+        say(f"the trace differs from that of {shown(path)}: the code, its settings or a model have changed since then")
+    if is_shrinking:
+
+        def save(smallest: SeedPlan, its_result: SeedResult) -> None:
+            msgspec.structs.replace(bundle, plan=smallest, result=its_result).write(path)
+
+        found = shrunk(topology, plan, result, save)
+        if not as_json:
+            if story:
+                _print_story(topology, found.plan, found.result)
+            print_shrunk(plan, result, found)
+        result = found.result
+        if record != "off":
+            run_recorded(topology, found.plan, kept)
+    if record != "off":
+        say_recorded(result, kept)
+    if result.verdict in FAILURES:
+        return VIOLATION
+    return OK if result.verdict == "ok" else FAILED
+
+
+def _print_story(topology: Topology, plan: SeedPlan, result: SeedResult) -> None:
+    for line in story_of(examine(topology, plan, result), result.because):
+        sys.stdout.write(f"{line}\n")

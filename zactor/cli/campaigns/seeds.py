@@ -1,0 +1,150 @@
+"""Runs the seeds of a campaign, in this process or in several, and yields their reports in the order of the seeds."""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import signal
+import threading
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor
+from concurrent.futures.process import BrokenProcessPool
+from contextlib import contextmanager, nullcontext
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+
+from zactor.cli.sim_log import printing_log
+from zactor.debug import capture
+from zactor.debug.capture.listeners import InTurns
+from zactor.errors import UserError
+from zactor.plugins.apart import quietly
+from zactor.sim import runner
+from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.sim.tally import Tally
+from zactor.sim.world import Log
+from zactor.system.own_process import die_with_parent
+from zactor.topology.loading import GivenTopology
+from zactor.topology.model import Topology
+from zactor.trials.causes import located
+from zactor.trials.coverage import CodeCoverage, covering
+from zactor.trials.recorded_sim import run_recorded
+
+SEEDS_AHEAD = 2
+"""So many seeds for each worker are begun or finished, and wait to be reported."""
+
+
+class SeedOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The flags that concern each seed. With `kept`, each seed is recorded in a folder below that."""
+
+    kept: Path | None = None
+    has_lines: bool = False
+
+
+class SeedReport(msgspec.Struct, frozen=True):
+    """The outcome of a seed. `plan` is that of the run which has failed, if any. The sums are of all its runs."""
+
+    plan: SeedPlan
+    result: SeedResult
+    tally: Tally = msgspec.field(default_factory=Tally)
+    coverage: CodeCoverage = msgspec.field(default_factory=CodeCoverage)
+
+
+def name_of(seed: int) -> str:
+    """Return the name of a seed's bundle, and of the folder with its recordings."""
+    return f"seed-{seed}"
+
+
+@capture.listening(InTurns(is_simulated=True))
+def run_seed(
+    topology: Topology, number: int, options: SeedOptions, listen: Callable[[Log], None] | None = None
+) -> SeedReport:
+    """Run a seed, and find the place of its violation, if any."""
+    plan = runner.plan_of(topology, number)
+    tally = Tally()
+    with covering(topology, has_lines=options.has_lines) as coverage:
+        if options.kept is None:
+            result = runner.run(topology, plan, listen, tally=tally)
+        else:
+            result = run_recorded(topology, plan, options.kept / name_of(number), listen, tally=tally)
+    return SeedReport(plan, located(topology, plan, result), tally, coverage)
+
+
+def in_this_process(
+    topology: Topology, numbers: Iterable[int], options: SeedOptions, *, story: bool, as_json: bool
+) -> Generator[SeedReport, None, None]:
+    """Run one seed after the other. With `story`, print their log events."""
+    for number in numbers:
+        with _never_swallowing_ctrl_c(), printing_log(as_json=as_json) if story else nullcontext() as listen:
+            report = run_seed(topology, number, options, listen)
+        yield report
+
+
+@contextmanager
+def _never_swallowing_ctrl_c() -> Iterator[None]:
+    """Raise `KeyboardInterrupt` at the end of a `with`, if an actor has caught it. That run is not the seed's run."""
+    is_main = threading.current_thread() is threading.main_thread()
+    if not is_main or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
+        yield
+        return
+    caught = threading.Event()
+
+    def interrupt(_number: int, _frame: object) -> None:
+        caught.set()
+        raise KeyboardInterrupt
+
+    signal.signal(signal.SIGINT, interrupt)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        if caught.is_set():
+            raise KeyboardInterrupt
+
+
+def in_workers(
+    given: GivenTopology, numbers: Iterator[int], options: SeedOptions, jobs: int
+) -> Generator[SeedReport, None, None]:
+    """Run seeds in `jobs` processes. At Ctrl-C, yield those that are finished, end the processes, and raise again."""
+    others = set(multiprocessing.active_children())
+    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), die_with_parent, (os.getpid(),))
+    waiting: deque[Future[SeedReport]] = deque()
+    try:
+        while True:
+            with _ctrl_c_held():  # a terminal signals all processes, and each worker would print a traceback
+                for number in islice(numbers, SEEDS_AHEAD * jobs - len(waiting)):
+                    waiting.append(pool.submit(_run_in_worker, given, number, options))
+            if not waiting:
+                return
+            report = waiting[0].result()
+            waiting.popleft()
+            yield report
+    except KeyboardInterrupt:
+        yield from [each.result() for each in waiting if each.done() and each.exception() is None]
+        raise
+    except BrokenProcessPool:
+        raise UserError("a worker of -j has ended, perhaps for lack of memory; try the next seeds without -j") from None
+    finally:
+        for worker in set(multiprocessing.active_children()) - others if waiting else ():
+            worker.kill()
+        pool.shutdown()
+
+
+@contextmanager
+def _ctrl_c_held() -> Iterator[None]:
+    """Put Ctrl-C off until the end of a `with`. A process that starts meanwhile never gets it."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+def _run_in_worker(given: GivenTopology, number: int, options: SeedOptions) -> SeedReport:
+    """Run a seed in a worker process of `-j`, which must load the topology itself."""
+    topology = given.load_to_run()
+    with quietly():
+        runner.check(topology)
+    return run_seed(topology, number, options)

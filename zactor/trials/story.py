@@ -1,0 +1,222 @@
+"""Tells a simulated failure in about two screens: the faults, and the messages and log events that led to it.
+
+The causal past of a failure is nearly the whole run, and nearly all of that is routine, such as heartbeats. Nothing is
+known about the protocol, so the run itself must show what is routine. A field with few different values, such as a
+term, tells what a message means. A field with many, such as an index, only counts. A line is *new* if no earlier line
+had the same actors, the same type and the same telling fields.
+
+Lines are chosen in the order of `_candidates` until the story is full. The others are folded into counts.
+"""
+
+from __future__ import annotations
+
+import re
+import statistics
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import chain, zip_longest
+
+import msgspec
+
+from zactor.judges.workload import INVOKED
+from zactor.sim.heap import MILLISECOND_NS, SECOND_NS
+from zactor.trials.causes import ActorInput, Examination
+from zactor.units import format_duration, with_units
+from zactor.values.event_names import BY_USER, OWN_EVENTS, STAMPS
+from zactor.values.phrases import first_few, shortened
+from zactor.values.text import one_line
+
+LINES_MAX = 80
+"""The length of a story. Faults and restarts are never folded, so they can make it longer."""
+
+CHOSEN_LINES_MIN = 50
+"""So many lines are chosen beside faults and restarts, however many of those there are."""
+
+TEXT_LENGTH_MAX = 130
+
+CAUSES_MAX = 8
+"""How many direct causes of the failure are shown: its message, the message before that, and so on."""
+
+LAST_LINES = 6
+
+FEW = 12
+"""A field with at most so many values is telling. A value on at most so many lines of a type is rare."""
+
+LATE_NS_MIN = 50 * MILLISECOND_NS
+LATE_FACTOR = 5
+"""A message is late if it took `LATE_NS_MIN`, and so many times as long as the median message."""
+
+_FIELD = re.compile(r"(\w+)=(.*?)(?=,? \w+=|\)?$)")
+
+
+class _Line(msgspec.Struct, kw_only=True):
+    """A line of the whole story. `kind` is the name under which it is counted when it is folded."""
+
+    at_ns: int
+    who: str
+    text: str
+    kind: str = ""  # none for a line that is never folded
+    number: int = 0  # of its input
+    note: str = ""
+
+    def fields(self) -> list[tuple[str, str]]:
+        return _FIELD.findall(self.text) or [("", self.text)]
+
+
+def story_of(examination: Examination, because: str) -> Iterator[str]:
+    """Yield the lines of the story of a failure. `because` is the sentence of its verdict."""
+    lines = _lines(examination, examination.past(because))
+    shown = {index for index, line in enumerate(lines) if not line.kind}
+    length = _length(shown, len(lines))
+    length_max = max(LINES_MAX, length + CHOSEN_LINES_MIN)
+    for index in _candidates(examination, lines, because):
+        if index not in shown and _length(shown | {index}, len(lines)) > length_max:
+            break
+        shown.add(index)
+    if not examination.is_whole:
+        yield f"{'...':>10}  the run is too long, and its first inputs are left out"
+    yield from _folded(lines, shown)
+
+
+# --- all lines
+def _lines(examination: Examination, past: Sequence[ActorInput]) -> list[_Line]:
+    travels_ns = {each.number: _travel_ns(examination, each) for each in past}
+    usual_ns = statistics.median([each for each in travels_ns.values() if each] or [0])
+    late_ns = max(LATE_NS_MIN, LATE_FACTOR * usual_ns)
+    blamed = {each.number for each in examination.blamed}
+    lines = [_Line(at_ns=at_ns, who="nemesis", text=text) for at_ns, text in examination.faults]
+    lines += [_Line(at_ns=at_ns, who=name, text="goes down") for at_ns, name in examination.ends if name[:1] != "@"]
+    started: set[str] = set()
+    for each in past:
+        if each.sort == "start":
+            if each.actor in started:
+                lines.append(_Line(at_ns=each.at_ns, who=each.actor, text="starts again"))
+            started.add(each.actor)
+        elif each.sort != "result":
+            line = _line_of(each)
+            if travels_ns[each.number] >= late_ns:
+                line.note = f"  [sent {format_duration(travels_ns[each.number])} before]"
+            lines.append(line)
+        lines += _log_lines(each, is_blamed=each.number in blamed)
+    lines.sort(key=lambda line: line.at_ns)
+    return lines
+
+
+def _travel_ns(examination: Examination, given: ActorInput) -> int:
+    """Return the time from the sending of a message or an answer to its handling, or 0."""
+    source = examination.inputs.get(given.source or 0)
+    if source is None or given.sort == "timer" or source.actor == given.actor:
+        return 0
+    return given.at_ns - source.at_ns
+
+
+def _line_of(given: ActorInput) -> _Line:
+    who = f"{given.sender} -> {given.actor}" if given.sender not in ("", given.actor) else given.actor
+    text = given.text
+    kind = text.partition("(")[0]
+    if given.sort == "timer":
+        text = f"timer {text}"
+    elif given.sort == "answer":
+        kind = f"answer to {given.asked.partition('(')[0]}"
+        text = f"{kind}: {text}"
+    return _Line(at_ns=given.at_ns, who=who, text=text, kind=kind, number=given.number)
+
+
+def _log_lines(given: ActorInput, *, is_blamed: bool) -> Iterator[_Line]:
+    """Yield the log events of an input, without zactor's routine. An operation shows by its messages."""
+    for at_ns, level, _, event, fields in given.logs:
+        is_routine = event in OWN_EVENTS and BY_USER not in fields and level != "error"
+        if is_routine and (not is_blamed or event == INVOKED):
+            continue
+        told = {name: value for name, value in fields.items() if name not in STAMPS | {"traceback", BY_USER}}
+        text = " ".join([f"logs {event}", *(f"{name}={value}" for name, value in with_units(told).items())])
+        yield _Line(at_ns=at_ns, who=given.actor, text=text, kind=str(event), number=given.number)
+
+
+# --- the choice
+def _candidates(examination: Examination, lines: Sequence[_Line], because: str) -> Iterator[int]:
+    """Yield the indices of the lines that are worth showing, the most important first."""
+    blamed = {each.number for each in examination.blamed}
+    causes = _direct_causes(examination)
+    newest_first = range(len(lines))[::-1]
+    yield from (index for index in newest_first if lines[index].number in blamed)
+    of_causes = [index for index in newest_first if lines[index].number in causes]
+    yield from of_causes
+    yield from newest_first[:LAST_LINES]
+    values: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)  # by kind and field
+    for line in lines:
+        for name, value in line.fields():
+            values[line.kind, name][value] += 1
+    related = _related(lines, [lines[index] for index in of_causes], values, because)
+    by_kind: defaultdict[str, list[int]] = defaultdict(list)
+    for index in reversed(_new(lines, values)):
+        by_kind[lines[index].kind].append(index)
+    # In turns, so that a frequent type of message does not crowd out the others.
+    yield from (index for index in chain(*zip_longest(related, related[1:], *by_kind.values())) if index is not None)
+
+
+def _direct_causes(examination: Examination) -> set[int]:
+    """Return the numbers of the blamed inputs, of the inputs that sent their messages, and so on."""
+    found: set[int] = set()
+    for blamed in examination.blamed:
+        given: ActorInput | None = blamed
+        for _ in range(CAUSES_MAX // len(examination.blamed) + 1):
+            if given is None:
+                break
+            found |= {given.number, given.handler or 0}
+            if given.sort == "result":  # it has no line, and stands for the message of its handler
+                given = examination.inputs.get(given.handler or 0, given)
+            given = examination.inputs.get(given.source or 0)
+    return found - {0}
+
+
+def _related(
+    lines: Sequence[_Line], causes: Sequence[_Line], values: dict[tuple[str, str], Counter[str]], because: str
+) -> list[int]:
+    """Return the lines that share a rare value with the failure, such as the name of a transaction; newest first."""
+    named = set(re.findall(r"[\w./-]*\w", because))
+    fields = {(name, value.strip("'")) for line in causes for name, value in line.fields()}
+    wanted = {(name, value) for name, value in fields if value in named} or fields
+    return [
+        index
+        for index, line in reversed(list(enumerate(lines)))
+        if any(
+            (name, text.strip("'")) in wanted and values[line.kind, name][text] <= FEW for name, text in line.fields()
+        )
+    ]
+
+
+def _new(lines: Sequence[_Line], values: dict[tuple[str, str], Counter[str]]) -> list[int]:
+    """Return the indices of the lines that are unlike all lines before."""
+    telling = {field for field, counts in values.items() if len(counts) <= max(FEW, counts.total() // 20)}
+    firsts: dict[object, int] = {}
+    for index, line in enumerate(lines):
+        fields = [(name, value) for name, value in line.fields() if (line.kind, name) in telling]
+        firsts.setdefault((line.who, line.kind, bool(line.note), *fields), index)
+    return list(firsts.values())
+
+
+def _length(shown: set[int], count: int) -> int:
+    """Return the number of printed lines: those that are shown, and one for each stretch between them."""
+    return len(shown) + sum(index + 1 not in shown and index + 1 < count for index in (-1, *shown))
+
+
+# --- the text
+def _folded(lines: Sequence[_Line], shown: set[int]) -> Iterator[str]:
+    width = max((len(lines[index].who) for index in shown), default=0)
+    start = 0
+    for index in (*sorted(shown), len(lines)):
+        hidden = lines[start:index]
+        if len(hidden) == 1:
+            yield _text_of(hidden[0], width)
+        elif hidden:
+            counts = Counter(line.kind for line in hidden).most_common()
+            yield f"{'...':>10}  {first_few([f'{count:,} {kind}' for kind, count in counts], 5)}"
+        if index < len(lines):
+            yield _text_of(lines[index], width)
+        start = index + 1
+
+
+def _text_of(line: _Line, width: int) -> str:
+    text = shortened(one_line(line.text), TEXT_LENGTH_MAX)
+    return f"{line.at_ns / SECOND_NS:10.6f}  {line.who:<{width}}  {text}{line.note}"
