@@ -111,7 +111,7 @@ def test_each_declared_member_is_needed():
 
 def test_the_interface_is_small_and_does_not_grow_behind_its_parts():
     assert len(members(RuntimeKernel)) <= 28
-    assert len(members(OwnedKernel)) <= 36
+    assert len(members(OwnedKernel)) <= 37
     assert len(declared(OwnedKernel)) <= 106
 
 

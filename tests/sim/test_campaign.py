@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.sim import stage
-from zactor.cli.commands.sim import MANY_SEEDS, Campaign, never_seen, summary
+from zactor.cli.campaigns.campaign import MANY_SEEDS, Campaign
+from zactor.cli.campaigns.summary import never_seen, summary
 from zactor.sim.runner import SeedResult
 
 pytestmark = pytest.mark.costly

@@ -35,6 +35,9 @@ SPAN_NS_MIN = 100 * MILLISECOND_NS
 PERCENTS_CUT = (95, 85, 70, 50, 25)
 """The shares of a span that shrinking tries to cut. A cut may fail by chance, so there are several."""
 
+IDLE_ROUNDS_MAX = 4
+"""Shrinking ends after so many rounds in a row without a gain. Each tries slightly other times for the faults."""
+
 
 class Shrunk(msgspec.Struct, frozen=True):
     """The smallest failing plan that was found, its result, and the number of runs that were tried."""
@@ -56,16 +59,16 @@ def shrink(
     `on_run` gets the best plan so far after each run.
     """
     shrinker = _Shrinker(topology, Shrunk(plan, result, 0), runs_max, on_run)
-    before = None
-    while shrinker.plan != before and shrinker.has_runs_left:  # one cut can make another possible
+    idle_rounds = 0
+    while idle_rounds < IDLE_ROUNDS_MAX and shrinker.has_runs_left:  # one cut can make another possible
         before = shrinker.plan
         shrinker.cut_end()
         shrinker.remove_faults()
         shrinker.remove_clients()
-        shrinker.close_gaps()
+        shrinker.close_gaps([percent - idle_rounds for percent in PERCENTS_CUT])
         shrinker.shorten_faults()
-    # A client that has left is no excuse for a violation. But it may be the reason why others are stuck.
-    if result.verdict == "violation" and shrinker.has_runs_left:
+        idle_rounds = idle_rounds + 1 if shrinker.plan == before else 0
+    if result.verdict == "violation" and shrinker.has_runs_left:  # others may be stuck because a client has left
         shrinker.cut_operations()
     return shrinker.best
 
@@ -124,13 +127,13 @@ class _Shrinker:
     def remove_clients(self) -> None:
         _minimize(self.plan.clients, lambda clients: bool(clients) and self._accepts(clients=tuple(clients)))
 
-    def close_gaps(self) -> None:
+    def close_gaps(self, percents: Sequence[int]) -> None:
         """Shorten the time before the first fault and between faults, and so cut the operations of that time."""
         times_ns = sorted({0, *(fault.at_ns for fault in self.plan.faults)})
         gained_ns = 0
         for before_ns, at_ns in itertools.pairwise(times_ns):
             gap_ns = at_ns - before_ns
-            for percent in PERCENTS_CUT if gap_ns >= SPAN_NS_MIN else ():
+            for percent in percents if gap_ns >= SPAN_NS_MIN else ():
                 by_ns = gap_ns - _cut(gap_ns, percent)
                 if self._move_up(at_ns - gained_ns, by_ns):
                     gained_ns += by_ns

@@ -216,16 +216,20 @@ class _Witness:
         """Return the input at which the handler of the message with this id began."""
         return self._handlers.get(number)
 
-    def answerer_of(self, number: int) -> int | None:
-        """Return the input during which the ask with this id was answered, if any actor has answered it."""
+    def answer_to(self, number: int, *, is_error: bool) -> int | None:
+        """Return the input during which the ask with this id was answered. A timeout or a loss has no such input."""
         if number in self._answers:
             return self._answers.pop(number)
+        return None if is_error else self._answerer_of(number)  # it came in no frame, or through a router
+
+    def _answerer_of(self, number: int) -> int | None:
+        """Return the last input of the actor that has taken the ask with this id."""
         asked = self.found.inputs.get(self._handlers.get(number, 0))
         return None if asked is None else self._last[asked.actor]
 
     def note_answer(self, number: int) -> None:
         """Note that the answer to the ask with this id leaves its process now."""
-        answerer = None if self._is_over else self.answerer_of(number)
+        answerer = None if self._is_over else self._answerer_of(number)
         if answerer is not None:
             self._answers[number] = answerer
 
@@ -316,7 +320,7 @@ class _InputTap:
             given.asked = _text(wait.message)
             given.sender = wait.target.name
             given.id = wait.id
-            given.source = self._witness.answerer_of(wait.id)
+            given.source = self._witness.answer_to(wait.id, is_error=error is not None)
         given.handler = self._witness.handler_of(_waiting_mail(cell, wait).id)
         self._witness.add(self._world, given)
         return 1

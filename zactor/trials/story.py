@@ -39,14 +39,21 @@ CAUSES_MAX = 8
 
 LAST_LINES = 6
 
+SHARING_MAX = 20
+"""How many lines are shown because they have a value that the verdict names."""
+
 FEW = 12
 """A field with at most so many values is telling. A value on at most so many lines of a type is rare."""
 
-LATE_NS_MIN = 50 * MILLISECOND_NS
+LATE_NS_MIN = 100 * MILLISECOND_NS
 LATE_FACTOR = 5
 """A message is late if it took `LATE_NS_MIN`, and so many times as long as the median message."""
 
 _FIELD = re.compile(r"(\w+)=(.*?)(?=,? \w+=|\)?$)")
+_CLIENT = re.compile(r"@client-\d+")
+
+_Values = defaultdict[tuple[str, str], Counter[str]]
+"""How often each value occurs, by the kind of a line and the name of a field."""
 
 
 class _Line(msgspec.Struct, kw_only=True):
@@ -58,9 +65,11 @@ class _Line(msgspec.Struct, kw_only=True):
     kind: str = ""  # none for a line that is never folded
     number: int = 0  # of its input
     note: str = ""
+    is_idle: bool = False  # a timer, or a message of an actor to itself, that has sent nothing to others
 
     def fields(self) -> list[tuple[str, str]]:
-        return _FIELD.findall(self.text) or [("", self.text)]
+        """Return the names and values in the text, without quotes. A text without fields is one nameless value."""
+        return [(name, value.strip("'")) for name, value in _FIELD.findall(self.text)] or [("", self.text)]
 
 
 def story_of(examination: Examination, because: str) -> Iterator[str]:
@@ -87,6 +96,8 @@ def _lines(examination: Examination, past: Sequence[ActorInput]) -> list[_Line]:
     lines = [_Line(at_ns=at_ns, who="nemesis", text=text) for at_ns, text in examination.faults]
     lines += [_Line(at_ns=at_ns, who=name, text="goes down") for at_ns, name in examination.ends if name[:1] != "@"]
     started: set[str] = set()
+    senders = {each.source for each in past if each.sender != each.actor and each.actor[:1] != "@"}
+    senders |= {each.handler for each in past if each.number in senders}
     for each in past:
         if each.sort == "start":
             if each.actor in started:
@@ -94,6 +105,7 @@ def _lines(examination: Examination, past: Sequence[ActorInput]) -> list[_Line]:
             started.add(each.actor)
         elif each.sort != "result":
             line = _line_of(each)
+            line.is_idle = each.sender == each.actor and (each.number not in senders or each.actor[:1] == "@")
             if travels_ns[each.number] >= late_ns:
                 line.note = f"  [sent {format_duration(travels_ns[each.number])} before]"
             lines.append(line)
@@ -143,16 +155,18 @@ def _candidates(examination: Examination, lines: Sequence[_Line], because: str) 
     of_causes = [index for index in newest_first if lines[index].number in causes]
     yield from of_causes
     yield from newest_first[:LAST_LINES]
-    values: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)  # by kind and field
+    values: _Values = defaultdict(Counter)
     for line in lines:
         for name, value in line.fields():
             values[line.kind, name][value] += 1
-    related = _related(lines, [lines[index] for index in of_causes], values, because)
-    by_kind: defaultdict[str, list[int]] = defaultdict(list)
-    for index in reversed(_new(lines, values)):
-        by_kind[lines[index].kind].append(index)
-    # In turns, so that a frequent type of message does not crowd out the others.
-    yield from (index for index in chain(*zip_longest(related, related[1:], *by_kind.values())) if index is not None)
+    named = set(re.findall(r"[\w./-]*\w", because))
+    fields = {(name, value) for index in of_causes for name, value in lines[index].fields() if name}
+    yield from _sharing(lines, {field for field in fields if field[1] in named}, values)[:SHARING_MAX]
+    new = _new(lines, values)
+    first_fault_ns = min((at_ns for at_ns, _ in examination.faults), default=0)
+    yield from _in_turns(lines, [index for index in new if lines[index].at_ns >= first_fault_ns])
+    yield from _in_turns(lines, _sharing(lines, fields, values))
+    yield from _in_turns(lines, new)
 
 
 def _direct_causes(examination: Examination) -> set[int]:
@@ -170,30 +184,35 @@ def _direct_causes(examination: Examination) -> set[int]:
     return found - {0}
 
 
-def _related(
-    lines: Sequence[_Line], causes: Sequence[_Line], values: dict[tuple[str, str], Counter[str]], because: str
-) -> list[int]:
-    """Return the lines that share a rare value with the failure, such as the name of a transaction; newest first."""
-    named = set(re.findall(r"[\w./-]*\w", because))
-    fields = {(name, value.strip("'")) for line in causes for name, value in line.fields()}
-    wanted = {(name, value) for name, value in fields if value in named} or fields
-    return [
-        index
-        for index, line in reversed(list(enumerate(lines)))
-        if any(
-            (name, text.strip("'")) in wanted and values[line.kind, name][text] <= FEW for name, text in line.fields()
-        )
-    ]
+def _sharing(lines: Sequence[_Line], fields: set[tuple[str, str]], values: _Values) -> list[int]:
+    """Return the lines with one of these fields, if the value is rare, such as a transaction; newest first."""
+    found = []
+    for index, line in enumerate(lines):
+        if any(values[line.kind, name][value] <= FEW for name, value in fields.intersection(line.fields())):
+            found.append(index)
+    return found[::-1]
 
 
-def _new(lines: Sequence[_Line], values: dict[tuple[str, str], Counter[str]]) -> list[int]:
-    """Return the indices of the lines that are unlike all lines before."""
+def _new(lines: Sequence[_Line], values: _Values) -> list[int]:
+    """Return the lines that are unlike all lines before; newest first. All clients count as one."""
     telling = {field for field, counts in values.items() if len(counts) <= max(FEW, counts.total() // 20)}
     firsts: dict[object, int] = {}
     for index, line in enumerate(lines):
+        if line.is_idle:
+            continue
         fields = [(name, value) for name, value in line.fields() if (line.kind, name) in telling]
-        firsts.setdefault((line.who, line.kind, bool(line.note), *fields), index)
-    return list(firsts.values())
+        if line.who[:1] == "@":  # its messages have fields such as its own number
+            fields = []
+        firsts.setdefault((_CLIENT.sub("@", line.who), line.kind, bool(line.note), *fields), index)
+    return list(firsts.values())[::-1]
+
+
+def _in_turns(lines: Sequence[_Line], indices: Sequence[int]) -> Iterator[int]:
+    """Yield one line of each kind in turn, so that a frequent kind does not crowd out the others."""
+    by_kind: defaultdict[str, list[int]] = defaultdict(list)
+    for index in indices:
+        by_kind[lines[index].kind].append(index)
+    return (index for index in chain(*zip_longest(*by_kind.values())) if index is not None)
 
 
 def _length(shown: set[int], count: int) -> int:
