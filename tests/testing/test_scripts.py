@@ -17,20 +17,26 @@ from zactor import (
     Refused,
     Stream,
     Topic,
+    method,
     on,
 )
 from zactor.sim import holding
+from zactor.sim.world import Knobs
 from zactor.testing import HeldMessage, Simulated
 
 pytestmark = pytest.mark.costly
 
 
-class Red(Message[None]):
+class Colour(Message[None]):
     number: int
 
 
-class Blue(Message[None]):
-    number: int
+class Red(Colour):
+    pass
+
+
+class Blue(Colour):
+    pass
 
 
 class Crate(Message[None]):
@@ -92,6 +98,17 @@ class Scribe(Actor):
         self.tell(self.reader, message)
 
 
+class EarlyBird(Actor):
+    reader: Ref[Red]
+
+    def on_start(self) -> None:
+        self.tell(self.reader, Red(number=1))
+
+    @method
+    def double(self, number: int) -> int:
+        return 2 * number
+
+
 class Crier(Actor):
     news: Topic[Red]
 
@@ -149,6 +166,22 @@ def test_the_messages_of_one_frame_are_delivered_one_by_one(simulated: Simulated
     assert simulated.deliver() == HeldMessage("sender", "sink", Red(number=1))
     assert got(simulated) == [1]
     assert numbers(simulated.held()) == [2, 3]
+
+
+def test_a_hold_before_the_start_gets_the_messages_of_on_start(simulated: Simulated, sender):
+    simulated.add("bird", EarlyBird, reader="sink")
+    simulated.hold("bird", "sink")
+
+    assert simulated.deliver().message == Red(number=1)
+
+
+def test_a_base_class_and_a_method_select_their_messages(simulated: Simulated, sender):
+    simulated.add("bird", EarlyBird, reader="sink")
+    simulated.hold("*", ["bird", "sink"], Colour, EarlyBird.double)
+    simulated.tell("bird", EarlyBird.double(2))
+
+    assert simulated.deliver("*", "sink").message == Red(number=1)
+    assert simulated.deliver("*", "bird").message == EarlyBird.double(2)
 
 
 def test_no_message_overtakes_a_held_one(simulated: Simulated, sender):
@@ -233,14 +266,17 @@ def test_a_long_hold_is_not_noticed_and_heal_ends_it(simulated: Simulated, sende
     assert simulated.logged("peer_lost") == []
 
 
-def test_deliver_waits_for_the_message_and_for_what_the_receiver_does(simulated: Simulated, sender):
-    simulated.add("scribe", Scribe, reader="sink")
-    simulated.hold()
+@pytest.mark.parametrize("latency_ns", [50_000, 15_000_000])  # a first handshake ends before the sync, or after it
+def test_deliver_waits_for_the_message_and_for_what_the_receiver_does(latency_ns):
+    with Simulated(1, knobs=Knobs(latency_ns=latency_ns)) as stage:
+        stage.add("sink", Collector)
+        stage.add("scribe", Scribe, reader="sink")
+        stage.hold()
 
-    sender.tell("scribe", Red(number=2))
-    simulated.deliver(sender, "scribe")
+        stage.tell("scribe", Red(number=2))
+        stage.deliver("@test", "scribe")
 
-    assert simulated.held() == [HeldMessage("scribe", "sink", Red(number=2))]
+        assert stage.held() == [HeldMessage("scribe", "sink", Red(number=2))]
 
 
 def test_a_hold_that_means_no_message_changes_no_trace():
@@ -373,6 +409,17 @@ def test_no_message_of_the_connection_arrives_after_a_lost_one(simulated: Simula
     send(simulated, sender, Blue(number=3))
 
     assert got(simulated) == [3]
+
+
+def test_a_message_that_is_sent_after_a_loss_takes_the_new_connection(simulated: Simulated, sender):
+    simulated.hold()
+    sender.tell("sink", Red(number=1))
+    simulated.lose()
+
+    sender.tell("sink", Red(number=2))
+    simulated.deliver()
+
+    assert got(simulated) == [2]
 
 
 def test_an_answer_to_the_test_is_lost(simulated: Simulated, sender):

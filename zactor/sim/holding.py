@@ -55,7 +55,7 @@ class MessageSelection(NamedTuple):
 
     def has(self, address: LetterAddress) -> bool:
         """Return whether a letter belongs to the selection."""
-        if self.kinds and all(kind.wire != address.wire for kind in self.kinds):
+        if self.kinds and not any(_has_wire(kind, address.wire) for kind in self.kinds):
             return False
         return _means_any(self.sources, address.sources) and _means_any(self.targets, address.targets)
 
@@ -67,6 +67,11 @@ class MessageSelection(NamedTuple):
 def means(name: str, actor: str) -> bool:
     """Return whether a name means an actor: the actor itself, its node or its parent, or `*`."""
     return name in ("*", actor) or actor.startswith((f"{name}/", f"{name}:", f"{name}#"))
+
+
+def _has_wire(kind: type[Message[Any]], wire: str) -> bool:
+    """Return whether a class, or one of its subclasses, has this wire name."""
+    return kind.wire == wire or any(_has_wire(each, wire) for each in kind.__subclasses__())
 
 
 def _means_any(names: tuple[str, ...], actors: tuple[str, ...]) -> bool:

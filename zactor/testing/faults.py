@@ -244,7 +244,7 @@ class Simulated(Stage):
         Args:
             source: An actor, a node with all its replicas, a process, or a list of them. `*` is all, and the test.
             target: As `source`. Messages within one process cannot be held.
-            kinds: Classes of messages. A class also means the answers to its messages. The default is all classes.
+            kinds: Classes of messages; by default all. A class also means its subclasses, and the answers to them.
 
         Raises:
             ValueError: There is no such node, or both ends are in one process.
@@ -387,10 +387,13 @@ class Simulated(Stage):
         return selection
 
     def _processes_meant(self, name: str) -> set[str]:
-        """Return the processes of the actors that a name in a script means. Raises ValueError if there is none."""
-        self.begin()
-        homes = {each.name: process.name for process in self._processes for each in process.instances}
-        homes |= {process: process for process in self.sim.processes}
+        """Return the processes of the actors that a name in a script means. Raises ValueError if there is none.
+
+        This starts no actor, so that a hold also gets the messages of `on_start`.
+        """
+        placed = {process.name: process.instances for process in self._processes} | self._waiting
+        homes = {each.name: process for process, instances in placed.items() for each in instances}
+        homes |= {process: process for process in (*placed, *self.sim.processes)}
         if ":" in name:
             raise ValueError(f"a script cannot single out the entity {name}: name its node, {name.partition(':')[0]}")
         found = {process for actor, process in homes.items() if means(name, actor) or means(actor, name)}
@@ -407,7 +410,7 @@ class Simulated(Stage):
         holding = self._holding
         if holding is None:
             raise AssertionError(f"no {selection} is held: call hold(...) before the message is sent")
-        self._advance(within, lambda: bool(holding.waiting(selection)))
+        self.run(within, until=lambda: bool(holding.waiting(selection)))
         letters = holding.waiting(selection)
         if not letters:
             others = Counter(
