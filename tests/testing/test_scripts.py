@@ -266,14 +266,18 @@ def test_a_long_hold_is_not_noticed_and_heal_ends_it(simulated: Simulated, sende
     assert simulated.logged("peer_lost") == []
 
 
-@pytest.mark.parametrize("latency_ns", [50_000, 15_000_000])  # a first handshake ends before the sync, or after it
+@pytest.mark.parametrize("latency_ns", [50_000, 15_000_000])  # the new handshake ends before the sync, or after it
 def test_deliver_waits_for_the_message_and_for_what_the_receiver_does(latency_ns):
     with Simulated(1, knobs=Knobs(latency_ns=latency_ns)) as stage:
         stage.add("sink", Collector)
         stage.add("scribe", Scribe, reader="sink")
         stage.hold()
 
+        stage.tell("scribe", Red(number=1))
         stage.tell("scribe", Red(number=2))
+        stage.deliver("@test", "scribe")
+        stage.lose("scribe", "sink")
+
         stage.deliver("@test", "scribe")
 
         assert stage.held() == [HeldMessage("scribe", "sink", Red(number=2))]

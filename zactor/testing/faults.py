@@ -297,13 +297,16 @@ class Simulated(Stage):
     def lose(
         self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]], within: TimeSpan = WITHIN_S
     ) -> list[HeldMessage]:
-        """Lose the next held message. The arguments and errors are those of `deliver`.
+        """Lose the next held message. The arguments are those of `deliver`.
 
         ZeroMQ loses a message only with its connection. So all other messages between the two processes are lost, too,
         and their open asks fail with `ConnectionLost`. The processes connect again at once, and the hold stays.
 
         Returns:
             All held messages that were lost, oldest first.
+
+        Raises:
+            AssertionError: No such message was held in `within` virtual seconds.
         """
         __tracebackhide__ = True
         holding, letter = self._next_letter(self._selection(source, target, kinds), within)
