@@ -363,19 +363,38 @@ def scribble(array: np.ndarray, places: Any = (0, 70_000, -1)) -> None:
 
 
 @pytest.mark.parametrize("pagemap", ["/proc/self/pagemap", "/no/such/file", "/dev/zero", "/dev/null"])
-def test_a_written_page_hides_no_later_message_of_its_block(pagemap: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("size", [MIB, 5 * MIB], ids=["small pages", "huge pages"])
+def test_a_written_page_hides_no_later_message_of_its_block(
+    pagemap: str, size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(shared_memory, "_PAGEMAP", pagemap)
     world = World()
+    world.pool.clear()
 
     for number, places in enumerate([(0,), (), (), (70_000,), (-1,), (), (0, -1), ()], 1):
-        assert world.ask("keeper", filled(number)) == digest(filled(number))
+        assert world.ask("keeper", filled(number, size)) == digest(filled(number, size))
         pixels = world.take().pixels
         scribble(pixels, places)
-        assert (int(pixels.sum()), pixels.flags.writeable) == (number * MIB + len(places), False)
+        assert (int(pixels.sum()), pixels.flags.writeable) == (number * size + len(places), False)
         del pixels
         world.virtual.run()
 
-    assert (blocks_in(world.pool), world.memories["keeper"].socket_bytes) == (1, 0)
+    assert (blocks_in(world.pool), world.memories["keeper"].socket_bytes) == (size // MIB, 0)
+
+
+def test_a_mapping_begins_at_a_huge_page_and_leaves_no_addresses_behind() -> None:
+    def reserved_bytes() -> int:
+        return int(Path("/proc/self/statm").read_text().split()[0]) * mmap.PAGESIZE
+
+    block = block_pool.Block(frozenset(), 3 * MIB + 1)
+    before = reserved_bytes()
+
+    for _ in range(100):
+        view = np.frombuffer(shared_memory.attach(block.fileno()).new_holder(), np.uint8)
+        assert view.ctypes.data % (2 * MIB) == 0
+    del view
+
+    assert reserved_bytes() - before < 4 * MIB
 
 
 def test_a_block_that_nobody_writes_is_mapped_once(monkeypatch: pytest.MonkeyPatch) -> None:

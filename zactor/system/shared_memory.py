@@ -3,6 +3,9 @@
 The system frees such memory with its last descriptor and mapping, also after `kill -9`.
 
 A reader maps the memory privately. So the reader may write, and the system then gives it a copy of that page.
+
+To find such copies, the system looks at each page, which would add a fifth to the time of reading them. So the memory
+has huge pages where the system gives them, and each mapping begins at a multiple of their size.
 """
 
 from __future__ import annotations
@@ -25,6 +28,14 @@ _F_SEAL_SEAL = 0x1
 _F_SEAL_SHRINK = 0x2
 _F_SEAL_GROW = 0x4
 _F_SEAL_FUTURE_WRITE = 0x10  # since Linux 5.1
+
+# From asm-generic/mman-common.h. Python has none of these names.
+_PROT_NONE = 0
+_MAP_FIXED = 0x10
+_MADV_COLLAPSE = 25  # since Linux 6.1
+
+_HUGE_PAGE_BYTES = 2 << 20
+_HUGE_PAGES = Path("/sys/kernel/mm/transparent_hugepage/enabled")
 
 _CGROUPS = Path("/sys/fs/cgroup")
 
@@ -51,11 +62,9 @@ class Mapping:
         self._address = 0
         self._munmap = _library().munmap
         self._array_class = ctypes.c_ubyte * size
+        self._address = _reserved(size)
         flags = mmap.MAP_PRIVATE if is_private else mmap.MAP_SHARED
-        address = _library().mmap(None, size, mmap.PROT_READ | mmap.PROT_WRITE, flags, descriptor, 0)
-        if address == ctypes.c_void_p(-1).value:
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-        self._address = address
+        _mapped(self._address, size, mmap.PROT_READ | mmap.PROT_WRITE, flags | _MAP_FIXED, descriptor)
 
     def __del__(self) -> None:
         if self._address:
@@ -66,6 +75,13 @@ class Mapping:
         holder: Any = self._array_class.from_address(self._address)
         holder.mapping = self
         return holder
+
+    def ask_for_huge_pages(self, descriptor: int) -> None:
+        """Give the new memory of a descriptor huge pages, as far as the system has any. Raises OSError."""
+        if sys.platform == "linux" and self.size >= _HUGE_PAGE_BYTES and _allows_huge_pages():
+            for offset in range(0, self.size, _HUGE_PAGE_BYTES):
+                os.posix_fallocate(descriptor, offset, 1)  # the system makes no huge page of a mere hole
+            _library().madvise(self._address, self.size, _MADV_COLLAPSE)  # small pages do, if this fails
 
     def may_be_written(self) -> bool:
         """Return whether a private mapping has a page of its own, or the system does not say.
@@ -96,8 +112,10 @@ def create(size: int) -> tuple[int, Mapping]:
 
         descriptor = libc.memfd_create(allows_seals=True)
         try:
-            os.posix_fallocate(descriptor, 0, size)
+            os.ftruncate(descriptor, size)
             mapping = Mapping(descriptor, size, is_private=False)
+            mapping.ask_for_huge_pages(descriptor)
+            os.posix_fallocate(descriptor, 0, size)
             seals = _F_SEAL_SHRINK | _F_SEAL_GROW | _F_SEAL_FUTURE_WRITE | _F_SEAL_SEAL
             fcntl.fcntl(descriptor, _F_ADD_SEALS, seals)
         except OSError:
@@ -135,6 +153,36 @@ def memory_limit_bytes() -> int | None:
     return min(limits, default=None)
 
 
+def _reserved(size: int) -> int:
+    """Return the start of `size` unused addresses, which is a multiple of a huge page. Raises OSError."""
+    size += -size % mmap.PAGESIZE
+    start = _mapped(None, size + _HUGE_PAGE_BYTES, _PROT_NONE, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, -1)
+    before = -start % _HUGE_PAGE_BYTES
+    if before:
+        _library().munmap(start, before)
+    _library().munmap(start + before + size, _HUGE_PAGE_BYTES - before)
+    return start + before
+
+
+def _mapped(address: int | None, size: int, protection: int, flags: int, descriptor: int) -> int:
+    """Call `mmap`, and return the address. Raises OSError."""
+    import ctypes
+
+    found: int = _library().mmap(address, size, protection, flags, descriptor, 0)
+    if found == ctypes.c_void_p(-1).value:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return found
+
+
+@functools.cache
+def _allows_huge_pages() -> bool:
+    """Return False if the system has no huge pages, or they are switched off: `MADV_COLLAPSE` ignores that."""
+    try:
+        return "[never]" not in _HUGE_PAGES.read_text()
+    except OSError:
+        return False
+
+
 @functools.cache
 def _library() -> Any:
     import ctypes
@@ -143,4 +191,5 @@ def _library() -> Any:
     library.mmap.restype = ctypes.c_void_p
     library.mmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_long)
     library.munmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t)
+    library.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
     return library
