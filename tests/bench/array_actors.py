@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import time
+from typing import Literal
 
 import numpy as np
 
 from zactor import Actor, Later, Message, Ref, Refs, Topic, on
 
 PATIENCE_S = 120.0
+
+Use = Literal["read", "write", "clone and write"]
 
 
 class Picture(Message[int]):
@@ -18,6 +21,12 @@ class Picture(Message[int]):
 class AskPictures(Message[None]):
     size: int
     count: int
+
+
+class AskTensors(Message[None]):
+    size: int
+    count: int
+    use: Use
 
 
 class PublishPictures(Message[None]):

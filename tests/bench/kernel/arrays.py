@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 
-from tests.bench.array_actors import AskPictures, CpuTime, PublishPictures
-from tests.bench.harness import Measure, Peer, Row, figure_of
-from tests.bench.running import CASE_S
+from tests.bench.array_actors import AskPictures, AskTensors, CpuTime, PublishPictures, Use
+from tests.bench.harness import Measure, Peer, Row, Scale, figure_of, unmeasured
+from tests.bench.running import CASE_S, topology
+from zactor import Message
 from zactor.clients.blocking import AsyncClient
 
 TOPOLOGY = Path(__file__).with_name("arrays.yaml")
+TENSORS = Path(__file__).with_name("tensors.yaml")
 
 MB = 1_000_000
 SUBSCRIBERS = 4
@@ -26,10 +30,12 @@ WARM_COUNT = 2
 
 
 def _ours(
-    client: AsyncClient, nodes: Sequence[str], kind: type[AskPictures | PublishPictures], size: int, count: int
+    client: AsyncClient, nodes: Sequence[str], kind: Callable[..., Message[None]], size: int, count: int, first: int = 0
 ) -> Measure:
+    """Return the measure of the CPU of the nodes from `first` on. The node at 0 sends."""
+
     async def cpu_s() -> float:
-        return sum(await asyncio.gather(*(client.ask(client.ref(node), CpuTime(), CASE_S) for node in nodes)))
+        return sum(await asyncio.gather(*(client.ask(client.ref(node), CpuTime(), CASE_S) for node in nodes[first:])))
 
     async def measure() -> float:
         camera = client.ref(nodes[0])
@@ -59,9 +65,38 @@ def rows(client: AsyncClient, scale: int) -> list[Row]:
         beside = None if way == "tcp" or shared.missing else shared
         return Row(f"{case}, CPU", "us", _ours(client, nodes, kind, size, count), bare, variant=beside)
 
+    def reader(size: int) -> Row:
+        count = max(3, ROUND_BYTES * scale // size)
+        measure = _ours(client, ["ipc-camera", "ipc-summer"], AskPictures, size, count, first=1)
+        return Row(f"array of {size // MB} MB, ask, ipc, reader's CPU", "us", measure)
+
     viewers = [f"viewer/{index}" for index in range(SUBSCRIBERS)]
     return [
         *(row(f"array of {mb} MB, ask, ipc", ["ipc-camera", "ipc-summer"], "ipc", mb * MB) for mb in (6, 25, 256)),
+        *(reader(mb * MB) for mb in (6, 25, 256)),
         row(f"array of 6 MB to {SUBSCRIBERS} subscribers", ["ipc-camera", *viewers], "publish", 6 * MB),
         row("array of 25 MB, ask, tcp", ["tcp-camera", "tcp-summer"], "tcp", 25 * MB),
     ]
+
+
+@asynccontextmanager
+async def tensor_rows(wanted: Scale, scale: int) -> AsyncIterator[list[Row]]:
+    """Give the rows that compare a tensor with an array, and a write in place with a write after a copy."""
+    cases = [f"tensor of {mb} MB against an array, CPU" for mb in (6, 25)]
+    written = "array or tensor of 6 MB, written in place, CPU"
+    if find_spec("torch") is None or not any(map(wanted.wants, (*cases, written))):
+        absent = Peer("torch", unmeasured, missing=True, mend="pip install torch")
+        yield [Row(case, "us", unmeasured, absent) for case in (*cases, written)]
+        return
+    async with topology(TENSORS, "bench-tensors") as client:
+
+        def measure(size: int, use: Use | None) -> Measure:
+            kind: Callable[..., Message[None]] = AskPictures if use is None else partial(AskTensors, use=use)
+            return _ours(client, ["camera", "summer"], kind, size, ROUND_BYTES * scale // size)
+
+        found = [
+            Row(case, "us", measure(mb * MB, "read"), Peer("an array", measure(mb * MB, None)))
+            for case, mb in zip(cases, (6, 25), strict=True)
+        ]
+        cloned = Peer("after clone()", measure(6 * MB, "clone and write"))
+        yield [*found, Row(written, "us", measure(6 * MB, "write"), cloned)]

@@ -252,6 +252,7 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
         topology(HERE / "kernel.yaml", "bench-kernel") as client,
         topology(HERE / "topics.yaml", "bench-topics", ("waiting", "blocking")) as topics,
         topology(arrays.TOPOLOGY, "bench-arrays") as cameras,
+        arrays.tensor_rows(wanted, scale) as tensors,
     ):
         rows = [*_local(client, scale), *_across(client, "ipc", scale), *_across(client, "tcp", scale), *_up()]
         rows = [row for row in (*rows, *_publishes(topics, 320 * RING * scale)) if wanted.wants(row.case)]
@@ -260,7 +261,7 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
                 await row.measure()  # once unmeasured: connections open, and code is warm
             if row.variant is not None:
                 await row.variant.measure()
-        yield [*rows, *arrays.rows(cameras, scale)]
+        yield [*rows, *arrays.rows(cameras, scale), *tensors]
 
 
 BENCH = Bench(_open, wants_quiet=True)
