@@ -31,6 +31,7 @@ from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.recording.values import NotRecordable, freeze
 from zactor.sim.virtual import Virtual
+from zactor.stateful.sql.unpacking import StoredValues
 from zactor.topics import Interest
 from zactor.values import codec, stored, words
 from zactor.values.bulk import copied_pieces, put_together, take_apart
@@ -430,6 +431,11 @@ def test_json_has_nested_lists() -> None:
     check(words.typed([[1]], list[torch.Tensor] | None)[0], torch.tensor([1]))
     assert rendered(Box(TENSORS["bfloat16"]), Box) == {"tensor": GRID.T.tolist()}
     assert words.to_json({"a": TENSORS["nan"]}) == '{"a":["NaN",-0.0,"Infinity"]}'
+    assert words.for_topology(torch.tensor(0.5), float) == 0.5
+    check(
+        words.typed(words.for_topology(TENSORS["bfloat16"], torch.Tensor), torch.Tensor, is_code=True),
+        TENSORS["bfloat16"],
+    )
     assert "sparse_coo" in words.to_json(torch.eye(2).to_sparse())
     assert exact_json(TENSORS["one byte"]) == b'{"$Tensor":"Bw==","dtype":"|u1","shape":[1]}'
     for wrong in ([[1], [1, 2]], ["1"], [None], [{}], [10**30], [1e300], 5, {"piece": 0}):
@@ -450,6 +456,12 @@ def test_tools_show_a_stored_tensor_without_any_library() -> None:
 
     assert shown == f"{[TENSORS[name].tolist() for name in names]}\n"
     assert stored.loads(stored.dumps(COMPLEX), for_people=True)["dtype"] == "complex64"
+
+
+def test_a_query_reads_a_stored_tensor_as_lists() -> None:
+    reader = StoredValues(None, set(), {})
+
+    assert reader.read(codec.decode_any(stored.dumps({"grid": GRID}))) == {"grid": GRID.tolist()}
 
 
 def test_a_value_that_names_a_tensor_imports_torch_if_it_may_and_needs_no_numpy() -> None:

@@ -21,9 +21,10 @@ from zactor.values.array_pieces import ArrayPiece, StandInBytes, own_copy
 from zactor.values.array_pieces import bytes_of as bytes_of
 from zactor.values.nested_arrays import OFFSET, current_piece, offset_for
 from zactor.values.plain import Unkeepable, way_for
-from zactor.values.shapes import class_of, is_tensor, is_tensor_type
+from zactor.values.shapes import class_of, is_tensor_type
 from zactor.values.shapes import is_array as is_array
 from zactor.values.shapes import is_array_type as is_array_type
+from zactor.values.shapes import is_tensor as is_tensor
 
 _NUMBERS = {"b": "b", "i": "biu", "u": "biu", "f": "biuf", "c": "biufc"}
 """For each declared `dtype.kind`, the kinds that input from outside may have: a float may be written as an integer."""

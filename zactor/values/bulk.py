@@ -16,12 +16,12 @@ from typing import Any, TypeAlias
 import msgspec
 
 from zactor.errors import TooLarge
-from zactor.values import arrays
+from zactor.values import arrays, tensors
 from zactor.values.array_pieces import ALIGNMENT, ArrayPiece, as_bytes, own_copy
 from zactor.values.nested_arrays import current_piece, mentions_piece
 from zactor.values.packing import packed
 from zactor.values.plain import Pack, Unkeepable, changed, encoded
-from zactor.values.shapes import arms_of, array_fields, bulk_fields, class_of, is_array_type, resolved
+from zactor.values.shapes import arms_of, array_fields, bulk_fields, class_of, resolved
 
 BULK_BYTES_MAX = 1 << 30
 """The most bytes of the arrays and `Bulk` fields of one message or answer together."""
@@ -169,15 +169,12 @@ def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
         return b"", (value,)  # `unsplit` knows this form by a `bytes` with one piece
     fields = bulk_fields(kind)
     if not fields:
-        if kind.__name__ in ("ndarray", "Tensor") and is_array_type(kind) and _is_declared(kind, known_as):
-            header = arrays.header_of(value)
-            if value.nbytes > LETTER_BYTES:
-                return header | {"piece": 0}, (ArrayPiece({0: value}, value.nbytes),)
+        is_array = kind.__name__ == "ndarray" or (kind.__name__ == "Tensor" and tensors.is_plain(value))
+        if is_array and value.nbytes > LETTER_BYTES and _is_declared(kind, known_as):
+            return arrays.header_of(value) | {"piece": 0}, (ArrayPiece({0: value}, value.nbytes),)
         return packed(value, known_as or kind), ()
-    if array_fields(kind):
-        return (
-            _arrays_apart(value, array_fields(kind)) if _is_declared(kind, known_as) else (packed(value, known_as), ())
-        )
+    if classes := array_fields(kind):
+        return _arrays_apart(value, classes) if _is_declared(kind, known_as) else (packed(value, known_as), ())
     blobs = tuple(getattr(value, name) for name in fields)
     for name, blob in zip(fields, blobs, strict=True):
         if blob.__class__ is not bytes:

@@ -89,6 +89,8 @@ def _has_objects(value: Any) -> bool:
         return any(map(_has_objects, value.values() if isinstance(value, Mapping) else value))
     if isinstance(value, datetime.datetime | datetime.time) and not has_text(value):
         return True
+    if arrays.is_tensor(value):
+        return bool(value.ndim)  # a single number stays a number, as in a message
     return arrays.is_array(value) or field_names(value.__class__) is not None or hasattr(value, "get_secret_value")
 
 

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.stateful.sql.scans.messages import EntityForm, PresentClass
+from zactor.values.arrays import tensor_for_people
 from zactor.values.changes import Shape, new_names_between
 from zactor.values.codec import decode_any
 from zactor.values.plain import encoded
@@ -63,6 +64,8 @@ class StoredValues:
         if name in (b"class", b"object"):
             class_name, fields, *more = map(self.read, rest)
             return self._object(StoredObject(first, class_name, fields, more[0] if more else None))
+        if name == b"tensor":  # the process that runs a query may have no torch
+            return tensor_for_people(first)
         if name == b"other":
             rows = list(self.rows_of(stored))
             return _mapping([row_key for row_key, _ in rows], [value for _, value in rows])
