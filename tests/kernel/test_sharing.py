@@ -419,7 +419,8 @@ def test_two_letters_in_one_block_see_nothing_of_each_other() -> None:
             borrowed.add(os.dup(block.fileno()))
         for _ in range(descriptors_at_once):
             views.append(borrowed.read(block.id, lambda _is_reusable: None))
-            views[-1][1000] += len(views)
+    for number, view in enumerate(views, 1):
+        view[1000] += number
 
     assert [view[1000] for view in (block.view, *views)] == [0, 1, 2, 3, 4]
 

@@ -15,8 +15,8 @@ from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest
-from zactor.values.bulk import take_apart
-from zactor.values.codec import Unkeepable
+from zactor.values.bulk import copied_pieces, put_together, take_apart
+from zactor.values.codec import Unkeepable, decoder, encoded
 
 pytestmark = pytest.mark.costly
 
@@ -156,6 +156,16 @@ def test_a_recording_has_the_array_as_it_arrived(size: int, sender: str, tmp_pat
 
     outcome = Replay(read(tmp_path / "p.rec"), "writer", Writer).run()
     assert (outcome.difference, outcome.outputs, outcome.unkept) == (None, 1, "")
+
+
+@sizes
+def test_only_a_long_piece_becomes_an_array_without_a_copy(size: int) -> None:
+    body, pieces = take_apart(Echo(array=np.zeros(size, np.uint8)))
+    blobs = copied_pieces(pieces)
+
+    message = put_together(decoder(Echo), encoded(body), blobs, owns_blobs=True)
+
+    assert (message.array.base is blobs[0]) == (size > 100)
 
 
 @pytest.mark.parametrize("sender", ["p", "q"])
