@@ -419,6 +419,7 @@ def test_two_letters_in_one_block_see_nothing_of_each_other() -> None:
             borrowed.add(os.dup(block.fileno()))
         for _ in range(descriptors_at_once):
             views.append(borrowed.read(block.id, lambda _is_reusable: None))
+            assert views[-1][: len(block.id)] == block.id
     for number, view in enumerate(views, 1):
         view[1000] += number
 
