@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.cli.terminal import Terminal
 from tests.cli.transcript import TIMEOUT_S, Place, lines_until
 from tests.live.running import alive, eventually
 
@@ -56,14 +58,28 @@ def test_ctrl_c_ends_logs_that_follow(stage: Place) -> None:
 
 @pytest.mark.parametrize("jobs", [1, 2])
 @pytest.mark.extra
-def test_ctrl_c_ends_a_campaign(alone: Place, jobs: int) -> None:
+def test_ctrl_c_ends_a_campaign_with_its_summary(alone: Place, jobs: int) -> None:
     sim = alone.start(f"zactor sim trial.yaml --seeds 1..999 -j {jobs}")
-    lines_until(sim, lambda lines: lines[-1].startswith("seed 1"))
+    lines_until(sim, lambda lines: lines[-1].startswith("seed 2"))
 
     sim.send_signal(signal.SIGINT)
-    _, err = sim.communicate(timeout=TIMEOUT_S)
+    out, err = sim.communicate(timeout=TIMEOUT_S)
 
     assert (sim.returncode, err) == (130, b"")
+    assert re.search(rb"^(\d+) seeds: \1 ok$", out, re.MULTILINE)
+
+
+@pytest.mark.parametrize("jobs", [1, 2])
+@pytest.mark.extra
+def test_a_terminal_shows_the_progress_of_a_campaign_and_ends_all_its_workers(alone: Place, jobs: int) -> None:
+    terminal = Terminal(alone, f"zactor sim trial.yaml --seeds 1..999 -j {jobs}")
+    terminal.until(lambda shown: re.search(r"\r2 seeds in \d+ s \(999 in all\): 2 ok", shown))
+
+    terminal.press(b"\x03")  # all processes of the terminal get the signal
+
+    assert "Traceback" not in terminal.until(lambda shown: "latency of" in shown)
+    assert terminal.process.wait(TIMEOUT_S) == 130
+    terminal.close()
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only there the system ends them")

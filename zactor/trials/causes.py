@@ -21,7 +21,7 @@ import msgspec
 
 from zactor.actor import Actor
 from zactor.debug.shown import own_message, text_of
-from zactor.errors import UserError
+from zactor.errors import AskTimeout, ConnectionLost, UserError
 from zactor.kernel.addresses import place_in
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, mails_of, sender_name
 from zactor.kernel.formats.wire import decode_frame, unbundled
@@ -216,11 +216,11 @@ class _Witness:
         """Return the input at which the handler of the message with this id began."""
         return self._handlers.get(number)
 
-    def answer_to(self, number: int, *, is_error: bool) -> int | None:
-        """Return the input during which the ask with this id was answered. A timeout or a loss has no such input."""
+    def answer_to(self, number: int) -> int | None:
+        """Return the input during which the ask with this id was answered."""
         if number in self._answers:
             return self._answers.pop(number)
-        return None if is_error else self._answerer_of(number)  # it came in no frame, or through a router
+        return self._answerer_of(number)  # it came in no frame, or through a router
 
     def _answerer_of(self, number: int) -> int | None:
         """Return the last input of the actor that has taken the ask with this id."""
@@ -320,7 +320,8 @@ class _InputTap:
             given.asked = _text(wait.message)
             given.sender = wait.target.name
             given.id = wait.id
-            given.source = self._witness.answer_to(wait.id, is_error=error is not None)
+            if not isinstance(error, AskTimeout | ConnectionLost):  # else an answer may have left, but has not come
+                given.source = self._witness.answer_to(wait.id)
         given.handler = self._witness.handler_of(_waiting_mail(cell, wait).id)
         self._witness.add(self._world, given)
         return 1

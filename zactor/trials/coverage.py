@@ -20,10 +20,12 @@ import msgspec
 
 from zactor.actor import Actor, Handler
 from zactor.judges.workload import Workload
-from zactor.plugins import registry
+from zactor.plugins import registry, shipped
 from zactor.sim import runner
 from zactor.sim.escapes import is_users_file
 from zactor.topology.model import Topology
+
+_SHIPPED_FOLDERS = (f"{Path(__file__).resolve().parents[1]}/", f"{shipped.FOLDER}/")
 
 
 class HandlerPlace(NamedTuple):
@@ -76,6 +78,7 @@ def covering(topology: Topology, *, has_lines: bool = False) -> Iterator[CodeCov
     for kind in node_kinds:
         kind.__zactor_refresh__()  # later, this could make new tables
     places = {kind: _places_of(kind) for kind in _subclasses(Actor) if not issubclass(kind, Workload)}
+    files = {place.file for kind in node_kinds for place in places.get(kind, ()) if Path(place.file).is_file()}
     coverage = CodeCoverage()
     with ExitStack() as stack:
         by_function: dict[Callable[..., Any], list[Handler]] = {}
@@ -87,13 +90,13 @@ def covering(topology: Topology, *, has_lines: bool = False) -> Iterator[CodeCov
                 stack.callback(_watch_first_call(handlers, functools.partial(coverage.handlers_run.add, place)))
         if has_lines:
             stack.callback(sys.settrace, sys.gettrace())
-            sys.settrace(_line_tracer(coverage.lines_run))
+            sys.settrace(_line_tracer(coverage.lines_run, files))
         yield coverage
     kinds = {kind for kind in places if kind in node_kinds or _has_run_own(kind, places[kind] & coverage.handlers_run)}
     coverage.handlers = {place for kind in kinds for place in places[kind]}
     if has_lines:
         left_out = _names_of_others(topology, kinds)
-        for file in {*coverage.lines_run, *(place.file for place in coverage.handlers)}:
+        for file in coverage.lines_run.keys() | files:
             coverage.lines[file] = _lines_in(file, left_out)
 
 
@@ -116,9 +119,9 @@ def _places_of(kind: type[Actor]) -> set[HandlerPlace]:
 
 @functools.lru_cache(maxsize=4096)
 def _place_of(function: Callable[..., Any]) -> HandlerPlace | None:
-    """Return the place of a handler's method, or None if the method is zactor's own or a library's."""
+    """Return the place of a handler's method, or None if the method is shipped with zactor."""
     code = getattr(inspect.unwrap(function), "__code__", None)
-    if code is None or not is_users_file(code.co_filename):
+    if code is None or code.co_filename.startswith(_SHIPPED_FOLDERS):
         return None
     return HandlerPlace(code.co_filename, code.co_firstlineno, code.co_qualname)
 
@@ -147,8 +150,11 @@ def _watch_first_call(handlers: list[Handler], on_call: Callable[[], None]) -> C
 
 
 # --- lines
-def _line_tracer(lines_run: dict[str, set[int]]) -> Callable[..., Any]:
-    """Return a function for `sys.settrace` that adds the executed lines of the user's files to `lines_run`."""
+def _line_tracer(lines_run: dict[str, set[int]], installed: Collection[str]) -> Callable[..., Any]:
+    """Return a function for `sys.settrace` that adds the executed lines of the user's files to `lines_run`.
+
+    The files `installed` count as the user's even within a package.
+    """
 
     def on_line(frame: FrameType, _event: str, _value: object) -> Callable[..., Any]:
         lines_run[frame.f_code.co_filename].add(frame.f_lineno)
@@ -156,7 +162,8 @@ def _line_tracer(lines_run: dict[str, set[int]]) -> Callable[..., Any]:
 
     @functools.cache
     def tracer_of(file: str) -> Callable[..., Any] | None:
-        if not is_users_file(file) or not file.endswith(".py"):
+        is_own = file in installed or (is_users_file(file) and not file.startswith(_SHIPPED_FOLDERS))
+        if not is_own or not Path(file).is_file():  # generated code has no file
             return None
         lines_run[file] = set()
         return on_line

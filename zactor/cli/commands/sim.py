@@ -110,7 +110,6 @@ def sim(
         with closing(reports):
             _take_all(campaign, reports, "" if story else goal)
     except KeyboardInterrupt:
-        say(f"interrupted after {counted(campaign.summary.count, 'seed')}")
         campaign.end()
         raise typer.Exit(INTERRUPTED) from None
     if not campaign.summary.count:

@@ -1,0 +1,226 @@
+"""Actors whose failures have a known place: tanks that must never hold more than `LIMIT`, and clients that fill them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from tests.support.core_alone import HAS_PLATFORM, KEYED
+from zactor import Actor, Failure, Keyed, Message, Ref, Refs, Workload, link, on
+from zactor.topology.model import Topology
+from zactor.topology.read import read
+
+LIMIT = 40
+
+
+class Pour(Message[None]):
+    litres: int
+
+
+class PourSlowly(Message[None]):
+    litres: int
+
+
+class PourLater(Message[None]):
+    litres: int
+
+
+class Drip(Message[None]):
+    litres: int
+
+
+class Fill(Message[int]):
+    order: str
+
+
+class Drain(Message[None]):
+    pass
+
+
+class Beat(Message[None]):
+    pass
+
+
+class Ping(Message[None]):
+    count: int
+
+
+class Tank(Actor):
+    """Pings its peers ten times a second. A tank with `rusts` overflows at the first message after a restart."""
+
+    rusts: bool = False
+    peers: Refs[Ping] = link(own=True, overflow="drop")
+
+    async def on_start(self) -> None:
+        self.litres = 0
+        self.pings = 0
+        self.is_rusty = self.rusts and bool(await self.disk.read("used"))
+        await self.disk.replace("used", b"yes")
+        self.every(0.1, Beat())
+
+    @on
+    def pour(self, message: Pour | Drip) -> None:
+        self.litres += message.litres
+
+    @on
+    async def pour_slowly(self, message: PourSlowly) -> None:
+        await self.sleep(0.01)
+        self.litres += message.litres
+
+    @on
+    def pour_later(self, message: PourLater) -> None:
+        self.after(0.01, Drip(litres=message.litres))
+
+    @on
+    def fill(self, message: Fill) -> int:
+        if self.is_rusty:
+            self.litres = LIMIT + 1  # only after a restart
+            self.log.info("overflowed", order=message.order)
+        return self.litres
+
+    @on
+    def drain(self, message: Drain) -> None:
+        self.litres = 0  # nobody asks for this
+
+    @on
+    def beat(self, message: Beat) -> None:
+        self.pings += 1
+        for peer in self.peers:
+            self.tell(peer, Ping(count=self.pings))
+
+    @on
+    def ping(self, message: Ping) -> None:
+        pass
+
+
+class Spout(Actor):
+    @on
+    def pour(self, message: Pour) -> None:
+        pass
+
+    @on
+    def drain(self, message: Drain) -> None:
+        pass
+
+
+class Unused(Spout):
+    @on
+    def beat(self, message: Beat) -> None:
+        pass
+
+
+class Fountain(Tank):
+    async def on_start(self) -> None:
+        await super().on_start()
+        self.tell(self.spawn(Spout), Pour(litres=1))
+
+
+class Bucket(Actor):
+    @on
+    def fill(self, message: Fill) -> int:
+        return 0
+
+
+class Stopwatch(Actor):
+    @on
+    def fill(self, message: Fill) -> int:
+        return self.now_ns() % 10
+
+
+class Calendar(Actor):
+    @on
+    def fill(self, message: Fill) -> int:
+        return self.wall_ns() % 10
+
+
+class Barrel(Actor, durable=HAS_PLATFORM):
+    litres: int = 0
+
+    @on
+    def fill(self, message: Fill) -> int:
+        self.litres += 1
+        return self.litres
+
+    @on
+    def drain(self, message: Drain) -> None:
+        self.litres = 0
+
+
+class Barrels(Barrel, **KEYED):
+    pass
+
+
+class Pourer(Workload):
+    """Client 0 sends five messages of 10, 20, ... litres at once. The third is one too many."""
+
+    tank: Ref[Pour | PourSlowly | PourLater]
+    by: str = "Pour"
+
+    async def run(self) -> None:
+        kind = {"Pour": Pour, "PourSlowly": PourSlowly, "PourLater": PourLater}[self.by]
+        for litres in (10, 20, 30, 40, 50) if self.number == 0 else ():
+            self.tell(self.tank, kind(litres=litres))
+
+
+class Filler(Workload):
+    """Asks once in 50 ms, and does not believe an answer above `most`."""
+
+    tank: Ref[Fill]
+    most: int = 1_000_000
+
+    def target(self) -> Ref[Fill]:
+        return self.tank
+
+    async def run(self) -> None:
+        for count in range(1 << 40):
+            operation = self.invoke("fill")
+            try:
+                litres = await self.ask(self.target(), Fill(order=f"{self.number}.{count}"), timeout_s=1)
+            except Failure as failure:
+                self.unknown(operation, failure)
+            else:
+                self.answered(operation, litres)
+                if litres > self.most:
+                    self.bad_answer(f"{litres} litres")
+            await self.sleep(0.05)
+
+
+class OakFiller(Filler):
+    tank: Keyed[Fill]
+
+    def target(self) -> Ref[Fill]:
+        return self.tank["oak"]
+
+
+def nothing_overflows(actors: Mapping[str, Actor]) -> str | None:
+    for name, tank in actors.items():
+        if isinstance(tank, Tank) and tank.litres > LIMIT:
+            return f"{name} overflows"
+    return None
+
+
+HERE = Path(__file__)
+
+
+def text(
+    node: str = "Tank", more: str = "", client: str = "Filler", given: str = "", faults: str = "", span: str = "20s"
+) -> str:
+    """Return a topology with the node `tank`, of the class `node` and with `more` keys."""
+    target = "tank/0" if "replicas" in more else "tank"
+    return f"""\
+name: tanks
+nodes:
+  tank: {{kind: '{HERE}:{node}', {more}}}
+sim:
+  workload: '{HERE}:{client}'
+  settings: {{{given}}}
+  links: {{tank: {target}}}
+  judges: ['{HERE}:nothing_overflows']
+  clients: 3
+  for: {span}
+nemesis: [{faults or "{at: 1h, do: kill, node: tank}"}]
+"""
+
+
+def topology(**parts: str) -> Topology:
+    return read(text(**parts), HERE.with_name("tanks.yaml"))
