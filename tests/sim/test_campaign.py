@@ -7,8 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.sim import stage
+from tests.trials import tanks
+from zactor.cli.campaigns import failures
 from zactor.cli.campaigns.campaign import MANY_SEEDS, Campaign
 from zactor.cli.campaigns.summary import never_seen, summary
+from zactor.cli.main import run as zactor
+from zactor.sim.bundle import read_bundle
 from zactor.sim.runner import SeedResult
 
 pytestmark = pytest.mark.costly
@@ -41,3 +45,27 @@ def test_a_large_campaign_fails_without_it(count: int, full: int, code: int, tmp
         campaign.add(result)
 
     assert campaign.end() == code
+
+
+def test_ctrl_c_ends_a_campaign_even_if_an_actor_catches_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "tanks.yaml").write_text(tanks.text(node="Siren", span="3s"))
+
+    assert zactor(["sim", str(tmp_path / "tanks.yaml"), "--seeds", "1..30", "--dir", str(tmp_path)]) == 130
+
+    said = capsys.readouterr().out
+    assert 2 <= said.count(" events ") < 30
+    assert f"\n{said.count(' events ')} seeds: " in said
+
+
+def test_ctrl_c_keeps_the_smallest_failure_so_far(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def interrupt(text: str) -> None:
+        if " 1 faults" in text:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(failures, "show_progress", interrupt)
+    faults = "{at: 1s, do: pause, node: tank, for: 1s}, {at: 3s, do: kill, node: tank}"
+    (tmp_path / "tanks.yaml").write_text(tanks.text(more="settings: {rusts: true}", faults=faults))
+
+    assert zactor(["sim", str(tmp_path / "tanks.yaml"), "--shrink", "--dir", str(tmp_path)]) == 130
+
+    assert [fault.do for fault in read_bundle(tmp_path / "tanks/sim/seed-1.json").plan.faults] == ["kill"]

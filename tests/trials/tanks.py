@@ -1,9 +1,12 @@
-"""Actors whose failures have a known place: tanks that must never hold more than `LIMIT`, and clients that fill them."""
+"""Actors whose failures have a known place: tanks that must not overflow, and clients that fill them."""
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
+from typing import ClassVar
 
 from tests.support.core_alone import HAS_PLATFORM, KEYED
 from zactor import Actor, Failure, Keyed, Message, Ref, Refs, Workload, link, on
@@ -113,6 +116,48 @@ class Fountain(Tank):
     async def on_start(self) -> None:
         await super().on_start()
         self.tell(self.spawn(Spout), Pour(litres=1))
+
+
+class BatchTank(Tank):
+    @on(batch=2)
+    def pour_all(self, messages: list[Pour]) -> None:
+        self.litres += sum(message.litres for message in messages)
+
+
+class Sieve(Actor):
+    litres: int = 0
+
+    @on
+    def fill(self, message: Fill) -> int:
+        self.litres += 1
+        return [0, 1, 2, 3][self.litres]
+
+
+class Sieves(Sieve, **KEYED):
+    pass
+
+
+class Plug(Actor):
+    """Never answers."""
+
+    @on(interleave=True)
+    async def fill(self, message: Fill) -> int:
+        await self.sleep(1000)
+        return 0
+
+
+class Siren(Actor):
+    """Gets a Ctrl-C in its thousandth message, and ignores it."""
+
+    count: ClassVar[int] = 0
+
+    @on
+    def fill(self, message: Fill) -> int:
+        Siren.count += 1
+        if Siren.count == 1000:
+            with suppress(KeyboardInterrupt):
+                signal.raise_signal(signal.SIGINT)
+        return 0
 
 
 class Bucket(Actor):

@@ -79,6 +79,44 @@ def test_a_bad_answer_leads_to_the_handler_that_gave_it(sim, node, more, client,
     assert "litres = 7" in replayed
 
 
+def test_a_batch_is_named_by_its_last_message(sim):
+    said, replayed = sim(node="BatchTank", client="Pourer")
+
+    assert "after Pour(litres=40) from @client-0" in said
+    assert "litres = 30\n" in replayed
+
+
+@pytest.mark.parametrize(
+    ("node", "client", "name"),
+    [("Sieve", "Filler", "tank"), pytest.param("Sieves", "OakFiller", "tank:oak", marks=pytest.mark.platform)],
+)
+def test_an_exception_names_its_message(sim, node, client, name):
+    said, replayed = sim(node=node, client=client)
+
+    assert re.search(rf"IndexError.*\n  at \S+ s in {name}, after Fill\(order=", said)
+    assert "litres = 3" in replayed
+
+
+def test_an_invariant_that_breaks_without_an_input_names_time_and_process():
+    trial = stage.topology(span="1s")
+    trial = replace(trial, sim=replace(trial.sim, judges=("./stage.py:never",)))
+    topology, plan, result = failure(trial)
+
+    place = located(topology, plan, result).place
+
+    assert (place.actor, place.at_ns, place.stop_at) == ("register", result.wrong_ns, "")
+
+
+def test_the_story_of_a_stuck_run_goes_to_its_end():
+    topology, plan, result = failure(tanks.topology(node="Plug", span="1s"))
+
+    lines = story(topology, plan, result)
+
+    assert result.verdict == "stuck"
+    assert len(lines) <= LINES_MAX
+    assert any("answer to Fill: AskTimeout" in line for line in lines[-6:])
+
+
 def test_the_replay_of_a_shrunk_failure_stops_in_the_shrunk_run(sim):
     said, replayed = sim("--shrink", "--record", "full", **RUSTY)
 

@@ -23,7 +23,6 @@ from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS
 from zactor.sim.runner import SeedPlan, SeedResult, run
 from zactor.sim.world import Log
 from zactor.topology.model import Topology
-from zactor.topology.trials import Fault
 
 T = TypeVar("T")
 
@@ -112,7 +111,9 @@ class _Shrinker:
         result = self.best.result
         # Faults count their time from when all nodes are ready, so this is a little later than the failure.
         end_ns = round(result.simulated_s * SECOND_NS) if result.wrong_ns is None else result.wrong_ns - START_NS
-        self._end_at(end_ns)
+        faults = tuple(each for each in self.plan.faults if each.at_ns <= end_ns)
+        is_prolonged = any(each.at_ns > self.plan.for_ns for each in faults)  # faults go on until the run counts
+        self._accepts(faults=faults, for_ns=end_ns if is_prolonged else min(end_ns, self.plan.for_ns))
         while any(self._end_at(_cut(self.plan.for_ns, percent)) for percent in PERCENTS_CUT):
             pass
 
@@ -122,9 +123,11 @@ class _Shrinker:
         return self._accepts(for_ns=end_ns, faults=tuple(each for each in self.plan.faults if each.at_ns <= end_ns))
 
     def remove_faults(self) -> None:
+        """Remove the faults that the failure does not need."""
         _minimize(self.plan.faults, lambda faults: self._accepts(faults=tuple(faults)))
 
     def remove_clients(self) -> None:
+        """Remove the clients that the failure does not need. One stays."""
         _minimize(self.plan.clients, lambda clients: bool(clients) and self._accepts(clients=tuple(clients)))
 
     def close_gaps(self, percents: Sequence[int]) -> None:
@@ -148,9 +151,10 @@ class _Shrinker:
         return self._accepts(faults=tuple(faults), for_ns=for_ns)
 
     def shorten_faults(self) -> None:
+        """Let each passing fault, such as a partition, end earlier."""
         for index, fault in enumerate(self.plan.faults):
             for percent in PERCENTS_CUT if fault.for_ns >= SPAN_NS_MIN else ():
-                faults: list[Fault] = list(self.plan.faults)
+                faults = list(self.plan.faults)
                 faults[index] = replace(fault, for_ns=_cut(fault.for_ns, percent))
                 if self._accepts(faults=tuple(faults)):
                     break

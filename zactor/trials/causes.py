@@ -77,7 +77,7 @@ class Examination(msgspec.Struct, kw_only=True):
         last = self.blamed[-1]
         handled = last if last.sort in ("message", "timer") else self.inputs.get(last.handler or 0)
         after = described(last)
-        if last.actor[:1] == "@" and last.sort in ("answer", "result"):  # its one handler runs all the time
+        if last.actor[:1] == "@" and last.sort in ("answer", "result"):  # a client's one handler runs all the time
             handled = self._ask_of(last) if last.sort == "answer" else None
         elif handled is not None and handled is not last:
             after += f" in the handler of {described(handled)}"
@@ -249,8 +249,13 @@ class _Witness:
             self._look(world)
         if world.sim.wrong_ns is not None and not self._is_over:
             self._is_over = True
-            if self._current is not None and self._world is world:
-                self.found.blamed.append(self._current)
+            blamed = self._current
+            if blamed is None or self._world is not world:  # the invariant reads a clock, or another process has ended
+                text = "a pass in which no actor had an input"
+                blamed = ActorInput(
+                    number=self._count, at_ns=world.sim.now_ns, actor=world.process, sort="result", text=text
+                )
+            self.found.blamed.append(blamed)
 
     def _forget_up_to(self, last: int) -> None:
         self.found.is_whole = False
