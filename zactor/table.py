@@ -173,3 +173,14 @@ def undo(table: Table[Any, Any]) -> None:
 def rows_of(table: Table[Any, Any]) -> Iterable[Row]:
     """Return the encoded rows of a table. The table must have no changes since the last `settle`."""
     return table._rows.values()
+
+
+def current_rows(table: Table[K, Any]) -> dict[K, Row]:
+    """Return the encoded rows of a table by their keys, with the changes since `settle`. The table stays as it is."""
+    return table._rows | changed_rows(table) if table._open else table._rows
+
+
+def value_in(row: Row) -> Any:
+    """Decode the value of a row."""
+    _, _, content = row
+    return loads(content)

@@ -189,6 +189,15 @@ class Raft:
 
     # --- terms and roles (paper 5.1, Figure 4)
     @property
+    def role(self) -> str:
+        """The peer's state in the words of Figure 4. A follower without a vote is a learner."""
+        if self.leadership is not None:
+            return "leader"
+        if self.election is not None:
+            return "candidate"
+        return "follower" if self.members.is_voter(self.me) else "learner"
+
+    @property
     def hard_state(self) -> HardState:
         """The hard state as of now, saved or not."""
         return HardState(self.term, self.voted_for, *self._owed)

@@ -13,18 +13,9 @@ if TYPE_CHECKING:
     from zactor.replication.member import Member
 
 
-def role_of(raft: Raft) -> str:
-    """Return the peer's state in the words of Figure 4. A follower without a vote is a learner."""
-    if raft.leadership is not None:
-        return "leader"
-    if raft.election is not None:
-        return "candidate"
-    return "follower" if raft.members.is_voter(raft.me) else "learner"
-
-
 def status_line(peer: Member[Raft]) -> str:
     """Return the role, the term and the commit index."""
-    return peering.status_text(peer, lambda raft: f"{role_of(raft)} of term {raft.term}, commit {raft.commit_index}")
+    return peering.status_text(peer, lambda raft: f"{raft.role} of term {raft.term}, commit {raft.commit_index}")
 
 
 def with_lost_entries(peer: Member[Raft], warnings: dict[str, str]) -> dict[str, str]:
@@ -46,7 +37,7 @@ def status_of(peer: Member[Raft]) -> RaftStatus:
     ]
     return RaftStatus(
         name=raft.me,
-        role=role_of(raft),
+        role=raft.role,
         term=raft.term,
         leader=raft.leader,
         commit_index=raft.commit_index,

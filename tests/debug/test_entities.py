@@ -461,3 +461,40 @@ def test_a_waiter_whose_run_was_replaced_is_refused_in_the_replay_too(open_shop,
     shop.end()
 
     assert [each["inputs"] for each in replay(shop, "checkouts:1") if "inputs" in each] == [4]
+
+
+# --- changes
+def changes_of(rows):
+    return [
+        (row["input"], *(f"{each['path']}: {each['old']} -> {each['new']}"[:60] for each in row["changes"]))
+        for row in rows
+    ]
+
+
+def test_the_changes_of_an_entity_are_followed_through_a_crash_until_it_is_erased(shop, replay):
+    found = changes_of(replay(shop, ADA, changes=True, attributes=["items", "password"]))
+
+    assert found[:2] == [("start", "items: None -> {}"), ("message", "items[0]: None -> 'told'")]
+    assert found[-3:-1] == [("message", "password: None -> ***"), ("timer", "items[5]: None -> 'late'")]
+    assert found[-1][1].startswith("items: {0: 'told'")
+    assert found[-1][2] == "password: *** -> None"
+
+
+def test_a_handler_of_an_entity_that_fails_changes_nothing(shop, replay):
+    (row,) = replay(shop, ADA, changes=True, message=format_id(shop.poison))
+
+    assert (row["id"], row["changes"]) == (format_id(shop.poison), [])
+    assert row["failure"].endswith("ValueError: poison")
+
+
+def test_an_entity_stops_when_an_expression_holds(shop, replay):
+    (row,) = replay(shop, ADA, stop_when="'late' in self.items.values()")
+
+    assert (row["input"], row["message"]) == ("timer", "Add(item='late')")
+    assert row["handler"].endswith(" Cart.add")
+
+
+def test_the_changes_of_a_run_are_those_of_its_status(shop, replay):
+    found = changes_of(replay(shop, f"checkouts:{KEY}", changes=True, attributes=["status", "result"]))
+
+    assert found[-1] == ("message", "status: 'running' -> 'done'", "result: None -> 'paid 6'")

@@ -20,6 +20,7 @@ from zactor.debug.alone import OnLog
 from zactor.debug.coverage import first_turn_ns
 from zactor.debug.log_fields import FieldReport, LogFieldComparison
 from zactor.debug.outcome import ReplayOutcome
+from zactor.debug.watch import ChangeWatch
 from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError
 from zactor.message import format_id
@@ -51,6 +52,8 @@ class ReplayRequest(msgspec.Struct, frozen=True):
     """The id of the message before whose handler the replay stops, or 0."""
     debugger: pdb.Pdb | None
     as_json: bool
+    watch: ChangeWatch | None = None
+    """Follows the attributes, for `--changes` and `--stop-when`."""
 
     def change(self, message: Any) -> Any:
         """Return a copy of a message with the field values of `--set`."""
@@ -182,6 +185,16 @@ def _show_fields(report: FieldReport) -> None:
     if report.not_in_log:
         total = report.not_in_log + report.compared
         say(f"not compared: the fields of {report.not_in_log} of {total} log events, which the run's log does not have")
+
+
+def report_outcome(request: ReplayRequest, recording: Recording, outcome: ReplayOutcome, fields: FieldReport) -> int:
+    """Print the outcome of a replay, and return the exit code. Beside changes, only trouble is printed."""
+    if request.watch is None:
+        return show_outcome(recording, outcome, request.as_json, fields)
+    if request.watch.found is not None:
+        outcome = msgspec.structs.replace(outcome, stopped_at="")
+    is_whole = outcome.difference is None and not (recording.damage or recording.ended_early or outcome.unkept)
+    return OK if is_whole and not outcome.stopped_at else show_outcome(recording, outcome, request.as_json)
 
 
 def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fields: FieldReport | None = None) -> int:

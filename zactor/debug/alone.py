@@ -93,14 +93,22 @@ class RecordedInputs(deque[Any]):
     Each is matched with its pending ask or operation only when it is taken, since the same turn may begin that ask.
     """
 
-    def __init__(self, kernel: Kernel, value_of: Callable[[Wait, ResultRow], tuple[Any, Any]]) -> None:
+    def __init__(
+        self,
+        kernel: Kernel,
+        value_of: Callable[[Wait, ResultRow], tuple[Any, Any]],
+        on_take: Callable[[Wait | None], None] | None,
+    ) -> None:
         super().__init__()
+        self._on_take = on_take
         self._kernel = kernel
         self._value_of = value_of
 
     def popleft(self) -> tuple[Wait | None, Any, BaseException | None]:
         row: ResultRow | SyncRow = super().popleft()
         if isinstance(row, SyncRow):
+            if self._on_take is not None:
+                self._on_take(None)
             return None, row.write_id, thaw(row.error)
         number = row.id
         wait = self._kernel.pending.pop(number, None)
@@ -108,6 +116,8 @@ class RecordedInputs(deque[Any]):
             name = format_id(number) if number >> 42 else str(number)
             raise Differs(f"what {name} answers", "an ask or operation of that number", "none that still waits")
         wait.cell.outstanding -= 1
+        if self._on_take is not None:
+            self._on_take(wait)
         return wait, *self._value_of(wait, row)
 
 

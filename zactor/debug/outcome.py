@@ -62,6 +62,10 @@ class Differs(BaseException):
         self.cause = cause
 
 
+class Stopped(BaseException):
+    """Raised to end a replay where the user wants to stop."""
+
+
 class Failures:
     """Counts the exceptions of handlers in a replay, and keeps the texts of the first few."""
 
@@ -69,6 +73,7 @@ class Failures:
         self.first: list[str] = []
         self.count = 0
         self.has_new = False
+        self._last = ""
 
     def add(self, mail: Mail, event: str, fields: dict[str, Any], *, is_new: bool) -> None:
         """Count a failure that a replayed actor has logged, and keep a line about it if it is among the first few.
@@ -76,6 +81,7 @@ class Failures:
         `is_new` means that the recording lacks this log event, and sets `has_new`.
         """
         self.count += 1
+        self._last = str(fields["error"]).partition("\n")[0]
         self.has_new |= is_new
         if len(self.first) < FAILURES_SHOWN:
             during = fields.get("where", event)
@@ -84,3 +90,9 @@ class Failures:
             if batch_size(fields) > 1:
                 during = f"the batch of {batch_size(fields)} that begins with {during}"
             self.first.append(f"{during}: {fields['error']}".partition("\n")[0])
+
+    def take_last(self) -> str:
+        """Return the first line of the last failure since the last call, or ""."""
+        last = self._last
+        self._last = ""
+        return last

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import os
 import pdb
 import random
 from array import array
@@ -34,8 +33,11 @@ from zactor.debug.comparison import OutputComparison
 from zactor.debug.decoding import InputDecoder
 from zactor.debug.outcome import Difference, ReplayOutcome
 from zactor.debug.outcome import Differs as Differs
-from zactor.debug.shown import code_of, output_after, own_message, place_of, text_of
+from zactor.debug.outcome import Stopped as Stopped
+from zactor.debug.shown import output_after, own_handler, own_message, place_of, place_of_function, text_of
 from zactor.debug.surroundings import RecordedSurroundings, RecordingEnds
+from zactor.debug.turn_inputs import TurnInputs
+from zactor.debug.watch import ChangeWatch
 from zactor.errors import UserError
 from zactor.kernel.cell import NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
@@ -61,9 +63,8 @@ from zactor.supervision import Supervision
 from zactor.values.secret import Secret
 from zactor.world import Operation
 
-
-class Stopped(BaseException):
-    """Raised to end a replay just before the message at which the user wants to stop."""
+NO_MESSAGE = -1
+"""A `stop_at` that is the id of no message. A debugger then stops only where a `ChangeWatch` says."""
 
 
 class Replay(IdleTap):
@@ -71,7 +72,8 @@ class Replay(IdleTap):
 
     `kind` is the actor's class, or None for the class that the recording names. `policy` is the topology's
     supervision. `state` is the folder of the nodes' files, from which large reads are repeated if the bytes are
-    still the same. Raises `NothingRecorded`, or a plain `UserError` for a recording that cannot be replayed.
+    still the same. `watch` is told of each input. Raises `NothingRecorded`, or a plain `UserError` for a recording that
+    cannot be replayed.
     """
 
     def __init__(
@@ -84,6 +86,7 @@ class Replay(IdleTap):
         stop_at: int = 0,
         debugger: pdb.Pdb | None = None,
         state: Path | None = None,
+        watch: ChangeWatch | None = None,
     ) -> None:
         self._story = story = ActorExtract(recording, name)
         head = recording.head
@@ -117,6 +120,10 @@ class Replay(IdleTap):
         self._nodes = [each["name"] for each in about.get("instances", ())]
         place_below(cell, self._nodes)
         kernel.tap = self
+        self._watched: TurnInputs | None = None
+        if watch is not None:
+            self._watched = TurnInputs(watch, cell, recording.name, self._surroundings.failures, debugger)
+            kernel.hooks.before_turn_end = self._watched.ending_turn
         self._watch_handlers(cell)
 
     def _new_comparison(self, version: str) -> OutputComparison:
@@ -152,11 +159,17 @@ class Replay(IdleTap):
         return values
 
     # --- the tap: calls from the kernel
-    def input(self, _cell: Cell, kind: str, *values: Any) -> None:
+    def input(self, cell: Cell, kind: str, *values: Any) -> None:
         if kind == "chance":
             _set_rng_state(values[0], self._surroundings.next_answer("chance"))
-        elif kind == "timer" and (known := self._timers.pop(values[0].id, None)) is not None:
-            self._comparison.timer(self._cell, known, values[0])
+        elif kind == "timer":
+            (mail,) = values
+            if self._watched is not None:
+                self._watched.timer_due(mail)
+            if (known := self._timers.pop(mail.id, None)) is not None:
+                self._comparison.timer(self._cell, known, mail)
+        elif kind == "stop" and self._watched is not None and cell is self._cell:
+            self._watched.stopping()
 
     def reading(self, _cell: Cell, value: Any) -> Any:
         told: Any = self._surroundings.next_answer("clock")
@@ -203,7 +216,7 @@ class Replay(IdleTap):
                 Differs("an input", str(problem), "nothing").with_traceback(problem.__traceback__)
             )
         except Stopped:
-            stopped_at = self._state()
+            stopped_at = self._state() or "it has no attributes"
         except RecordingEnds:
             if self._story.doubts:
                 difference = self._difference(self._doubted(self._story.doubts[0]))
@@ -214,6 +227,11 @@ class Replay(IdleTap):
             if not self._is_in_doubt():
                 raise
             difference = self._difference(self._missed(f"it cannot be fed: {problem!r}"))
+        if self._watched is not None and not stopped_at:
+            try:
+                self._watched.end()  # of an input within which the replay has ended
+            except Stopped:
+                stopped_at = self._state() or "it has no attributes"
         if difference is not None and Secret.blanks_used > self._comparison.blanks_used:
             self._decoder.unkept = (
                 self._decoder.unkept or "it has revealed or compared a Secret, which no recording has"
@@ -295,6 +313,10 @@ class Replay(IdleTap):
         cell.state = "ready"
         cell.held = False
         self._restore_rng(start.rng_state)
+        if self._watched is not None and self._story.turns:
+            self._kernel.hlc = self._story.turns[0].when.stamp
+            self._kernel.now_ns = self._story.turns[0].when.now_ns
+            self._watched.restored()
 
     def _restore_rng(self, state: Any) -> None:
         if state is not None:
@@ -325,6 +347,10 @@ class Replay(IdleTap):
         kernel.queue.clear()  # only the recording says when the next turn is
         if self._surroundings.unraised is not None:
             raise self._surroundings.unraised
+        if self._watched is not None and not (
+            first.tag == "boot" and self._cell.commands
+        ):  # `on_start` belongs to the boot
+            self._watched.end()
 
     def _boot(self, given: Any) -> None:
         if self._cell.state == "stopped":  # the node was started again while its process went on
@@ -335,6 +361,9 @@ class Replay(IdleTap):
             self._watch_handlers(cell)
         self._cell.given = self._given(given)
         check_given(self._cell.name, self._cell.kind, self._cell.given)
+        if self._watched is not None:
+            self._watched.cell = self._cell
+            self._watched.booting()
         self._kernel.life.boot(self._cell)
 
     def _feed(self, turn: Turn, inputs: list[TurnInput]) -> None:
@@ -398,7 +427,8 @@ class Replay(IdleTap):
     def _results(self) -> deque[Any]:
         """Return the queue from which the actor takes the results of its asks and operations."""
         if self._cell.inputs is None:
-            self._cell.inputs = RecordedInputs(self._kernel, self._result_of)
+            on_take = None if self._watched is None else self._watched.resuming
+            self._cell.inputs = RecordedInputs(self._kernel, self._result_of, on_take)
         return self._cell.inputs
 
     def _result_of(self, wait: Wait, row: ResultRow) -> tuple[Any, BaseException | None]:
@@ -434,8 +464,7 @@ class Replay(IdleTap):
             handling = f"{shown_name(message)} {format_id(mail.id)} from {mail.sender}: {text_of(message)}"
             handler = self._cell.handlers.get(type(message))
             if not where and handler is not None:
-                code = code_of(handler.function)
-                where = f"{os.path.realpath(code.co_filename)}:{code.co_firstlineno} {code.co_qualname}"
+                where = place_of_function(handler.function)
         return Difference(*problem.parts, handling, where)
 
     def _mail_of(self, number: int) -> Mail | None:
@@ -448,25 +477,29 @@ class Replay(IdleTap):
         return None
 
     def _state(self) -> str:
-        fields = {name: value for name, value in vars(self._cell.actor).items() if name != "_cell"}
+        attributes = {} if self._cell.actor is None else vars(self._cell.actor)
+        fields = {name: value for name, value in attributes.items() if name != "_cell"}
         return "\n".join(f"{name} = {text_of(value)}" for name, value in fields.items())
 
     def _watch_handlers(self, cell: Cell) -> None:
-        """Wrap all handlers, to stop at the message `stop_at`.
+        """Wrap all handlers, to watch their messages, and to stop at the message `stop_at`.
 
         Without that id, a debugger stops at the first message.
         """
-        if not self._stop_at and self._debugger is None:
+        may_stop = bool(self._stop_at) or self._debugger is not None
+        if not may_stop and self._watched is None:
             return
 
         def watched(handler: Handler) -> Handler:
             @functools.wraps(handler.function)
             def before(actor: Actor, *values: Any) -> Any:
-                if self._stop_at in (0, *(mail.id for mail in mails_of(self._kernel.current))):
+                if self._watched is not None:
+                    self._watched.handling(handler)
+                if may_stop and self._stop_at in (0, *(mail.id for mail in mails_of(self._kernel.current))):
                     if self._debugger is None:
                         raise Stopped
-                    self._stop_at = self._stop_at or -1  # no id is -1, so the debugger stops only once
-                    break_at(self._debugger, cell.handlers.get(type(own_message(cell, values[0])), handler).function)
+                    self._stop_at = self._stop_at or NO_MESSAGE  # so the debugger stops only once
+                    break_at(self._debugger, own_handler(cell, values[0], handler).function)
                 return handler.function(actor, *values)
 
             return msgspec.structs.replace(handler, function=before)

@@ -10,14 +10,16 @@ import inspect
 import os
 import sysconfig
 import traceback
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import CodeType
 from typing import Any
 
+from zactor.actor import Handler
 from zactor.debug.envelopes import PLAIN, form_of
 from zactor.debug.formatting import Contents, unwrap
 from zactor.kernel.cell import Cell
+from zactor.kernel.envelopes import ENVELOPES
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.versions import read_message
 from zactor.message import UNDECODABLE, Message, Opaque, decoder, encode, format_id
@@ -33,6 +35,7 @@ TEXT_LENGTH_MAX = 300
 
 _OWN_FOLDER = str(Path(__file__).parent.parent)
 _LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
+_real_path = cache(os.path.realpath)
 
 
 def text_of(value: Any, answer: Any = Any) -> str:
@@ -100,6 +103,36 @@ def own_message(cell: Cell, message: Any) -> Any:
     with contextlib.suppress(Exception):  # the message's class has changed
         return read_message(cell, kept)
     return kept
+
+
+def own_handler(cell: Cell, message: Any, handler: Handler) -> Handler:
+    """Return the user's handler for a message that the kernel gives to `handler`.
+
+    A durable actor gets a timer, and the ask of a workflow, in a message of zactor.
+    """
+    if cell.durable is None:
+        return handler
+    if message.wire in ENVELOPES:
+        return cell.wires.get(message.message.wire, handler)
+    return cell.handlers.get(type(own_message(cell, message)), handler)
+
+
+def is_users(file: str) -> bool:
+    """Return whether a source file is outside of zactor itself."""
+    return not file.startswith(_OWN_FOLDER)
+
+
+def place_at(code: CodeType, line: int) -> str:
+    """Return a line of a function as `FILE:LINE NAME`."""
+    return f"{_real_path(code.co_filename)}:{line} {code.co_qualname}"
+
+
+def place_of_function(function: Any) -> str:
+    """Return the place at which a handler begins, or "" for None."""
+    if function is None:
+        return ""
+    code = code_of(function)
+    return place_at(code, code.co_firstlineno)
 
 
 def code_of(function: Any) -> CodeType:

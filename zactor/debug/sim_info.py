@@ -50,3 +50,9 @@ class TrialNote(msgspec.Struct):
     wrong_ns: int | None = None
     """The time at which an invariant was first broken."""
     trace: str = ""
+
+    def true_ns(self, process: str, reading_ns: int) -> int:
+        """Return the true time at which the monotonic clock of a process showed a reading."""
+        drifts = [(0, 0, 0), *self.drifts.get(process, ())]
+        shown_ns, true_ns, ppb = next(each for each in reversed(drifts) if each[0] <= max(reading_ns, 0))
+        return int(true_ns + round((reading_ns - shown_ns) / (1 + ppb / 1e9)))

@@ -129,7 +129,7 @@ class WhatIf(Replay):
             self.ended = f"{found.output}: recorded: {found.recorded}; now: {found.replayed}"
         elif self._cell.busy() is not None:
             self.ended = "a handler waits for an answer that the recording does not have"
-        state = outcome.stopped_at or ("" if self._cell.actor is None else self._state())
+        state = outcome.stopped_at or self._state()
         return msgspec.structs.replace(outcome, difference=None, stopped_at=state)
 
     def _mail(self, fed: RecordedInput) -> Mail:

@@ -2,7 +2,7 @@
 
 An owner wants news, such as the failure of a node, and knows facts that only some worlds have, such as the rights of a
 connection. An owner that read and patched the kernel's parts for this would depend on the layout of each part. So the
-owner gives the kernel its hooks, and the parts call them. A hook gives no actor an input, so a replay needs no hooks.
+owner gives the kernel its hooks, and the parts call them. A hook gives no actor an input, so no recording has a hook.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ class OwnerHooks:
     """Whether an actor has read `now_ns`, or has set a timer. Else the rate of its clock made no difference."""
     has_used_date: bool = False
     """Whether an actor has read `wall_ns` or `clock`, or has set a timer by the calendar."""
+    before_turn_end: Callable[[], None] | None = None
+    """The actor that has its turn is about to run `on_turn_end`, or to commit."""
 
     # --- the log
     log_of_kind: Callable[[str, str, str, dict[str, Any], type], None] | None = None

@@ -699,6 +699,8 @@ class Kernel:
         """Call `on_turn_end`, or let a durable actor commit the changes of this turn."""
         if cell.state not in ("ready", "stopping") or cell in self.life.leaving:
             return
+        if self.hooks.before_turn_end is not None:
+            self.hooks.before_turn_end()
         self.current = without_ask(self._last)
         try:
             if cell.durable is not None:

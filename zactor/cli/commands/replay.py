@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import pdb
+import shlex
 import sys
 from functools import partial
 from pathlib import Path
@@ -15,6 +16,7 @@ import typer
 from zactor.cli.commands.logs import show_event
 from zactor.cli.commands.runs import recordings_of, run_folder
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, RunOption, TopologyOption, say
+from zactor.cli.replay_changes import ChangeReport, ChangesWanted
 from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.replaying import (
     ENTITY_REPLAYS,
@@ -24,19 +26,20 @@ from zactor.cli.replaying import (
     damage_lines,
     not_fed,
     recordings_with,
+    report_outcome,
     run_replay,
     say_start,
-    show_outcome,
     show_what_if,
 )
 from zactor.debug.alone import OnLog
 from zactor.debug.log_fields import LogFieldComparison
 from zactor.debug.outcome import ReplayOutcome
-from zactor.debug.replay import Replay
+from zactor.debug.replay import NO_MESSAGE, Replay
 from zactor.debug.runlog import RunLog
+from zactor.debug.watch import ChangeWatch, WatchedInput
 from zactor.debug.whatif import WhatIf
 from zactor.errors import UserError
-from zactor.home.folders import Home
+from zactor.home.folders import Home, command_name
 from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
 from zactor.live.logs import as_logged
@@ -54,8 +57,22 @@ OF_ACTOR = "messages, answers, timers, calls, writes and log events"
 @app.command()
 def replay(
     node: Annotated[str, typer.Argument(metavar="NODE", help="The actor, such as store/0, or the entity: carts:ada.")],
+    attributes: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[ATTRIBUTE]...", help="For --changes: a name, or a path such as accounts['ada']."),
+    ] = None,
     topology: TopologyOption = None,
     run: RunOption = "latest",
+    changes: Annotated[
+        bool, typer.Option("--changes", help="List each input that changed the attributes, or those that you name.")
+    ] = False,
+    message: Annotated[
+        str | None, typer.Option("--message", metavar="MESSAGE", help="With --changes: only the message with this id.")
+    ] = None,
+    stop_when: Annotated[
+        str | None,
+        typer.Option("--stop-when", metavar="EXPRESSION", help="Stop after the first input that makes this true."),
+    ] = None,
     stop_at: Annotated[
         str | None, typer.Option("--stop-at", metavar="MESSAGE", help="Stop before the message with this id.")
     ] = None,
@@ -67,7 +84,9 @@ def replay(
         list[str] | None,
         typer.Option("--set", metavar="FIELD=VALUE", help="A new value for the message of --from; repeatable."),
     ] = None,
-    debugger: Annotated[bool, typer.Option("--pdb", help="Start pdb at --stop-at, or at the first message.")] = False,
+    debugger: Annotated[
+        bool, typer.Option("--pdb", help="Start pdb at --stop-at or --stop-when, or at the first message.")
+    ] = False,
     log: Annotated[
         str | None,
         typer.Option("--log", metavar="LEVEL", help="Show the log from this level: debug, info, warning, error."),
@@ -82,13 +101,26 @@ def replay(
 
     The level and the name of a log event count as outputs. Its fields are compared if the run's log still has the
     event. Fields that differ are shown, but do not change the exit code, because they may hold the real time.
+
+    The expression of --stop-when is Python, such as `self.commit < old.commit`: `self` is the actor after an input, and
+    `old` the actor before it. An expression that raises is false. If it never holds, the exit code is 1.
     """
     if log is not None and log not in LEVELS:
         raise UserError(f"--log takes {', '.join(LEVELS)}, not {log!r}")
     if set_ and from_ is None:
         raise UserError("--set changes one message: name it with --from MESSAGE, by its id or its type")
+    if (attributes or message is not None) and not changes:
+        raise UserError(f"{attributes[0] if attributes else '--message'} chooses among the changes: add --changes")
+    if from_ is not None and (changes or stop_when is not None):
+        raise UserError("--changes and --stop-when follow the run as it was recorded, so they take no --from")
+    if stop_when is not None and message is not None:
+        raise UserError("--stop-when looks at all inputs, so it takes no --message")
     stop = 0 if stop_at is None else parse_id(stop_at)
     where = run_folder(topology, folder, run)
+    report = None
+    if changes or stop_when is not None:
+        wanted = ChangesWanted(changes, attributes or [], 0 if message is None else parse_id(message), stop_when)
+        report = ChangeReport(node, where, wanted, _trace_command(topology, folder, run), as_json=as_json)
     with Project(topology, where, has_recorded_code=recorded_code) as project, contextlib.ExitStack() as stack:
         stack.callback(sys.settrace, None)
         request = ReplayRequest(
@@ -99,21 +131,22 @@ def replay(
             changed_fields=set_ or [],
             on_log=_log_printer(log, as_json),
             stop_at=stop,
-            debugger=_new_debugger() if debugger else None,
+            debugger=_new_debugger() if debugger and stop_when is None else None,
             as_json=as_json,
+            watch=None if report is None else report.watch,
         )
         if request.debugger is not None and stop:
             stack.callback(setattr, sys, "breakpointhook", sys.breakpointhook)
             sys.breakpointhook = partial(_break_once_begun, request.debugger)
-        code = FAILED
+        replayed = FAILED
         try:
-            if _is_entity(where, node):
-                code = ENTITY_REPLAYS.get(f"the replay of {one_line(node)}")(request)
-            else:
-                code = _replay_all(request) if from_ is None else _what_if(request, from_)
+            replayed = _replay(request)
         finally:
-            if code != OK and not as_json and project.has_other_code():
+            if replayed != OK and not as_json and project.has_other_code():
                 say("your files differ from the code that was recorded; replay that code with --recorded-code")
+        code = replayed if report is None else report.finish(replayed)
+        if debugger and report is not None and report.watch.found is not None:
+            _debug(request, report.watch.found[0])
         return code
 
 
@@ -127,6 +160,30 @@ def _break_once_begun(debugger: pdb.Pdb, *_values: object, **_named: object) -> 
     """Do a `breakpoint()` of the actor's code, but not in the messages before `--stop-at`."""
     if hasattr(debugger, "botframe"):  # pdb has this attribute from its start on
         debugger.set_trace(sys._getframe(1))
+
+
+def _replay(request: ReplayRequest) -> int:
+    """Replay an actor or an entity, print the report, and return the exit code."""
+    if _is_entity(request.where, request.node):
+        return ENTITY_REPLAYS.get(f"the replay of {one_line(request.node)}")(request)
+    return _replay_all(request) if request.changed_message is None else _what_if(request, request.changed_message)
+
+
+def _debug(request: ReplayRequest, found: WatchedInput) -> None:
+    """Replay once more, and enter the debugger where the handler of an input begins."""
+    if found.function is None:
+        say("--pdb: no handler begins with this input; name an earlier message with --stop-at")
+        return
+    watch = ChangeWatch(break_before=found.began)
+    quiet = _log_printer(None, request.as_json)
+    _replay(msgspec.structs.replace(request, on_log=quiet, stop_at=NO_MESSAGE, debugger=pdb.Pdb(), watch=watch))
+
+
+def _trace_command(topology: str | None, folder: Path | None, run: str) -> str:
+    """Return the command that traces a message of the replayed run, with `{}` for the id."""
+    flags = {"-t": topology, "--dir": folder, "-r": None if run == "latest" else run}
+    words = (f" {flag} {shlex.quote(str(value))}" for flag, value in flags.items() if value is not None)
+    return f"{command_name()} trace {{}}{''.join(words)}"
 
 
 def _replay_all(request: ReplayRequest) -> int:
@@ -146,7 +203,8 @@ def _replay_all(request: ReplayRequest) -> int:
     for recording in recordings_with(where, node):
         kind, policy = request.project.kind_of(recording, node)
         try:
-            trial = Replay(recording, node, kind, policy, on_log, request.stop_at, request.debugger, _state_of(where))
+            options = request.stop_at, request.debugger, _state_of(where), request.watch
+            trial = Replay(recording, node, kind, policy, on_log, *options)
         except NothingRecorded as problem:  # its process ended before anything reached the node
             for text in (*damage_lines(recording), str(problem)):
                 say(text)
@@ -165,14 +223,14 @@ def _replay_all(request: ReplayRequest) -> int:
         if not as_json:
             outcome = _with_logged_event(outcome, where)
         stopped = stopped or bool(outcome.stopped_at)
-        result = show_outcome(recording, outcome, as_json, fields.take_report())
+        result = report_outcome(request, recording, outcome, fields.take_report())
         say_start(where, recording, is_oldest=code is None)
         code = max(code or OK, result)
         if stopped or (result and not is_first(Path(recording.name))):
             break
     if request.stop_at and not stopped and not request.debugger and not code:
         raise not_fed(node, format_id(request.stop_at), fed, count)
-    if code == OK and not (stopped or as_json):
+    if code == OK and not (stopped or as_json) and request.watch is None:
         say(f"compared: {OF_ACTOR}; not compared: its attributes, and what it prints or logs through libraries")
     return FAILED if code is None else code
 

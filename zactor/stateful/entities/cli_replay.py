@@ -9,10 +9,9 @@ from __future__ import annotations
 import functools
 import itertools
 from pathlib import Path
+from typing import Any
 
-import msgspec
-
-from zactor.cli.common import FAILED, OK, say, to_json
+from zactor.cli.common import FAILED, OK, say
 from zactor.cli.replaying import (
     ENTITY_REPLAYS,
     ReplayRequest,
@@ -20,9 +19,9 @@ from zactor.cli.replaying import (
     damage_lines,
     not_fed,
     recordings_with,
+    report_outcome,
     run_replay,
     say_start,
-    show_outcome,
     show_what_if,
 )
 from zactor.debug.log_fields import LogFieldComparison
@@ -64,19 +63,20 @@ def _each_stay(request: ReplayRequest) -> int:
         kind = request.project.kind_of(head, own[0].instance)[0]
         assert kind is not None, "its recording names the node"
         if kind not in trials:
-            trials[kind] = EntityReplay(address, comparing(request.on_log, fields), request.stop_at, request.debugger)
+            on_log = comparing(request.on_log, fields)
+            trials[kind] = EntityReplay(address, on_log, request.stop_at, request.debugger, request.watch)
         trial = trials[kind]
         trial.state_of = _state_of_run
         with fields.listening():
             outcome = run_replay(functools.partial(trial.run, kind, own), as_json)
         mark_seen(where / name)
-        code = max(code, show_outcome(_only_head(head), outcome, as_json, fields.take_report()))
+        code = max(code, report_outcome(request, _only_head(head), outcome, fields.take_report()))
         say_start(where, head, is_oldest=own[0] is stays[0] and not stays[0].is_new)
         if outcome.stopped_at or (outcome.difference is not None and not outcome.unkept):
             return code
     if request.stop_at and not any(each.has_stopped for each in trials.values()) and not code:
         raise _not_in(stays, address, format_id(request.stop_at))
-    if code == OK and not as_json:
+    if code == OK and not as_json and request.watch is None:
         say(f"compared: {OF_ENTITY}; not compared: what it prints or logs through libraries")
     return code
 
@@ -108,12 +108,12 @@ def _not_in(stays: list[EntityStay], address: str, message: str) -> UserError:
     return not_fed(address, message, fed, len(fed))
 
 
-def _state_of_run(entity: Entity) -> str:
-    """Return a run as `state get` shows it, or "" for another entity."""
-    if not isinstance(entity.actor, Workflow) or not entity.is_stored:
-        return ""
-    run = run_of(entity.key, entity.entries)
-    return "" if run is None else msgspec.json.format(to_json(plain(described(run))))
+def _state_of_run(entity: Entity) -> dict[str, Any] | None:
+    """Return a run as `state get` shows it, or None for another entity."""
+    if not isinstance(entity.actor, Workflow):
+        return None
+    run = run_of(entity.key, entity.entries) if entity.is_stored else None
+    return {} if run is None else plain(described(run))
 
 
 def _what_if(request: ReplayRequest, message: str) -> int:

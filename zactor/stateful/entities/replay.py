@@ -10,7 +10,6 @@ wrong: a stay may end in turns that were never committed. So each new object beg
 from __future__ import annotations
 
 import inspect
-import os
 import pdb
 import re
 import sys
@@ -22,14 +21,15 @@ from itertools import zip_longest
 from types import FrameType
 from typing import Any
 
+import msgspec
 from msgspec import Raw
 
 from zactor.actor import Actor
 from zactor.clocks.clock import Interval
 from zactor.debug.alone import IdleTap, OnLog, ReplayWorld, break_at, check_given
-from zactor.debug.outcome import Difference, Differs, Failures, ReplayOutcome
-from zactor.debug.replay import Stopped
-from zactor.debug.shown import code_of, kind_of, same_value, text_of
+from zactor.debug.outcome import Difference, Differs, Failures, ReplayOutcome, Stopped
+from zactor.debug.shown import kind_of, place_of_function, same_value, text_of
+from zactor.debug.watch import UNCHANGED, ChangeWatch, InputSort, WatchedInput
 from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk
@@ -57,6 +57,7 @@ from zactor.values.bulk import put_together
 from zactor.values.codec import decode_any, read
 from zactor.values.event_names import BY_USER
 from zactor.values.secret import Secret, blanked
+from zactor.values.words import encode
 
 _ORDER = {"error": 0, "answer": 1, "state": 3}
 """The order in which deeds are compared; other sorts rank 2. An error explains more than the digest of a state."""
@@ -74,14 +75,24 @@ class EntityReplay(EntityTap, IdleTap):
     With a `debugger`, an object goes on into the next stay if the entries match. So the frames of a run survive.
     """
 
-    def __init__(self, address: str, on_log: OnLog, stop_at: int = 0, debugger: pdb.Pdb | None = None) -> None:
+    def __init__(
+        self,
+        address: str,
+        on_log: OnLog,
+        stop_at: int = 0,
+        debugger: pdb.Pdb | None = None,
+        watch: ChangeWatch | None = None,
+    ) -> None:
         super().__init__()
         self._address = address
         self._on_log = on_log
         self._stop_at = stop_at
         self._debugger = debugger
+        self._watch = watch
+        self._recording = ""
         self.has_stopped = False
-        self.state_of: Callable[[Entity], str] = lambda _entity: ""  # for a class whose attributes are not for people
+        self.state_of: Callable[[Entity], dict[str, Any] | None] = lambda _entity: None
+        """Describes an entity whose attributes are not for people."""
         self._world = ReplayWorld(self._logged)
         self._kernel = Kernel(self._world, process="replay")
         self._kernel.log_debug = True
@@ -111,6 +122,7 @@ class EntityReplay(EntityTap, IdleTap):
         stopped_at = ""
         for stay in stays:
             self._world.version = stay.version
+            self._recording = stay.recording
             try:
                 self._play(kind, stay)
             except (_NotKept, Needed) as problem:
@@ -146,13 +158,17 @@ class EntityReplay(EntityTap, IdleTap):
             self._make(kind, stay)
             self._begin(stay.start)  # again, since only now is there an entity to get the rng
             self._is_shown = stay.is_new
+            self._watch_start(stay)
             error = self._entity.open()
             self._is_shown = True
             if error is not None and not stay.is_new:
                 raise Differs("its start", "it runs", str(error))
+            self._end_input(was_stored=False)
         for each in stay.inputs:
             self._begin(each)
+            was_stored = self._entity.is_stored
             self._feed(each)
+            self._end_input(was_stored=was_stored)
             self._entity.shard.commits.held.clear()
 
     def _goes_on(self, stay: EntityStay) -> bool:
@@ -220,6 +236,7 @@ class EntityReplay(EntityTap, IdleTap):
         kernel = self._kernel
         self._inputs += 1
         if not each.wire:
+            self._watch_hook("on_turn_end", entity.cell.kind.on_turn_end)
             entity.end_turn()
             return
         ask = None
@@ -264,8 +281,13 @@ class EntityReplay(EntityTap, IdleTap):
 
     def _look_at(self, message: Message[object], each: EntityInput) -> None:
         """Stop at the wanted message. The user may name the id of the call, or of the router's attempt."""
-        ids = (each.id, each.cause) if each.ask else (each.id,)
+        ids = (each.cause, each.id) if each.ask else (each.id,)
         is_wanted = self._stop_at in ids if self._stop_at else self._debugger is not None
+        if self._watch is not None:
+            sort: InputSort = "timer" if each.timer else "message"
+            function = self._function_of(message)
+            watched = WatchedInput(sort, self._recording, each.stamp, each.now_ns, function, message, each.sender, ids)
+            is_wanted |= self._watch.begin(watched, self._watched_state())
         if is_wanted and not self.has_stopped:
             self.has_stopped = True
             if self._debugger is None:
@@ -285,6 +307,30 @@ class EntityReplay(EntityTap, IdleTap):
         if hasattr(kind, "_declare_handlers"):  # in a workflow only a query wraps a function of the user
             return getattr(function, "__wrapped__", kind.run)
         return function
+
+    # --- for a `ChangeWatch`
+    def _watch_start(self, stay: EntityStay) -> None:
+        if self._watch is not None and stay.is_new:
+            self._watch_hook("restart" if self._watch.has_state else "start", self._entity.cell.kind.on_start)
+        else:
+            self._watch_hook("checkpoint", None)
+
+    def _watch_hook(self, sort: InputSort, function: object) -> None:
+        watched = WatchedInput(sort, self._recording, self._input.stamp, self._input.now_ns, function)
+        if self._watch is not None and self._watch.begin(watched, None) and self._debugger is not None:
+            self.has_stopped = True
+            break_at(self._debugger, function)
+
+    def _end_input(self, *, was_stored: bool) -> None:
+        """End a watched input. An entity that has stored nothing loses its object, and is as it was before."""
+        if self._watch is not None:
+            is_erased = was_stored and not self._entity.is_stored
+            is_undone = self._entity.actor is None and not is_erased
+            self._watch.end(UNCHANGED if is_undone else self._watched_state(), self._failures.take_last())
+
+    def _watched_state(self) -> object:
+        described = self.state_of(self._entity)
+        return self._entity.actor if described is None else described
 
     # --- the taps of entity and kernel
     def opening(self, _entity: Entity) -> bool:
@@ -399,14 +445,13 @@ class EntityReplay(EntityTap, IdleTap):
         handling = f"{each.wire} {format_id(each.id)}" if each.wire else "on_start or on_turn_end"
         if mail.message is not None:
             handling = f"{shown_name(mail.message)} {format_id(mail.id)} from {mail.sender}: {text_of(mail.message)}"
-            code = code_of(self._function_of(mail.message))
-            where = f"{os.path.realpath(code.co_filename)}:{code.co_firstlineno} {code.co_qualname}"
+            where = place_of_function(self._function_of(mail.message))
         return Difference(*problem.parts, handling, where)
 
     def _state(self) -> str:
         actor = self._entity.actor
-        if text := self.state_of(self._entity):
-            return text
+        if described := self.state_of(self._entity):
+            return msgspec.json.format(encode(described)).decode()
         if actor is None:
             return ""
         fields = {name: value for name, value in vars(actor).items() if name != "_cell"}

@@ -1,0 +1,401 @@
+"""The parts of a value that have changed are found, whatever the value is, and looking leaves the value as it is."""
+
+from __future__ import annotations
+
+import copy
+import cProfile
+import enum
+import gc
+import itertools
+import random
+import threading
+import weakref
+from collections import Counter, OrderedDict, defaultdict, deque
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+
+import msgspec
+import numpy as np
+import pydantic
+import pytest
+
+from zactor import Ref, Secret, Table, UserError
+from zactor.debug import changes
+from zactor.debug.attributes import StopCondition, nearest_paths, parse_path, value_at
+from zactor.debug.changes import ChangeFinder, path_text, value_text
+from zactor.debug.snapshots import MISSING, Restorer
+from zactor.recording.objects import Placeholder
+from zactor.recording.values import ElidedBytes
+from zactor.table import is_touched, table_of
+from zactor.values.secret import MARK, marked
+from zactor.values.stored import dumps
+
+
+@dataclass
+class Entry:
+    term: int
+    tags: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Ballot:
+    number: int
+    node: str
+
+
+class Point(NamedTuple):
+    x: int
+    y: Any
+
+
+class Order(msgspec.Struct):
+    items: list[str]
+
+
+class Customer(pydantic.BaseModel):
+    name: str
+    password: pydantic.SecretStr | None = None
+
+
+class Slotted:
+    __slots__ = ("count", "unset")
+
+    def __init__(self, count):
+        self.count = count
+
+
+class Room:
+    def __init__(self, name):
+        self.name = name
+        self.guests = []
+
+    def is_full(self):
+        return len(self.guests) > 1
+
+
+class Role(enum.Enum):
+    FOLLOWER = 1
+    LEADER = 2
+
+
+def texts(finder, **live):
+    found = finder.look(live)
+    return [f"{path_text(each.path)}: {value_text(each.old, 200)} -> {value_text(each.new, 200)}" for each in found]
+
+
+def changes_by(value, statement):
+    """Return the changes that a statement makes to `x`, and check that a second look finds none."""
+    finder = ChangeFinder()
+    finder.look({"x": value})
+    names = globals() | {"x": value}
+    exec(statement, names)
+    found = texts(finder, x=names["x"])
+    assert texts(finder, x=names["x"]) == []
+    return found
+
+
+def stored(**rows):
+    return table_of((number, dumps(key), dumps(value)) for number, (key, value) in enumerate(rows.items(), 1))
+
+
+@pytest.mark.parametrize(
+    ("value", "statement", "expected"),
+    [
+        (1, "x = 2", ["x: 1 -> 2"]),
+        (None, "x = [1]", ["x: None -> [1]"]),
+        (float("nan"), "x = float('nan')", []),
+        (Role.FOLLOWER, "x = Role.LEADER", ["x: <Role.FOLLOWER: 1> -> <Role.LEADER: 2>"]),
+        (Ref("a"), "x = Ref('a')", []),
+        ((1, 2), "x = (1, 3)", ["x: (1, 2) -> (1, 3)"]),
+        (tuple(range(20)), "x = (*x[:19], 0)", ["x[19]: 19 -> 0"]),
+        ((1, [2]), "x[1].append(3)", ["x[1][1]: nothing -> 3"]),
+        ([Entry(2) for _ in range(500)], "x[17].term = 3", ["x[17].term: 2 -> 3"]),
+        ([Ballot(1, "a")] * 500, "x[17] = Ballot(2, 'a')", ["x[17].number: 1 -> 2"]),
+        ([1], "x += [2, 3]", ["x[1:3]: nothing -> [2, 3]"]),
+        ([1, 2, 3], "del x[1:]", ["x[1:3]: [2, 3] -> nothing"]),
+        ([1, 2, 3], "x[1:] = [5]", ["x[1]: 2 -> 5", "x[2]: 3 -> nothing"]),
+        (list(range(500)), "x.pop(0)", ["x[0]: 0 -> nothing"]),
+        (list(range(500)), "x.insert(7, -1)", ["x[7]: nothing -> -1"]),
+        (deque(range(50), 50), "x.append(50)", ["x[0]: 0 -> nothing", "x[49]: nothing -> 50"]),
+        ({"a": 1, "b": 2}, "del x['a']; x['c'] = 1", ["x['a']: 1 -> nothing", "x['c']: nothing -> 1"]),
+        ({"a": 1}, "x['b'] = x.pop('a')", ["x['a']: 1 -> nothing", "x['b']: nothing -> 1"]),
+        ({Ballot(1, "a"): 1}, "x[Ballot(1, 'a')] = 2", ["x[Ballot(number=1, node='a')]: 1 -> 2"]),
+        (defaultdict(list), "x['a'].append(1)", ["x['a']: nothing -> [1]"]),
+        (Counter(a=1), "x['a'] += 1", ["x['a']: 1 -> 2"]),
+        (OrderedDict(a=1, b=2), "x.move_to_end('a')", ["x.order[0]: 'a' -> 'b'", "x.order[1]: 'b' -> 'a'"]),
+        ({"a"}, "x.add('b')", ["x: {'a'} -> {'a', 'b'}"]),
+        (set(range(500)), "x ^= {3, 700}", ["x: {..., 3} -> {..., 700}"]),
+        ("a" * 500, "x += 'b'", ["x[500:]: '' -> 'b'"]),
+        (bytearray(b"ab"), "x[0] = 98", ["x: b'ab' -> b'bb'"]),
+        (Point(1, []), "x.y.append(2)", ["x.y[0]: nothing -> 2"]),
+        (Order(["a"]), "x.items[0] = 'b'", ["x.items[0]: 'a' -> 'b'"]),
+        (Customer(name="a"), "x.name = 'b'", ["x.name: 'a' -> 'b'"]),
+        (Slotted(1), "x.count = 2; x.unset = 0", ["x.count: 1 -> 2", "x.unset: nothing -> 0"]),
+        (SimpleNamespace(a=1), "del x.a", ["x.a: 1 -> nothing"]),
+        (Room("a"), "x = Room('a')", []),
+        (Room("a"), "x = Entry(1)", ["x: Room(name='a', guests=[]) -> Entry(term=1, tags=[])"]),
+        (
+            stored(ada=[1], bob=[2]),
+            "x['ada'].append(5); del x['bob']",
+            ["x['ada'][1]: nothing -> 5", "x['bob']: [2] -> nothing"],
+        ),
+        (len, "x = Room.is_full", ["x: <builtin_function_or_method> -> <Room.is_full>"]),
+        (
+            ElidedBytes.of(9, 1),
+            "x = ElidedBytes.of(9, 2)",
+            ["x: <9 bytes with the checksum 00000001> -> <9 bytes with the checksum 00000002>"],
+        ),
+        (np.zeros((30, 30)), "x[3, 4] = 1.5", ["x[3, 4]: 0.0 -> 1.5"]),
+        ([np.array([np.nan, 1.0])], "x[0] = x[0].copy()", []),
+        ({"w": np.zeros(1)}, "x['w'] += 2", ["x['w'][0]: 0.0 -> 2.0"]),
+        (np.zeros(2), "x = np.zeros(2, int)", ["x: array([0., 0.]) -> array([0, 0])"]),
+        (np.zeros(2), "x = x.reshape(1, 2)", ["x: array([0., 0.]) -> array([[0., 0.]])"]),
+        (0, "x = np.zeros(2)", ["x: 0 -> array([0., 0.])"]),
+        (np.int64(1), "x = x + 1", ["x: np.int64(1) -> np.int64(2)"]),
+        (np.array(1), "x += 1", ["x: 1 -> 2"]),
+    ],
+)
+def test_the_part_that_has_changed_is_named(value, statement, expected):
+    assert changes_by(value, statement) == expected
+
+
+def test_of_an_array_that_changes_everywhere_the_first_items_are_named_and_the_rest_counted():
+    finder = ChangeFinder()
+    weights = np.zeros(1000)
+    finder.look({"w": weights})
+    weights += 1
+
+    found = finder.look({"w": weights})
+
+    assert (len(found), found[-1].more) == (8, 992)
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("dtype", ["float32", "bfloat16", "bool"])
+def test_a_tensor_is_compared_by_its_items(dtype):
+    torch = pytest.importorskip("torch")
+    one = 1.0 if dtype != "bool" else True
+
+    assert changes_by(torch.zeros(3, 3, dtype=getattr(torch, dtype)).T, "x[1, 2] = 1") == [
+        f"x[1, 2]: {type(one)()} -> {one}"
+    ]
+    assert changes_by(torch.full((2,), float("nan")), "x = x.clone()") == []
+    assert changes_by(torch.nn.Linear(1, 1), "x.weight.data.fill_(2)")[0].endswith("-> 2.0")
+
+
+def test_objects_that_hold_each_other_are_followed_once():
+    hall = Room("hall")
+    attic = Room("attic")
+    hall.guests.append(attic)
+    attic.guests.append(hall)
+    finder = ChangeFinder()
+    finder.look({"rooms": [hall], "attic": attic})
+
+    attic.name = "loft"
+    assert texts(finder, rooms=[hall], attic=attic) == ["attic.name: 'attic' -> 'loft'"]
+    assert Restorer(finder.snapshot).restored(finder.snapshot["rooms"])[0].guests[0].guests[0].name == "hall"
+    assert texts(finder, rooms=[hall], attic=None)[0].startswith("attic: Room(")
+    attic.name = "roof"
+    assert texts(finder, rooms=[hall], attic=None) == ["rooms[0].guests[0].name: 'loft' -> 'roof'"]
+
+
+def random_value(rng, depth):
+    makers = [lambda: rng.randrange(4), lambda: rng.choice("ab"), lambda: Ballot(rng.randrange(2), "a")]
+    if depth:
+        makers += 2 * [
+            lambda: [random_value(rng, depth - 1) for _ in range(rng.randrange(6))],
+            lambda: {rng.randrange(6): random_value(rng, depth - 1) for _ in range(rng.randrange(6))},
+            lambda: Entry(random_value(rng, depth - 1)),
+        ]
+    return rng.choice(makers)()
+
+
+def change_a_part(rng, value):
+    if isinstance(value, Entry):
+        value.term = change_a_part(rng, value.term)
+    elif isinstance(value, list) and value and rng.random() < 0.5:
+        index = rng.randrange(len(value))
+        value[index] = change_a_part(rng, value[index])
+    elif isinstance(value, list):
+        start = rng.randint(0, len(value))
+        value[start : start + rng.randrange(3)] = [random_value(rng, 1) for _ in range(rng.randrange(3))]
+    elif isinstance(value, dict) and rng.random() < 0.3:
+        value.pop(rng.randrange(6), None)
+    elif isinstance(value, dict):
+        key = rng.randrange(6)
+        value[key] = change_a_part(rng, value.get(key))
+    else:
+        return random_value(rng, 2)
+    return value
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_change_is_found_exactly_if_the_value_differs_from_a_deep_copy(seed):
+    rng = random.Random(seed)
+    value = [random_value(rng, 3) for _ in range(4)]
+    finder = ChangeFinder()
+    finder.look({"x": value})
+    for _ in range(150):
+        earlier = copy.deepcopy(value)
+        snapshot = finder.snapshot
+        for _ in range(rng.randint(1, 2)):
+            value = change_a_part(rng, value)
+
+        assert bool(finder.look({"x": value})) == (value != earlier)
+        assert Restorer(snapshot).restored(snapshot["x"]) == earlier
+        assert Restorer(finder.snapshot).restored(finder.snapshot["x"]) == value
+
+
+@pytest.mark.parametrize("make", [int, lambda number: (number, "a"), lambda number: {"a": [number]}])
+def test_python_works_only_on_the_changes(make):
+    def calls_with(count):
+        finder = ChangeFinder()
+        live = {"x": {number: make(number) for number in range(count)}, "log": [make(each) for each in range(count)]}
+        finder.look(live)
+        live["log"].append(make(0))
+        live["x"][count] = make(0)
+        profile = cProfile.Profile()
+        profile.runcall(finder.look, live)
+        return sum(each.callcount for each in profile.getstats())
+
+    assert calls_with(10_000) < 3 * calls_with(1000) < 500
+
+
+# --- values that are not followed
+class Owner:
+    def __del__(self):
+        pass
+
+
+def nested(depth):
+    value = []
+    for _ in range(depth):
+        value = [value]
+    return value
+
+
+@pytest.mark.parametrize(
+    ("value", "because"),
+    [
+        (threading.Lock(), "a lock cannot be copied"),
+        (itertools.count(), "a count cannot be copied"),
+        (random.Random(1), "a Random cannot be copied"),
+        (Owner(), "a Owner cannot be copied"),
+        (Placeholder("a connection"), "a Placeholder cannot be copied"),
+        (np.array([[], 1], object), "a ndarray cannot be copied"),
+        (np.zeros((8 << 20) + 1, np.uint8), "it has more than 8 MiB"),
+        (range(100_001), "its attribute has more than 100,000 values"),
+        ({Room("a")}, "it has objects that can change as its keys or members"),
+    ],
+)
+def test_a_value_that_cannot_be_followed_is_named_and_its_neighbours_are_followed(value, because):
+    finder = ChangeFinder()
+    holder = SimpleNamespace(odd={"a": list(value) if isinstance(value, range) else value}, count=0)
+    finder.look({"x": holder})
+    holder.count = 1
+
+    assert texts(finder, x=holder) == ["x.count: 0 -> 1"]
+    assert finder.unfollowed == {"x.odd[...]": because}
+
+
+def test_a_value_without_a_bottom_is_named():
+    endless = []
+    endless.append(endless)
+    finder = ChangeFinder()
+    finder.look({"x": endless})
+
+    assert "it is nested too deeply" in finder.unfollowed.values()
+
+
+@pytest.mark.parametrize("kind", [list, dict, set, deque, Table])
+def test_a_value_that_grows_beyond_the_limit_is_named(monkeypatch, kind):
+    monkeypatch.setattr(changes, "VALUES_MAX", 5)
+    finder = ChangeFinder()
+    for count in range(1, 7):
+        assert not finder.unfollowed
+        finder.look({"x": kind(dict.fromkeys(range(count)))})
+
+    assert list(finder.unfollowed) == ["x"]
+
+
+# --- looking changes nothing
+def test_a_snapshot_keeps_no_object_alive():
+    room = Room("a")
+    held = [room, Owner(), room.is_full, ValueError(room), {room}]
+    references = [weakref.ref(room), weakref.ref(held[1])]
+    finder = ChangeFinder()
+    finder.look({"x": held})
+
+    del held, room
+    gc.collect(0)
+
+    assert [each() for each in references] == [None, None]
+
+
+def test_no_secret_is_shown_or_counts_as_used():
+    used = Secret.blanks_used
+    blank = Secret(f"{MARK}{'*' * 64}.")
+    finder = ChangeFinder()
+    finder.look({"x": [blank]})
+    added = [Secret("hunter2"), Customer(name="a", password="hunter2"), marked(Secret("hunter2"))]
+
+    (text,) = texts(finder, x=[copy.copy(blank), *added])
+
+    assert text == "x[1:4]: nothing -> [***, Customer(name='a', password=***), '***']"
+    assert finder.unfollowed["x[...]"] == "no recording has a secret"
+    assert Secret.blanks_used == used
+
+
+def test_a_path_adds_no_key_and_opens_no_row():
+    attributes = {"lists": defaultdict(list), "table": stored(ada=[1]), "log": deque([Entry(2)])}
+
+    assert value_at(attributes, parse_path("lists['a']")) is MISSING
+    assert value_at(attributes, parse_path("self.table[ada][0]")) == 1
+    assert value_at(attributes, parse_path("log[-1].term")) == 2
+    assert not attributes["lists"]
+    assert not is_touched(attributes["table"])
+
+
+@pytest.mark.parametrize(
+    ("value", "expression"),
+    [
+        ([1], "self.x.pop() == 1"),
+        (defaultdict(int), "self.x['a'] == 0"),
+        (Room("a"), "self.x.guests.extend('ab') or self.x.is_full()"),
+        (np.zeros(2), "self.x.fill(1) or self.x.sum() == 2"),
+        (stored(ada=[1]), "self.x.pop('ada') == [1]"),
+        (Point(1, Order(["a"])), "self.x.y.items.pop() == 'a'"),
+        (Customer(name="a"), "self.x.model_dump()['name'] == 'a' and self.x == old.x"),
+        (OrderedDict(a=1), "self.x.popitem(last=False) == ('a', 1)"),
+    ],
+)
+def test_an_expression_works_on_copies(value, expression):
+    finder = ChangeFinder()
+    finder.look({"x": value})
+    condition = StopCondition(expression)
+
+    for _ in range(2):
+        assert condition.holds(object, finder.snapshot, finder.snapshot), condition.objection({})
+    assert finder.look({"x": value}) == []
+
+
+# --- bad input
+@pytest.mark.parametrize(
+    ("path", "hint"),
+    [
+        ("acounts", " Did you mean accounts?"),
+        ("accounts['adda']", " Did you mean accounts['ada']?"),
+        ("accounts['ada'].tern", " Did you mean accounts['ada'].term or accounts['ada'].tags?"),
+        ("zzz", " There are: accounts"),
+    ],
+)
+def test_a_misspelt_path_gets_the_nearest_ones(path, hint):
+    assert nearest_paths({"accounts": {"ada": Entry(1)}}, parse_path(path)) == hint
+
+
+def test_a_text_that_does_not_parse_gets_the_place():
+    with pytest.raises(UserError, match=r"--stop-when: invalid syntax at column 10:\n  self.a < < 1\n {11}\^"):
+        StopCondition("self.a < < 1")
+    with pytest.raises(UserError, match="takes a name or a path"):
+        parse_path("len(log)")

@@ -1,0 +1,263 @@
+"""`replay --changes` and `--stop-when` name the input that has changed a value, for each sort of actor and input."""
+
+from __future__ import annotations
+
+import inspect
+import io
+import json
+import pdb
+from functools import partial, partialmethod
+
+import pytest
+
+from tests.debug import changing_kinds as kinds
+from tests.debug.changing_kinds import Fetch, Hold, Login, Pay, Score
+from zactor import Secret
+from zactor.cli.main import run
+from zactor.message import format_id
+from zactor.plugins import registry
+from zactor.recording.file import Mapped
+from zactor.recording.recorder import Recorder
+from zactor.sim.virtual import Virtual
+from zactor.topology.model import Instance
+
+pytestmark = pytest.mark.costly
+
+CLIENT = "outside-0"
+
+
+class Recorded:
+    """One recorded process with the node `a` and an exchange, and a client."""
+
+    def __init__(self, folder, kind, ring=0):
+        self.folder = folder
+        self.virtual = Virtual(3)
+        self._kind = kind
+        self._ring = ring
+        self._recorders = []
+        self._fill(self.virtual.add("p"))
+        self.virtual.add("@client")
+        self.virtual.start()
+        self.virtual.run(seconds=0.1)
+        self.outside = self.virtual.outside("@client")
+
+    def _fill(self, kernel):
+        instance = Instance("a", "a", f"{self._kind.__module__}:{self._kind.__name__}", "", {}, {}, None)
+        sink = Mapped(self.folder / f"p.{kernel.incarnation}.rec", 2 * self._ring, self._ring or 1 << 20)
+        self._recorders.append(Recorder(kernel, sink, partial(dict, run="r", instances=[instance])))
+        kernel.life.add("a", self._kind, links={"exchange": "exchange"} if self._kind is kinds.Till else {})
+        kernel.life.add("exchange", kinds.Exchange)
+
+    def send(self, *messages):
+        """Ask the messages at once, and return the id of the last one."""
+        waits = [self.outside.ask(self.outside.to("a"), message, 20) for message in messages]
+        self.virtual.run(seconds=1)
+        return format_id(waits[-1].id)
+
+    def crash(self):
+        self.virtual.kill("p")
+        self._fill(self.virtual.restart("p"))
+        self.virtual.start()
+        self.virtual.run(seconds=1)
+
+    def end(self):
+        for recorder in self._recorders:
+            recorder.close()
+
+
+@pytest.fixture(scope="module")
+def till(tmp_path_factory):
+    till = Recorded(tmp_path_factory.mktemp("run"), kinds.Till)
+    till.first = till.send(Pay(name="ada", cents=5))
+    till.send(Pay(name="bob", cents=1))
+    till.fetch = till.send(Fetch())
+    till.send(Hold(), Hold(), Login(password=Secret("hunter2")))
+    till.refund = till.send(Pay(name="ada", cents=-2))
+    till.send(Pay(name="ada", cents=10))
+    till.crash()
+    till.end()
+    return till
+
+
+@pytest.fixture
+def replay(capsys):
+    def call(recorded, *words, code=0, node="a"):
+        found = run(["replay", node, "-r", str(recorded.folder), *words])
+        printed = capsys.readouterr()
+        assert found == code, printed
+        return printed
+
+    return call
+
+
+def rows(printed):
+    """Return the sort of each input, and its changes as texts."""
+    inputs = map(json.loads, printed.out.splitlines())
+    return [
+        (row["input"], *(f"{each['path']}: {each['old']} -> {each['new']}" for each in row["changes"]))
+        for row in inputs
+    ]
+
+
+def line_of(function, text=""):
+    lines, first = inspect.getsourcelines(function)
+    return first + next(index for index, line in enumerate(lines) if text in line)
+
+
+def test_a_line_has_the_time_the_message_its_sender_its_id_and_both_values(till, replay):
+    printed = replay(till, "--changes", "accounts['ada']")
+
+    first = printed.out.splitlines()[0].split("  ")
+    assert first[1:] == [
+        f"Pay(name='ada', cents=5) from {CLIENT}",
+        till.first,
+        "accounts['ada']: nothing -> 5",
+    ]
+    assert first[0].endswith(":21.100")
+    assert "changed accounts['ada']" in printed.err
+
+
+def test_a_restart_shows_what_was_lost_and_not_what_was_read_back(till, replay):
+    assert rows(replay(till, "--changes", "accounts", "payments", "--json")) == [
+        ("start", "accounts: None -> {}", "payments: None -> 0"),
+        ("message", "accounts['ada']: None -> 5", "payments: 0 -> 1"),
+        ("message", "accounts['bob']: None -> 1", "payments: 1 -> 2"),
+        ("message", "accounts['ada']: 5 -> 3", "payments: 2 -> 3"),
+        ("restart", "accounts['ada']: 3 -> 5", "payments: 3 -> 0"),
+        ("message", "accounts['ada']: 5 -> 15", "payments: 0 -> 1"),
+        ("restart", "payments: 1 -> 0"),
+    ]
+
+
+def test_each_part_of_an_async_handler_and_a_timer_are_inputs_of_their_own(till, replay):
+    lines = replay(till, "--changes", "rate").out.splitlines()
+
+    place = f"changing_kinds.py:{line_of(kinds.Till.fetch, 'await')}"
+    assert lines[0].endswith(f"{till.fetch}  rate: nothing -> 0")
+    assert lines[1].endswith(f", resumed at {place} with the answer of exchange  {till.fetch}  rate: 0 -> 7")
+    assert "  timer Tick()  " in lines[2]
+    assert lines[2].endswith("rate: 7 -> 8")
+
+
+def test_batches_and_hooks_are_inputs(tmp_path, replay):
+    board = Recorded(tmp_path, kinds.Board)
+    last = board.send(Score(points=3), Score(points=4))
+    board.virtual.processes["p"].kernel.life.stop("a")
+    board.virtual.run(seconds=1)
+    board.end()
+
+    assert rows(replay(board, "--changes", "--json"))[1:] == [
+        ("message", "points[0:2]: None -> [3, 4]"),
+        ("on_turn_end", "best: 0 -> 4"),
+        ("stop", "points[0:2]: [3, 4] -> None"),
+    ]
+    assert rows(replay(board, "--changes", "points", "--json", "--message", last))[0][1].endswith("[3, 4]")
+
+
+def test_looking_at_all_attributes_changes_no_output_and_shows_no_secret(till, replay):
+    printed = replay(till, "--changes")
+
+    assert "differs" not in printed.out
+    assert "later_answer: <Later of" in printed.out
+    assert "password: nothing -> ***" in printed.out
+    assert "hunter2" not in printed.out
+    assert "not followed: password, since no recording has a secret" in printed.err
+    assert printed.err.count("not followed: lock, since a lock cannot be copied") == 1
+    assert f"{till.refund}  payments: 2 -> 3; accounts['ada']: 5 -> 3; FAILED: a: ValueError: no refunds" in printed.out
+
+
+def test_one_message_is_shown_with_all_its_parts(till, replay):
+    found = rows(replay(till, "--changes", "--message", till.fetch, "--json"))
+
+    assert found == [("message", "rate: None -> 0"), ("result", "rate: 0 -> 7")]
+    assert "no message 9.9.9 is among the" in replay(till, "--changes", "--message", "9.9.9", code=2).err
+
+
+@pytest.mark.parametrize("expression", ["self.accounts['ada'] < old.accounts['ada']", "self.total < old.total"])
+def test_stop_when_names_the_input_its_changes_its_handler_and_the_trace(till, replay, expression):
+    lines = replay(till, "--stop-when", expression).out.splitlines()
+
+    assert lines[0] == f"{expression} holds for a after this input:"
+    assert lines[1].endswith(f"Pay(name='ada', cents=-2) from {CLIENT}  {till.refund}")
+    assert lines[2:] == [
+        "  changes  payments: 2 -> 3",
+        "           accounts['ada']: 5 -> 3",
+        "  failed   a: ValueError: no refunds",
+        f"  handler  {kinds.__file__}:{line_of(kinds.Till.pay)} Till.pay",
+        f"  trace    zactor trace {till.refund} -r {till.folder}",
+    ]
+
+
+def test_a_state_that_is_being_read_back_does_not_stop_the_replay(till, replay):
+    printed = replay(till, "--stop-when", "'bob' in old.accounts and 'bob' not in self.accounts", code=1)
+
+    assert "the expression never held, in " in printed.err
+    assert " inputs of a from " in printed.err
+
+
+def test_an_expression_can_hold_after_an_input_that_changes_nothing(till, replay):
+    (row,) = rows(replay(till, "--stop-when", "self.payments == old.payments == 1", "--json"))
+
+    assert row == ("result",)
+
+
+@pytest.mark.parametrize(
+    ("expression", "function", "text", "shown"),
+    [
+        ("self.total < old.total", kinds.Till.pay, "self.accounts[", "-2"),
+        ("self.rate == 7", kinds.Till.fetch, "self.rate = 0", "Fetch()"),
+        ("self.payments < old.payments", kinds.Till.on_start, "self.accounts", "NameError"),
+    ],
+)
+def test_the_debugger_starts_where_that_handler_begins(till, replay, monkeypatch, expression, function, text, shown):
+    output = io.StringIO()
+    commands = io.StringIO(f"p {'_message' if function is kinds.Till.fetch else 'message'}\nq\n")
+    make = partialmethod(pdb.Pdb.__init__, stdin=commands, stdout=output, nosigint=True, readrc=False)
+    monkeypatch.setattr(pdb.Pdb, "__init__", make)
+
+    replay(till, "--stop-when", expression, "--pdb")
+
+    assert f"changing_kinds.py({line_of(function, text)}){function.__name__}()" in output.getvalue()
+    assert shown in output.getvalue()
+
+
+def test_a_ring_says_from_when_it_knows(tmp_path, replay):
+    adder = Recorded(tmp_path, kinds.Adder, ring=1 << 13)
+    for _ in range(200):
+        adder.send(Score(points=1))
+    adder.end()
+
+    printed = replay(adder, "--changes", "sum", "--json")
+
+    first, *others = rows(printed)
+    assert first == ("checkpoint", f"sum: None -> {200 - len(others)}")
+    assert 0 < len(others) < 200
+    assert "older inputs are not in it" in printed.err
+
+
+def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeypatch):
+    class Other(kinds.Till):
+        payments = 100
+
+    monkeypatch.setattr(registry, "find", lambda *_values: Other)
+    printed = replay(till, "--changes", "payments", code=4)
+
+    assert "payments: 100 -> 101" in printed.out
+    assert f"the answer to {till.first} differs" in printed.out
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "text"),
+    [
+        (["--changes", "paymets"], 2, "a never had paymets. Did you mean payments?"),
+        (["--stop-when", "self.paymets"], 1, "the actor has no attribute paymets. Did you mean payments?"),
+        (["--stop-when", "payments"], 1, "write self.NAME or old.NAME"),
+        (["--stop-when", "self.lock.locked()"], 1, "lock is not followed"),
+        (["--stop-when", "self.now_ns()"], 1, "the expression raised each time"),
+        (["--stop-when", "self.a ="], 2, "invalid syntax at column 8"),
+        (["payments"], 2, "add --changes"),
+        (["--changes", "--from", "Pay"], 2, "take no --from"),
+    ],
+)
+def test_bad_input_gets_the_cause(till, replay, words, code, text):
+    assert text in replay(till, *words, code=code).err

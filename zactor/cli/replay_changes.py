@@ -1,0 +1,215 @@
+"""Prints what `replay --changes` and `replay --stop-when` find."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from zactor.cli.common import FAILED, OK, say
+from zactor.cli.gaps import moment
+from zactor.clocks.hlc import WALL_MASK
+from zactor.debug import sim_info
+from zactor.debug.attributes import StopCondition, parse_path, shown_path
+from zactor.debug.changes import Change, value_text
+from zactor.debug.shown import place_at, place_of_function, text_of
+from zactor.debug.snapshots import MISSING
+from zactor.debug.watch import ChangeWatch, WatchedInput
+from zactor.errors import UserError
+from zactor.message import format_id
+from zactor.recording.file import HEAD_PROCESS, read
+from zactor.values.phrases import counted, cut_after
+from zactor.values.text import one_line
+from zactor.values.words import to_json
+
+LINE_CHANGES_MAX = 12
+"""The number of changes from which the line of an input leaves some out."""
+
+LINE_LENGTH_MAX = 160
+"""The most characters of a message or a value in the line of an input."""
+
+CHANGES_MAX = 1000
+"""The most changes that are shown of a single input, and in JSON."""
+
+LENGTH_MAX = 2000
+"""The most characters of a value that are shown of a single input, and in JSON."""
+
+UNFOLLOWED_MAX = 10
+"""The most values that are named as not followed."""
+
+_moment_of_second = functools.lru_cache(1)(lambda second: moment(second * 10**9).removesuffix("000"))
+
+
+class ChangesWanted(msgspec.Struct, frozen=True):
+    """The flags of `zactor replay` that ask for changes."""
+
+    lists_changes: bool
+    paths: list[str]
+    message: int
+    condition: str | None
+
+
+class ChangeReport:
+    """Prints the changes that its `watch` finds in the run in the folder `where`. Raises `UserError` for a bad flag.
+
+    `trace` is the command that traces a message in that run, with `{}` for the id.
+    """
+
+    def __init__(self, node: str, where: Path, wanted: ChangesWanted, trace: str, *, as_json: bool) -> None:
+        self._node = node
+        self._where = where
+        self._wanted = wanted
+        self._trace = trace
+        self._as_json = as_json
+        self._output = sys.stdout  # during a replay with `--json`, `sys.stdout` is standard error
+        self._trial: sim_info.TrialNote | None = None
+        with contextlib.suppress(OSError, msgspec.MsgspecError):  # only a simulation has this file
+            self._trial = msgspec.json.decode((where / sim_info.FILE).read_bytes(), type=sim_info.TrialNote)
+        self._processes: dict[str, str] = {}  # by the names of recordings
+        self.watch = ChangeWatch(
+            self._show if wanted.lists_changes else None,
+            [parse_path(text) for text in wanted.paths],
+            message=wanted.message,
+            condition=None if wanted.condition is None else StopCondition(wanted.condition),
+        )
+
+    def _show(self, each: WatchedInput, changes: list[Change]) -> None:
+        if self._as_json:
+            self._output.write(to_json(self._fields(each, changes)) + "\n")
+        elif self._wanted.message:
+            self._show_whole(each, changes)
+        else:
+            self._output.write(self.line_of(each, changes) + "\n")
+
+    def line_of(self, each: WatchedInput, changes: list[Change]) -> str:
+        """Return an input with its first changes as one line."""
+        texts = _texts_of(changes, LINE_CHANGES_MAX, LINE_LENGTH_MAX)
+        if each.failure:
+            texts.append(f"FAILED: {each.failure}")
+        return one_line(f"{self._heading(each)}  {'; '.join(texts)}")
+
+    def _show_whole(self, each: WatchedInput, changes: list[Change]) -> None:
+        texts = _texts_of(changes, CHANGES_MAX, LENGTH_MAX) or ["none"]
+        fields = self._fields(each, [])
+        rows = [("changes", texts[0]), *(("", text) for text in texts[1:]), ("failed", each.failure)]
+        rows += [("handler", fields["handler"]), *(("resumes", place) for place in fields["resumes"])]
+        rows.append(("trace", fields["trace"]))
+        lines = [self._heading(each, LENGTH_MAX), *(f"  {name:8} {text}" for name, text in rows if text)]
+        self._output.writelines(f"{one_line(line)}\n" for line in lines)
+
+    def _fields(self, each: WatchedInput, changes: list[Change]) -> dict[str, Any]:
+        number = format_id(each.ids[0]) if each.ids else None
+        return {
+            "node": self._node,
+            "recording": each.recording,
+            "at_ns": self._time_ns(each),
+            "input": each.sort,
+            "message": None if each.message is None else text_of(each.message),
+            "sender": each.sender,
+            "id": number,
+            "changes": [_change_fields(change) for change in changes[:CHANGES_MAX]],
+            "change_count": sum(1 + change.more for change in changes),
+            "failure": each.failure or None,
+            "handler": place_of_function(each.function) or None,
+            "resumes": [place_at(code, line) for code, line in each.resumes],
+            "trace": number and self._trace.replace("{}", number, 1),
+        }
+
+    def _heading(self, each: WatchedInput, length_max: int = LINE_LENGTH_MAX) -> str:
+        """Return the time of an input, the message with its sender, and the id."""
+        what = "" if each.message is None else cut_after(text_of(each.message), length_max)
+        if each.sort == "timer":
+            what = f"timer {what}"
+        elif each.sender:
+            what += f" from {each.sender}"
+        if each.sort == "result":
+            what = what or getattr(each.function, "__name__", "a callback")
+            places = [f"resumed at {os.path.basename(code.co_filename)}:{line}" for code, line in each.resumes[:1]]
+            what = f"{what}, {' '.join([*places, each.after]).strip() or 'resumed'}"
+        elif each.sort not in ("message", "timer"):
+            what = f"{each.sort} after {what}" if what else each.sort
+        return f"{self._time(each)}  {what}  {format_id(each.ids[0]) if each.ids else '-'}"
+
+    def _time_ns(self, each: WatchedInput) -> int:
+        if self._trial is None:
+            return each.stamp & WALL_MASK
+        if each.recording not in self._processes:
+            self._processes[each.recording] = read(self._where / each.recording, head_only=True).head[HEAD_PROCESS]
+        return self._trial.true_ns(self._processes[each.recording], each.now_ns)
+
+    def _time(self, each: WatchedInput) -> str:
+        at_ns = self._time_ns(each)
+        if self._trial is not None:
+            return f"{at_ns / 1e9:.6f} s"
+        second, ms = divmod(at_ns // 10**6, 1000)
+        return f"{_moment_of_second(second)}{ms:03d}"
+
+    def finish(self, code: int) -> int:
+        """Print what is known only after the replays, whose exit code is `code`. Return that of the command."""
+        watch = self.watch
+        wanted = self._wanted
+        if watch.first is None or watch.last is None:
+            return code or FAILED
+        if watch.found is not None and self._as_json:
+            self._output.write(to_json(self._fields(*watch.found) | {"holds": wanted.condition}) + "\n")
+        elif watch.found is not None:
+            self._output.write(one_line(f"{wanted.condition} holds for {self._node} after this input:") + "\n")
+            self._show_whole(*watch.found)
+        self._say_gaps()
+        stretch = f"from {self._time(watch.first)} to {self._time(watch.last)}"
+        seen = f"{counted(watch.count, 'input')} of {self._node} {stretch}"
+        if wanted.message and not watch.reported:
+            raise UserError(f"no message {format_id(wanted.message)} is among the {seen}")
+        if code == OK and watch.found is None and (unknown := watch.unknown_path()):
+            raise UserError(f"{self._node} never had {unknown}")
+        if wanted.condition is not None and watch.found is None:
+            objection = watch.objection()
+            say(f"the expression {'raised each time' if objection else 'never held'}, in {seen}")
+            if objection:
+                say(f"the last error: {objection}")
+            return code or FAILED
+        if wanted.condition is None and not wanted.message:
+            say(f"{watch.reported:,} of {seen} changed {' or '.join(wanted.paths) or 'an attribute'}")
+        return code
+
+    def _say_gaps(self) -> None:
+        unfollowed = list(self.watch.unfollowed().items())
+        for path, because in unfollowed[:UNFOLLOWED_MAX]:
+            say(f"not followed: {shown_path((path,))}, since {because}")
+        if len(unfollowed) > UNFOLLOWED_MAX:
+            say(f"not followed: {len(unfollowed) - UNFOLLOWED_MAX} more values")
+        if self.watch.is_open and self.watch.last is not None and self.watch.last.sort == "restart":
+            say(f"not followed: the restart at {self._time(self.watch.last)}, since its on_start never returned")
+
+
+def _texts_of(changes: list[Change], count_max: int, length_max: int) -> list[str]:
+    """Describe about `count_max` changes. Each attribute gets its share, so that a large one hides no other."""
+    if len(changes) <= count_max:
+        return [_change_text(change, length_max) for change in changes]
+    by_attribute: dict[str, list[Change]] = {}
+    for change in changes:
+        name, *_ = re.split(r"[.[]", shown_path(change.path))
+        by_attribute.setdefault(name, []).append(change)
+    share = max(1, count_max // len(by_attribute))
+    texts = []
+    for name, own in by_attribute.items():
+        texts += [_change_text(change, length_max) for change in own[:share]]
+        if len(own) > share:
+            texts.append(f"{len(own) - share:,} more in {name}")
+    return texts
+
+
+def _change_text(change: Change, length_max: int) -> str:
+    text = f"{shown_path(change.path)}: {value_text(change.old, length_max)} -> {value_text(change.new, length_max)}"
+    return f"{text}, and {change.more:,} more items" if change.more else text
+
+
+def _change_fields(change: Change) -> dict[str, str | None]:
+    old, new = (None if each is MISSING else value_text(each, LENGTH_MAX) for each in (change.old, change.new))
+    return {"path": shown_path(change.path), "old": old, "new": new}

@@ -1,0 +1,166 @@
+"""The attributes of an actor as a user names them: by a path for `--changes`, and in an expression for `--stop-when`.
+
+An actor around a pure core keeps that core in `_core`. A name that the actor lacks is looked for there.
+"""
+
+from __future__ import annotations
+
+import ast
+import difflib
+import inspect
+from collections.abc import Iterable
+from typing import Any
+
+from zactor.actor import Actor
+from zactor.debug.changes import path_text
+from zactor.debug.snapshots import ITEMS, MISSING, Field, HandleMark, Restorer, ValuePath, by_class, fields_of, part_at
+from zactor.errors import UserError
+from zactor.values.classes import is_shipped
+
+CORE = "_core"
+
+NAMES_SHOWN = 30
+"""The most names that an error lists."""
+
+
+def attributes_of(actor: Any) -> dict[str, Any]:
+    """Return the attributes of an actor's object. A dict stands for itself, and None has no attributes."""
+    if actor is None or type(actor) is dict:
+        return actor or {}
+    attributes: dict[str, Any] = _defaults_of(type(actor)) | vars(actor)
+    attributes.pop("_cell", None)
+    if CORE in attributes and _computes_role(type(attributes[CORE])):
+        attributes.setdefault("role", attributes[CORE].role)
+    return attributes
+
+
+@by_class
+def _defaults_of(kind: type) -> dict[str, Any]:
+    """Return the values in the bodies of a user's classes. An object has these until it sets its own."""
+    bodies = (vars(base) for base in reversed(kind.__mro__[:-1]) if not is_shipped(base))
+    members = {name: value for body in bodies for name, value in body.items()}
+    own = (name for name in members if name[:2] != "__" and name != "_abc_impl" and not hasattr(Actor, name))
+    return {name: members[name] for name in own if not (callable(members[name]) or hasattr(members[name], "__get__"))}
+
+
+@by_class
+def _computes_role(kind: type) -> bool:
+    """Return whether a core has the property `role`, of which we know that it changes nothing."""
+    return is_shipped(kind) and isinstance(getattr(kind, "role", None), property)
+
+
+def value_at(attributes: dict[str, Any], path: ValuePath) -> Any:
+    """Return the value that a user's path names among live attributes or their snapshots, or `MISSING`."""
+    return part_at(attributes, path if path[0] in attributes else (CORE, Field(path[0]), *path[1:]))
+
+
+def shown_path(path: ValuePath) -> str:
+    """Return a path as a user would write it."""
+    return path_text(path).removeprefix(f"{CORE}.")
+
+
+def parse_path(text: str) -> ValuePath:
+    """Return the steps of a path such as `accounts['ada'].balance`. Raises `UserError`."""
+    text = text.strip().removeprefix("self.")
+    node = _parsed(text, "--changes").body
+    steps: list[Any] = []
+    while isinstance(node, ast.Attribute | ast.Subscript):
+        if isinstance(node, ast.Attribute):
+            steps.append(Field(node.attr))
+        else:
+            try:
+                steps.append(ast.literal_eval(node.slice))
+            except (ValueError, TypeError):  # the shell has taken the quotes of a text
+                steps.append(ast.get_source_segment(text, node.slice))
+        node = node.value
+    if not isinstance(node, ast.Name):
+        raise UserError(f"--changes takes a name or a path such as accounts['ada'], not {text}; or use --stop-when")
+    return (node.id, *reversed(steps))
+
+
+def _parsed(text: str, flag: str) -> ast.Expression:
+    try:
+        return ast.parse(text, mode="eval")
+    except SyntaxError as problem:
+        column = problem.offset or len(text) + 1
+        raise UserError(f"{flag}: {problem.msg} at column {column}:\n  {text}\n  {'^':>{column}}") from None
+
+
+def nearest_paths(attributes: dict[str, Any], path: ValuePath) -> str:
+    """Return a sentence with the paths that exist in the place of a missing one."""
+    known = max(count for count in range(len(path)) if not count or value_at(attributes, path[:count]) is not MISSING)
+    if known:
+        holder = value_at(attributes, path[:known])
+        fields = fields_of(holder)
+        items = fields.get(ITEMS, holder)
+        steps = [*(Field(name) for name in fields if name), *(items if isinstance(items, dict) else ())]
+        names = [path_text((*path[:known], step)) for step in steps]
+    else:
+        names = [*attributes, *fields_of(attributes.get(CORE))]
+    return _nearest(path_text(path[: known + 1]), names)
+
+
+def _nearest(name: str, names: Iterable[str]) -> str:
+    names = list(names)
+    if near := difflib.get_close_matches(name, names):
+        return f" Did you mean {' or '.join(near)}?"
+    more = ", ..." if len(names) > NAMES_SHOWN else ""
+    return f" There are: {', '.join(names[:NAMES_SHOWN])}{more}" if names else ""
+
+
+class _ActorView:
+    """`self` or `old` in an expression. Each attribute is made anew from a snapshot when it is first read.
+
+    So the expression cannot change the actor, even by a method or by the key of a `defaultdict`.
+    """
+
+    def __init__(self, kind: type, snapshot: dict[str, Any]) -> None:
+        self.__kind = kind
+        self.__snapshot = snapshot
+        self.__restorer = Restorer(snapshot)
+
+    def __getattr__(self, name: str) -> Any:
+        snapshot = value_at(self.__snapshot, (name,))
+        if type(snapshot) is HandleMark and snapshot.because:
+            raise ValueError(f"{name} is not followed: {snapshot.because}")
+        if snapshot is not MISSING:
+            return vars(self).setdefault(name, self.__restorer.restored(snapshot))
+        member: Any = inspect.getattr_static(self.__kind, name, MISSING)
+        if member is MISSING:
+            raise AttributeError(name, name=name, obj=self)
+        return member.__get__(self, self.__kind) if hasattr(member, "__get__") else member
+
+
+class StopCondition:
+    """The expression of `--stop-when`. Raises `UserError` if the text is no expression."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text.strip()
+        self._code = compile(_parsed(self.text, "--stop-when"), "--stop-when", "eval")
+        self._error: BaseException | None = None
+        self._has_had_result = False
+
+    def holds(self, kind: type, old: dict[str, Any], new: dict[str, Any]) -> bool:
+        """Return whether the expression is true of two snapshots of an actor. One that raises is false."""
+        module = inspect.getmodule(kind)
+        names = vars(module) if module else {}
+        try:
+            result = bool(eval(self._code, names | {"self": _ActorView(kind, new), "old": _ActorView(kind, old)}))  # noqa: S307
+        except (Exception, SystemExit) as problem:
+            self._error = problem.with_traceback(None)
+            return False
+        self._has_had_result = True
+        return result
+
+    def objection(self, attributes: dict[str, Any]) -> str:
+        """Return the last error if the expression has raised each time, and else ""."""
+        error = self._error
+        if error is None or self._has_had_result:
+            return ""
+        if isinstance(error, AttributeError) and isinstance(error.obj, _ActorView):
+            if value_at(attributes, (error.name,)) is not MISSING:
+                return f"the actor had no attribute {error.name} yet"
+            return f"the actor has no attribute {error.name}.{nearest_paths(attributes, (error.name,))}"
+        if isinstance(error, NameError):
+            return f"NameError: {error}; write self.NAME or old.NAME for an attribute"
+        return f"{type(error).__name__}: {error}"

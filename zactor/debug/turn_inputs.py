@@ -1,0 +1,124 @@
+"""Divides the turns of a replayed actor into single inputs, for a `ChangeWatch`.
+
+The kernel takes many inputs in one turn, and tells nobody when one has ended. But the replay sees each input begin, and
+until then nothing else runs. So the beginning of an input, or the end of the turn, ends the input before.
+
+A restart is one input, from the new object until `on_start` has returned. In between, an actor has only a part of its
+state, and each value that it is about to read back would seem lost.
+"""
+
+from __future__ import annotations
+
+import pdb
+from operator import attrgetter
+from types import CodeType
+from typing import Any
+
+from zactor.actor import Actor, Handler
+from zactor.debug.alone import break_at
+from zactor.debug.outcome import Failures
+from zactor.debug.shown import is_users, own_handler, own_message
+from zactor.debug.watch import ChangeWatch, InputSort, WatchedInput
+from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Wait, mails_of, sender_name
+
+_id_of = attrgetter("id")
+
+
+class TurnInputs:
+    """Tells `watch` of the inputs of the actor in `cell`, which the file `recording` has."""
+
+    def __init__(
+        self, watch: ChangeWatch, cell: Cell, recording: str, failures: Failures, debugger: pdb.Pdb | None
+    ) -> None:
+        self.cell = cell
+        self._watch = watch
+        self._recording = recording
+        self._failures = failures
+        self._debugger = debugger
+        self._actor: Actor | None = None  # a failure takes the object from the cell, with the changes of its handler
+        self._is_restarting = False
+        self._mail = NOTHING  # of the last input
+        self._timer_id = 0
+
+    def end(self) -> None:
+        """End the last input. Raises `Stopped` if the replay is to end here."""
+        if self._is_restarting and self.cell.state != "ready":
+            return
+        self._is_restarting = False
+        self._actor = self.cell.actor or self._actor
+        self._watch.end(self._actor, self._failures.take_last())
+
+    def _begin(self, sort: InputSort, function: Any, mail: Mail = NOTHING, **more: Any) -> None:
+        self.end()
+        if not self._is_restarting:
+            self._announce(sort, function, mail, **more)
+
+    def _announce(self, sort: InputSort, function: Any, mail: Mail = NOTHING, **more: Any) -> None:
+        kernel = self.cell.kernel
+        self._mail = mail
+        ids = tuple(map(_id_of, mails_of(mail))) if mail.id else ()
+        message = own_message(self.cell, mail.message)
+        each = WatchedInput(
+            sort, self._recording, kernel.hlc, kernel.now_ns, function, message, sender_name(mail), ids, **more
+        )
+        if self._watch.begin(each, self._actor) and self._debugger is not None:
+            break_at(self._debugger, function)
+
+    # --- the sorts of inputs
+    def booting(self) -> None:
+        """Note that a new object is about to be made."""
+        self.end()
+        is_restart = self._watch.has_state
+        kind = self.cell.kind
+        self._announce("restart" if is_restart else "start", None if kind.on_start is Actor.on_start else kind.on_start)
+        self._is_restarting = is_restart
+
+    def restored(self) -> None:
+        """Note that the object was made from a checkpoint."""
+        self._announce("checkpoint", None)
+        self.end()
+
+    def timer_due(self, mail: Mail) -> None:
+        """Note that the next message is a timer or a notice."""
+        self._timer_id = mail.id
+
+    def handling(self, handler: Handler) -> None:
+        """Note that a handler is about to get the kernel's current mail."""
+        mail = self.cell.kernel.current
+        is_timer = mail.id == self._timer_id and sender_name(mail) == self.cell.name
+        self._begin("timer" if is_timer else "message", own_handler(self.cell, mail.message, handler).function, mail)
+
+    def resuming(self, wait: Wait | None) -> None:
+        """Note that the actor is about to get the result for `wait`; without one, the end of a sync."""
+        if wait is None:
+            assert self.cell.disk is not None
+            self._begin("on_synced", self.cell.kind.on_synced, self.cell.disk.synced_cause)
+            return
+        after = "" if wait.target is None else f"with the answer of {wait.target.name}"
+        if wait.task is None:
+            self._begin("result", None, wait.mail or NOTHING, after=after)
+            return
+        mail = wait.task.mail
+        handler = self.cell.handlers.get(type(mail.message))
+        hook = self.cell.kind.on_stop if mail is ON_STOP else self.cell.kind.on_start
+        resumes = _places_in(wait.task.coroutine)
+        self._begin("result", hook if handler is None else handler.function, mail, after=after, resumes=resumes)
+
+    def ending_turn(self) -> None:
+        """Note that `on_turn_end` is about to run."""
+        if self.cell.kind.on_turn_end is not Actor.on_turn_end:
+            self._begin("on_turn_end", self.cell.kind.on_turn_end, self._mail)
+
+    def stopping(self) -> None:
+        """Note that `on_stop` is about to run."""
+        self._begin("stop", self.cell.kind.on_stop)
+
+
+def _places_in(coroutine: Any) -> list[tuple[CodeType, int]]:
+    """Return the lines of the user's code at which a coroutine and those that it awaits are suspended."""
+    places = []
+    while (frame := getattr(coroutine, "cr_frame", None)) is not None:
+        if is_users(frame.f_code.co_filename):
+            places.append((frame.f_code, frame.f_lineno))
+        coroutine = coroutine.cr_await
+    return places
