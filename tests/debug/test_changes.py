@@ -374,9 +374,9 @@ def test_an_expression_works_on_copies(value, expression):
     finder = ChangeFinder()
     finder.look({"x": value})
     condition = StopCondition(expression)
+    condition.holds_after({"x": value})
 
-    for _ in range(2):
-        assert condition.holds(object, finder.snapshot, finder.snapshot), condition.objection({})
+    assert condition.holds_after({"x": value}), condition.objection({})
     assert finder.look({"x": value}) == []
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.debug import changing_kinds as kinds
 from tests.debug.changing_kinds import Fetch, Hold, Login, Pay, Score
-from zactor import Secret
+from zactor import Actor, Secret, Table, on
 from zactor.cli.main import run
 from zactor.message import format_id
 from zactor.plugins import registry
@@ -219,6 +219,46 @@ def test_the_debugger_starts_where_that_handler_begins(till, replay, monkeypatch
 
     assert f"changing_kinds.py({line_of(function, text)}){function.__name__}()" in output.getvalue()
     assert shown in output.getvalue()
+
+
+@pytest.mark.platform
+def test_a_durable_actor_shows_no_change_that_was_undone_or_that_it_reads_back(tmp_path, replay):
+    class Ledger(Actor, durable=True):
+        accounts: Table[str, int]
+        ticks: int = 0
+
+        @on
+        def pay(self, message: Pay) -> int:
+            self.accounts[message.name] = self.accounts.get(message.name, 0) + message.cents
+            if message.cents < 0:
+                raise ValueError("no refunds")
+            self.after(0.1, kinds.Tick())
+            return 0
+
+        @on
+        def tick(self, _message: kinds.Tick) -> None:
+            self.ticks += 1
+
+    ledger = Recorded(tmp_path, Ledger)
+    ledger.send(Pay(name="ada", cents=5), Pay(name="ada", cents=-2))
+    ledger.crash()
+    ledger.send(Pay(name="ada", cents=1))
+    ledger.end()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(registry, "find", lambda *_values: Ledger)
+        found = rows(replay(ledger, "--changes", "accounts['ada']", "ticks", "--json"))
+        stop = replay(ledger, "--stop-when", "self.ticks == 2").out
+
+    assert found == [
+        ("start", "ticks: None -> 0"),
+        ("message", "accounts['ada']: None -> 5"),
+        ("timer", "ticks: 0 -> 1"),
+        ("message", "accounts['ada']: 5 -> 6"),
+        ("timer", "ticks: 1 -> 2"),
+    ]
+    assert "timer Tick()" in stop
+    assert "Ledger.tick\n" in stop
 
 
 def test_a_ring_says_from_when_it_knows(tmp_path, replay):

@@ -98,6 +98,53 @@ def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, plac
     assert (server.communicate()[1], server.returncode) == (b"", 130)
 
 
+def test_a_click_shows_what_a_message_has_changed(browser: Browser, place: Place, tmp_path: Path) -> None:
+    with (place.folder / "bank.py").open("a") as file:
+        file.write("\nopen('imported', 'a').close()\n")
+    assert place.shell("zactor up -d bank.yaml").code == 0
+    place.shell("zactor ask bank Transfer source=0 target=1 cents=2500 note=rent; zactor ask bank Balance; zactor down")
+    (place.folder / "imported").unlink()
+
+    def select_the_withdrawal(page: Page) -> None:
+        page.click("#messages")
+        page.locator(".row", has_text="Withdraw").click()
+
+    viewer = place.start("exec zactor view bank.yaml")
+    commands = set()
+    for address in (one_file(place, "bank.yaml"), lines_until(viewer, bool)[0]):
+        with opened(browser, address) as page:
+            select_the_withdrawal(page)
+            commands.add(page.inner_text("#changes-command"))
+    refused = http.client.HTTPConnection(urlsplit(address).netloc)
+    refused.request("GET", f"{urlsplit(address).path}changes?node=account/0&id=1.1.1")
+    assert refused.getresponse().status == 404
+    refused.close()
+    assert not (place.folder / "imported").exists()
+
+    (command,) = commands
+    (printed,) = map(json.loads, place.shell(f"{command} --json").out.splitlines())
+    assert printed["changes"] == [{"path": "balance", "old": "10000", "new": "7500"}]
+
+    replayer = place.start("exec zactor view bank.yaml --replay")
+    with opened(browser, lines_until(replayer, bool)[0]) as page:
+        select_the_withdrawal(page)
+        expect(page.locator("#id")).to_have_text(printed["id"])
+        expected = [text for each in printed["changes"] for text in (each["path"], f"{each['old']} → {each['new']}")]
+        expect(page.locator("#changes dl > *")).to_have_text(expected)
+        picture(page, tmp_path, "bank-6-the-changes")
+
+        page.locator(".row", has_text="Transfer").click()
+        expect(page.locator("#changes")).to_have_text("No attribute changed.")
+
+        source = place.folder / "bank.py"
+        source.write_text(source.read_text().replace("message.note.split()[0]", "1 / 0"))
+        page.locator(".row", has_text="Deposit").click()
+        expect(page.locator("#changes")).to_contain_text("differs")
+    for server in (viewer, replayer):
+        server.send_signal(signal.SIGINT)
+        assert (server.communicate()[1], server.returncode) == (b"", 130)
+
+
 def test_a_failing_seed_shows_two_leaders(browser: Browser, place: Place, tmp_path: Path) -> None:
     with broken("who voted votes again for another"):
         for seed in range(1, 21):

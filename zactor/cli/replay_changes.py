@@ -7,6 +7,7 @@ import functools
 import os
 import re
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -72,11 +73,12 @@ class ChangeReport:
         with contextlib.suppress(OSError, msgspec.MsgspecError):  # only a simulation has this file
             self._trial = msgspec.json.decode((where / sim_info.FILE).read_bytes(), type=sim_info.TrialNote)
         self._processes: dict[str, str] = {}  # by the names of recordings
+        self._condition = None if wanted.condition is None else StopCondition(wanted.condition)
         self.watch = ChangeWatch(
             self._show if wanted.lists_changes else None,
             [parse_path(text) for text in wanted.paths],
             message=wanted.message,
-            condition=None if wanted.condition is None else StopCondition(wanted.condition),
+            condition=self._condition,
         )
 
     def _show(self, each: WatchedInput, changes: list[Change]) -> None:
@@ -150,17 +152,14 @@ class ChangeReport:
         second, ms = divmod(at_ns // 10**6, 1000)
         return f"{_moment_of_second(second)}{ms:03d}"
 
-    def finish(self, code: int) -> int:
+    def finish(self, code: int, replay_again: Callable[[ChangeWatch], None]) -> int:
         """Print what is known only after the replays, whose exit code is `code`. Return that of the command."""
         watch = self.watch
         wanted = self._wanted
         if watch.first is None or watch.last is None:
             return code or FAILED
-        if watch.found is not None and self._as_json:
-            self._output.write(to_json(self._fields(*watch.found) | {"holds": wanted.condition}) + "\n")
-        elif watch.found is not None:
-            self._output.write(one_line(f"{wanted.condition} holds for {self._node} after this input:") + "\n")
-            self._show_whole(*watch.found)
+        if watch.found is not None:
+            self._show_found(watch.found, replay_again)
         self._say_gaps()
         stretch = f"from {self._time(watch.first)} to {self._time(watch.last)}"
         seen = f"{counted(watch.count, 'input')} of {self._node} {stretch}"
@@ -177,6 +176,20 @@ class ChangeReport:
         if wanted.condition is None and not wanted.message:
             say(f"{watch.reported:,} of {seen} changed {' or '.join(wanted.paths) or 'an attribute'}")
         return code
+
+    def _show_found(self, found: WatchedInput, replay_again: Callable[[ChangeWatch], None]) -> None:
+        """Print the input after which the condition holds. The search has followed only the condition's attributes."""
+        assert self._condition is not None
+        looks = [
+            self._condition.changes
+        ]  # these remain if the code keeps a state outside of the actor, and differs now
+        replay_again(ChangeWatch(lambda _each, changes: looks.append(changes), number=self.watch.count))
+        text = self._wanted.condition
+        if self._as_json:
+            self._output.write(to_json(self._fields(found, looks[-1]) | {"holds": text}) + "\n")
+        else:
+            self._output.write(one_line(f"{text} holds for {self._node} after this input:") + "\n")
+            self._show_whole(found, looks[-1])
 
     def _say_gaps(self) -> None:
         unfollowed = list(self.watch.unfollowed().items())

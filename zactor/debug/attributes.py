@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.debug.changes import path_text
+from zactor.debug.changes import Change, ChangeFinder, path_text
 from zactor.debug.snapshots import ITEMS, MISSING, Field, HandleMark, Restorer, ValuePath, by_class, fields_of, part_at
 from zactor.errors import UserError
 from zactor.values.classes import is_shipped
@@ -39,7 +39,11 @@ def _defaults_of(kind: type) -> dict[str, Any]:
     """Return the values in the bodies of a user's classes. An object has these until it sets its own."""
     bodies = (vars(base) for base in reversed(kind.__mro__[:-1]) if not is_shipped(base))
     members = {name: value for body in bodies for name, value in body.items()}
-    own = (name for name in members if name[:2] != "__" and name != "_abc_impl" and not hasattr(Actor, name))
+    own = (
+        name
+        for name in members
+        if name[:2] != "__" and name not in ("_abc_impl", "_is_protocol") and not hasattr(Actor, name)
+    )
     return {name: members[name] for name in own if not (callable(members[name]) or hasattr(members[name], "__get__"))}
 
 
@@ -52,6 +56,11 @@ def _computes_role(kind: type) -> bool:
 def value_at(attributes: dict[str, Any], path: ValuePath) -> Any:
     """Return the value that a user's path names among live attributes or their snapshots, or `MISSING`."""
     return part_at(attributes, path if path[0] in attributes else (CORE, Field(path[0]), *path[1:]))
+
+
+def values_at(attributes: dict[str, Any], paths: dict[str, ValuePath]) -> dict[str, Any]:
+    """Return the values that exist at some paths, by the texts of the paths."""
+    return {text: value for text, path in paths.items() if (value := value_at(attributes, path)) is not MISSING}
 
 
 def shown_path(path: ValuePath) -> str:
@@ -135,17 +144,38 @@ class StopCondition:
     """The expression of `--stop-when`. Raises `UserError` if the text is no expression."""
 
     def __init__(self, text: str) -> None:
-        self.text = text.strip()
-        self._code = compile(_parsed(self.text, "--stop-when"), "--stop-when", "eval")
+        tree = _parsed(text.strip(), "--stop-when")
+        self._code = compile(tree, "--stop-when", "eval")
+        uses = [node for node in ast.walk(tree) if isinstance(node, ast.Name) and node.id in ("self", "old")]
+        reads = [node.attr for node in ast.walk(tree) if isinstance(node, ast.Attribute) and node.value in uses]
+        self._paths: dict[str, ValuePath] = {name: (name,) for name in reads}
+        self._reads_only_these = len(reads) == len(uses)
         self._error: BaseException | None = None
         self._has_had_result = False
+        self._is_due = True
+        self.finder = ChangeFinder()
+        """Follows the attributes that the expression can read."""
+        self.changes: list[Change] = []
+        """How the last input has changed these attributes."""
 
-    def holds(self, kind: type, old: dict[str, Any], new: dict[str, Any]) -> bool:
-        """Return whether the expression is true of two snapshots of an actor. One that raises is false."""
+    def holds_after(self, actor: Any) -> bool:
+        """Return whether the expression is true, with the actor of the last call as `old`. One that raises is false."""
+        kind = type(actor)
+        attributes = attributes_of(actor)
+        values = values_at(attributes, self._paths)
+        calls_methods = len(values) < len(self._paths) and any(
+            hasattr(kind, name) for name in self._paths.keys() - values
+        )
+        old = self.finder.snapshot
+        self.changes = self.finder.look(values if self._reads_only_these and not calls_methods else attributes)
+        is_due = self._is_due or self.changes  # else the expression would get the same values as the last time
+        self._is_due = bool(self.changes)
+        if not is_due:
+            return False
         module = inspect.getmodule(kind)
-        names = vars(module) if module else {}
+        names = {"self": _ActorView(kind, self.finder.snapshot), "old": _ActorView(kind, old)}
         try:
-            result = bool(eval(self._code, names | {"self": _ActorView(kind, new), "old": _ActorView(kind, old)}))  # noqa: S307
+            result = bool(eval(self._code, (vars(module) if module else {}) | names))  # noqa: S307
         except (Exception, SystemExit) as problem:
             self._error = problem.with_traceback(None)
             return False

@@ -8,7 +8,7 @@ changes, and the snapshot from before an input is still there afterwards.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, repeat
 from typing import Any, NamedTuple
 
@@ -401,7 +401,8 @@ def _pieces(snapshot: Any) -> Iterator[str]:
             "{}", ((f"{value_text(key, SHORT_TEXT)}: ", each) for key, each in zip(items, values, strict=True))
         )
     elif type(items) is list:
-        yield from _listed("()" if issubclass(kind, tuple) else "[]", zip(repeat(""), items))
+        closing = ",)" if len(items) == 1 else ")"
+        yield from _listed(("(", closing) if issubclass(kind, tuple) else "[]", zip(repeat(""), items))
     elif isinstance(items, set):
         members = sorted(value_text(each, SHORT_TEXT) for each in islice(items, VALUES_MAX))
         members = ["...", *members] if kind is _SetPart else members
@@ -415,7 +416,7 @@ def _pieces(snapshot: Any) -> Iterator[str]:
         yield repr(hidden_in_bytes(bytes(snapshot)) if isinstance(snapshot, bytes | bytearray) else hidden(snapshot))
 
 
-def _listed(brackets: str, items: Iterable[tuple[str, Any]]) -> Iterator[str]:
+def _listed(brackets: Sequence[str], items: Iterable[tuple[str, Any]]) -> Iterator[str]:
     yield brackets[0]
     for index, (label, each) in enumerate(items):
         yield f", {label}" if index else label

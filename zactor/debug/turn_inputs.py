@@ -61,7 +61,7 @@ class TurnInputs:
         each = WatchedInput(
             sort, self._recording, kernel.hlc, kernel.now_ns, function, message, sender_name(mail), ids, **more
         )
-        if self._watch.begin(each, self._actor) and self._debugger is not None:
+        if self._watch.begin(each) and self._debugger is not None:
             break_at(self._debugger, function)
 
     # --- the sorts of inputs

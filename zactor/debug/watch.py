@@ -12,10 +12,10 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
-from zactor.debug.attributes import StopCondition, attributes_of, nearest_paths, value_at
+from zactor.debug.attributes import StopCondition, attributes_of, nearest_paths, values_at
 from zactor.debug.changes import Change, ChangeFinder, path_text
 from zactor.debug.outcome import Stopped
-from zactor.debug.snapshots import MISSING, ValuePath
+from zactor.debug.snapshots import ValuePath
 
 InputSort: TypeAlias = Literal[
     "message", "timer", "result", "start", "restart", "checkpoint", "on_turn_end", "on_synced", "stop"
@@ -52,9 +52,10 @@ class ChangeWatch:
     """Gives each input that changes something to `on_changes`, and ends the replay when `condition` holds.
 
     Args:
-        on_changes: None follows nothing but the `condition`.
+        on_changes: None follows nothing but the attributes of the `condition`.
         paths: The values to follow; without any, all attributes.
         message: The id of the only message to look at, or 0. Its inputs are reported also if they change nothing.
+        number: The number of the only input to look at, or 0. The replay ends after that input.
         break_before: The number of the input before which a debugger stops, or 0.
     """
 
@@ -63,47 +64,50 @@ class ChangeWatch:
         on_changes: Callable[[WatchedInput, list[Change]], None] | None = None,
         paths: Sequence[ValuePath] = (),
         *,
-        message: int = 0,
         condition: StopCondition | None = None,
+        message: int = 0,
+        number: int = 0,
         break_before: int = 0,
     ) -> None:
         self._on_changes = on_changes
         self._paths = {path_text(path): path for path in paths}
-        self._message = message
         self._condition = condition
+        self._message = message
+        self._number = number
         self._break_before = break_before
-        self._all = ChangeFinder()
-        self._named = ChangeFinder()
+        self._finder = ChangeFinder()
         self._unseen = dict(self._paths)  # the paths that have led to no value so far
-        self._actor: Any = None  # the last object
+        self._actor: Any = None  # as the last input has left it
+        self._last_object: Any = None  # the same, unless the actor was erased
         self._open: WatchedInput | None = None
+        self._is_chosen = False  # whether `message` or `number` names the open input
         self._beginnings: dict[tuple[int, ...], int] = {}  # by the ids of a message: the number of its first input
-        self._was_changed = True  # by the input before
         self.count = 0
         self.reported = 0
         self.first: WatchedInput | None = None
         self.last: WatchedInput | None = None
-        self.found: tuple[WatchedInput, list[Change]] | None = None
-        """The input after which the condition holds, with all its changes."""
+        self.found: WatchedInput | None = None
+        """The input after which the condition holds. Its number is `count`."""
 
     @property
     def has_state(self) -> bool:
         """Whether an object was seen, so that another object is a restart."""
-        return self._actor is not None
+        return self._last_object is not None
 
     @property
     def is_open(self) -> bool:
         """Whether the last input has not ended."""
         return self._open is not None
 
-    def begin(self, each: WatchedInput, actor: Any) -> bool:
-        """Note that `actor` is about to get an input. Return whether a debugger should stop in its handler."""
+    def begin(self, each: WatchedInput) -> bool:
+        """Note that the actor is about to get an input. Return whether a debugger should stop in its handler."""
         self.count += 1
         self.first = self.first or each
         self.last = each
         self._open = each
-        if self._message in each.ids:
-            self._look(attributes_of(actor))
+        self._is_chosen = self.count == self._number or self._message in each.ids
+        if self._is_chosen:
+            self._look()
         if self._condition is not None:
             each.began = self._beginnings.get(each.ids, self.count) if each.resumes else self.count
             if each.sort in ("message", "timer", "start"):
@@ -111,52 +115,45 @@ class ChangeWatch:
         return self.count == self._break_before
 
     def end(self, actor: Any, failure: str = "") -> None:
-        """Note that the input has ended, and has left `actor`. Raises `Stopped` if the condition holds now."""
+        """Note that the input has ended, and has left `actor`. Raises `Stopped` if the replay is to end here."""
         each = self._open
         if each is None:
             return
         self._open = None
         each.failure = failure
-        if actor is not None and actor is not UNCHANGED:
+        is_undone = actor is UNCHANGED
+        if not is_undone:
             self._actor = actor
-        is_wanted = self._on_changes is not None and (not self._message or self._message in each.ids)
-        if not is_wanted and self._condition is None:
-            return
-        old = self._all.snapshot
-        changes, all_changes = ([], []) if actor is UNCHANGED else self._look(attributes_of(actor))
-        if self._on_changes is not None and is_wanted and (changes or self._message):
-            self.reported += 1
-            self._on_changes(each, changes)
-        # If nothing has changed twice, the expression would get the same values as the last time.
-        is_due = all_changes or self._was_changed
-        self._was_changed = bool(all_changes)
-        if self._condition is not None and is_due and self._condition.holds(type(self._actor), old, self._all.snapshot):
-            self.found = each, all_changes
+            self._last_object = self._last_object if actor is None else actor
+        if self._on_changes is not None and (self._is_chosen or not (self._message or self._number)):
+            changes = [] if is_undone else self._look()
+            if changes or self._is_chosen:
+                self.reported += 1
+                self._on_changes(each, changes)
+        if self._condition is not None and not is_undone and self._condition.holds_after(actor):
+            self.found = each
+        if self.found is not None or self.count == self._number:
             raise Stopped
 
-    def _look(self, attributes: dict[str, Any]) -> tuple[list[Change], list[Change]]:
-        """Return the changes that the user has asked for, and those of all attributes if these are followed."""
-        all_changes = self._all.look(attributes) if self._condition is not None or not self._paths else []
-        if not self._paths:
-            return all_changes, all_changes
-        values = {
-            text: value for text, path in self._paths.items() if (value := value_at(attributes, path)) is not MISSING
-        }
-        if self._unseen:
-            self._unseen = {text: path for text, path in self._unseen.items() if text not in values}
-        return self._named.look(values), all_changes
+    def _look(self) -> list[Change]:
+        values = attributes_of(self._actor)
+        if self._paths:
+            values = values_at(values, self._paths)
+            if self._unseen:
+                self._unseen = {text: path for text, path in self._unseen.items() if text not in values}
+        return self._finder.look(values)
 
     # --- after the replay
     def unfollowed(self) -> dict[str, str]:
         """Return the reason for each value that could not be followed, by its path."""
-        return self._all.unfollowed | self._named.unfollowed
+        return self._finder.unfollowed | ({} if self._condition is None else self._condition.finder.unfollowed)
 
     def unknown_path(self) -> str:
         """Return a path that has never led to a value, with the nearest ones; or ""."""
         for text, path in self._unseen.items():
-            return f"{text}.{nearest_paths(attributes_of(self._actor), path)}"
+            return f"{text}.{nearest_paths(attributes_of(self._last_object), path)}"
         return ""
 
     def objection(self) -> str:
         """Return the last error of the condition if that has raised each time, and else ""."""
-        return "" if self._condition is None else self._condition.objection(attributes_of(self._actor))
+        return "" if self._condition is None else self._condition.objection(attributes_of(self._last_object))

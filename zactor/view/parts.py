@@ -42,6 +42,7 @@ class Parts:
         self._since_ns, self._until_ns = span
         self._command = command
         self.is_live = is_live
+        self.can_replay = False  # whether the page may ask its server for the changes of a message
         self._origin_ns = run.note.wall_ns or run.first_ns // SECOND_NS * SECOND_NS
         rows = run.messages.sent_between(*span)
         self.rows = rows[-MESSAGES_MAX:]
@@ -105,6 +106,7 @@ class Parts:
             "name": run.note.name,
             "run": run.folder.name,
             "replay": [f"{self._command} replay", shlex.join(["-r", str(run.folder.absolute())])],
+            "canReplay": self.can_replay,
             "isLive": self.is_live,
             "seed": run.note.seed,
             "verdict": run.note.verdict,

@@ -21,6 +21,7 @@ from zactor.values.words import encode
 from zactor.view.document import document
 from zactor.view.pages import runs_page
 from zactor.view.parts import Parts
+from zactor.view.replays import MessageReplays
 
 READINGS_KEPT = 3
 """How many readings of a live run are kept for open pages. A page with an older reading must read again."""
@@ -44,6 +45,8 @@ class ViewServer(socketserver.ThreadingTCPServer):
         self.has_runs: Callable[[], bool] = bool
         self.ask_runs: Callable[[str, dict[str, str]], object] | None = None
         """Answers a question of the page of runs, as a `PageReader` does."""
+        self.replays: MessageReplays | None = None
+        """None unless the user has allowed the recorded code to run."""
         self.readings: dict[str, Parts] = {}
         self.token = secrets.token_urlsafe(24)
         self.ticket = secrets.token_urlsafe(24)
@@ -95,13 +98,16 @@ class _Request(BaseHTTPRequestHandler):
     def _answer(self, path: str) -> None:
         reading, _, name = path.partition("/")
         parts = self.server.readings.get(reading)
+        given = dict(parse_qsl(self.path.partition("?")[2]))
         if not path:
             self._send(HTTPStatus.OK, document(has_runs=self.server.has_runs()), "text/html")
         elif path == "runs" and self.server.ask_runs is not None:
             self._send(HTTPStatus.OK, [runs_page().document()], "text/html")
         elif reading == "runs" and self.server.ask_runs is not None and name in runs_page().questions:
-            given = dict(parse_qsl(self.path.partition("?")[2]))
             self._send(HTTPStatus.OK, [encode(self.server.ask_runs(name, given))], "application/json")
+        elif path == "changes" and self.server.replays is not None:
+            found = self.server.replays.changes_of(given.get("node", ""), given.get("id", ""))
+            self._send(HTTPStatus.OK, [encode(found)], "application/json")
         elif path in ("reading", "now"):
             self._send(HTTPStatus.OK, [encode(self.server.look() if path == "now" else self.server.reading())])
         elif parts is not None and name in parts.names():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import pdb
 import shlex
 import sys
@@ -144,9 +145,9 @@ def replay(
         finally:
             if replayed != OK and not as_json and project.has_other_code():
                 say("your files differ from the code that was recorded; replay that code with --recorded-code")
-        code = replayed if report is None else report.finish(replayed)
+        code = replayed if report is None else report.finish(replayed, partial(_replay_silently, request))
         if debugger and report is not None and report.watch.found is not None:
-            _debug(request, report.watch.found[0])
+            _debug(request, report.watch.found)
         return code
 
 
@@ -167,6 +168,12 @@ def _replay(request: ReplayRequest) -> int:
     if _is_entity(request.where, request.node):
         return ENTITY_REPLAYS.get(f"the replay of {one_line(request.node)}")(request)
     return _replay_all(request) if request.changed_message is None else _what_if(request, request.changed_message)
+
+
+def _replay_silently(request: ReplayRequest, watch: ChangeWatch) -> None:
+    """Replay once more for a watch, without what the first replay has printed already."""
+    with open(os.devnull, "w") as nowhere, contextlib.redirect_stdout(nowhere), contextlib.redirect_stderr(nowhere):
+        _replay(msgspec.structs.replace(request, on_log=_log_printer(None, as_json=False), stop_at=0, watch=watch))
 
 
 def _debug(request: ReplayRequest, found: WatchedInput) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
 import sys
@@ -41,6 +42,9 @@ def view(
     port: Annotated[
         int, typer.Option("--port", metavar="PORT", min=0, max=65535, help="Listen on 127.0.0.1:PORT; 0: any.")
     ] = 0,
+    replay: Annotated[
+        bool, typer.Option("--replay", help="Show what a message changed in its receiver. This runs your code.")
+    ] = False,
     since: SinceOption = None,
     until: UntilOption = None,
     flags: TopologyFlags = ONLY,
@@ -50,8 +54,10 @@ def view(
     For a running topology, the page also lists the runs of its workflows, each with its history. The command prints the
     page's address, and serves the page until Ctrl-C. On a terminal it also opens the browser.
     """
+    if replay and html is not None:
+        raise UserError("--replay needs the page's server, so it takes no --html; a saved page shows the command")
     need_numpy()
-    shown = _ViewedRun(*place_of(what, *flags), since, until)
+    shown = _ViewedRun(*place_of(what, *flags), since, until, can_replay=replay)
     if html is None:
         return asyncio.run(_serve(shown, port))
     from zactor.view.document import document
@@ -67,6 +73,7 @@ def view(
 
 
 async def _serve(shown: _ViewedRun, port: int) -> int:
+    from zactor.view.replays import MessageReplays
     from zactor.view.server import ViewServer
 
     loop = asyncio.get_running_loop()
@@ -77,7 +84,9 @@ async def _serve(shown: _ViewedRun, port: int) -> int:
     server.has_runs = shown.has_runs
     server.ask_runs = lambda *asked: asyncio.run_coroutine_threadsafe(shown.ask_runs(*asked), loop).result()
     ended: asyncio.Queue[int] = asyncio.Queue()
-    with server:
+    with server, contextlib.ExitStack() as stack:
+        if shown.can_replay:
+            server.replays = stack.enter_context(contextlib.closing(MessageReplays(shown.where)))
         if shown.has_times:  # so that a wrong --since or --until is reported here, and not on the page
             server.reading()
         elif not shown.is_live():
@@ -108,9 +117,12 @@ def _open(address: str) -> None:
 class _ViewedRun:
     """The run that the page shows: its files and, while it runs, its processes."""
 
-    def __init__(self, home: Home | None, where: Path, since: str | None, until: str | None) -> None:
+    def __init__(
+        self, home: Home | None, where: Path, since: str | None, until: str | None, *, can_replay: bool = False
+    ) -> None:
+        self.can_replay = can_replay
         self._home = home
-        self._where = where
+        self.where = where
         self._times = (since, until)
         self.has_times = self._times != (None, None)
         self._span: tuple[int, int] | None = None
@@ -124,24 +136,26 @@ class _ViewedRun:
         from zactor.view.parts import Parts
 
         is_live = self.is_live() and self._times[1] is None
-        if not self._where.is_dir():
-            raise UserError(f"{self._where} was removed")
+        if not self.where.is_dir():
+            raise UserError(f"{self.where} was removed")
         if self._home is not None and self._span is not None:
-            fetch_hosts(self._home, self._where, only_logs=False)
-        run = RunFolder(self._where)
+            fetch_hosts(self._home, self.where, only_logs=False)
+        run = RunFolder(self.where)
         self._span = self._span or times_of(run, *self._times)
-        return Parts(run, self._span, command_name(), is_live=is_live)
+        parts = Parts(run, self._span, command_name(), is_live=is_live)
+        parts.can_replay = self.can_replay
+        return parts
 
     def is_live(self) -> bool:
         """Return whether the run goes on."""
-        return running_home(self._home, self._where) is not None
+        return running_home(self._home, self.where) is not None
 
     def has_runs(self) -> bool:
         """Return whether the page can list workflow runs: the topology is running, and has a workflow."""
         if self._home is None or not self.is_live():
             return False
         try:
-            topology = self._home.read_run(self._where.name)
+            topology = self._home.read_run(self.where.name)
         except FileNotFoundError:  # the launcher has just started
             return False
         return any(node.is_workflow for node in topology.nodes.values())

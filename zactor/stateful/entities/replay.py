@@ -287,7 +287,7 @@ class EntityReplay(EntityTap, IdleTap):
             sort: InputSort = "timer" if each.timer else "message"
             function = self._function_of(message)
             watched = WatchedInput(sort, self._recording, each.stamp, each.now_ns, function, message, each.sender, ids)
-            is_wanted |= self._watch.begin(watched, self._watched_state())
+            is_wanted |= self._watch.begin(watched)
         if is_wanted and not self.has_stopped:
             self.has_stopped = True
             if self._debugger is None:
@@ -317,7 +317,7 @@ class EntityReplay(EntityTap, IdleTap):
 
     def _watch_hook(self, sort: InputSort, function: object) -> None:
         watched = WatchedInput(sort, self._recording, self._input.stamp, self._input.now_ns, function)
-        if self._watch is not None and self._watch.begin(watched, None) and self._debugger is not None:
+        if self._watch is not None and self._watch.begin(watched) and self._debugger is not None:
             self.has_stopped = True
             break_at(self._debugger, function)
 

@@ -39,6 +39,7 @@ function ofMessage(run, row) {
     h("p", {}, way(row)),
     run.endingOf(row) && h("p.banner", {}, own(run.endingOf(row))),
     part("Content", content),
+    part("Changes", isHandled && changes(run, row)),
     part(
       "Times",
       facts({
@@ -61,9 +62,30 @@ function ofMessage(run, row) {
     part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback)?.fields.traceback ?? "")),
     part(
       "Replay to just before it",
-      isHandled && command(`${run.replay[0]} ${quoted(target)} --stop-at ${id} ${run.replay[1]}`),
+      isHandled && command("replay", `${run.replay[0]} ${quoted(target)} --stop-at ${id} ${run.replay[1]}`),
     ),
   ];
+}
+
+/** Returns what a message has changed in its receiver; or the command that shows it, if no code may run. */
+function changes(run, row) {
+  const [replay, folder] = run.replay;
+  const words = `${replay} ${quoted(run.targetOf(row))} --changes --message ${run.idOf(row)} ${folder}`;
+  const typed = command("changes-command", words);
+  if (!run.canReplay) return [soft("This command shows them, and so does a page of view --replay:"), typed];
+  const shown = h("div", { id: "changes", "aria-live": "polite" }, soft("The receiver is being replayed."));
+  run.changesOf(row).then(({ inputs, notes }) => {
+    const found = inputs.flatMap(input => input.changes);
+    const more = inputs.reduce((sum, input) => sum + input.change_count, 0) - found.length;
+    const pair = each => [each.path, `${each.old ?? "nothing"} → ${each.new ?? "nothing"}`];
+    fill(
+      shown,
+      found.length ? h("dl.fields", {}, pairs(found.map(pair))) : inputs.length ? soft("No attribute changed.") : typed,
+      more > 0 && soft(`And ${number(more)} more.`),
+      notes.map(note => soft(own(note))),
+    );
+  });
+  return shown;
 }
 
 /** Returns the text of a handler, with a mark on the line that a traceback names. */
@@ -81,8 +103,8 @@ function code(source, traceback) {
   ];
 }
 
-function command(text) {
-  const shown = h("pre", { id: "replay" }, text);
+function command(id, text) {
+  const shown = h("pre", { id }, text);
   return [shown, copyButton(shown, text)];
 }
 

@@ -50,6 +50,7 @@ export async function readRun() {
 
 class Run {
   #chunks = new Map();
+  #changes = new Map();
 
   constructor(reading, about, buffer) {
     Object.assign(this, about, { reading, lanes: Int32Array.from(about.lanes) });
@@ -144,6 +145,22 @@ class Run {
 
   async contentOf(row) {
     return (await this.chunkOf(row))[row % this.chunk];
+  }
+
+  /** Returns what a message has changed in its receiver, which the server replays: see `replays.py`. */
+  async changesOf(row) {
+    const query = new URLSearchParams({ node: this.targetOf(row), id: this.idOf(row) });
+    if (!this.#changes.has(row))
+      this.#changes.set(
+        row,
+        ask(`changes?${query}`).then(
+          answer => answer.json(),
+          problem => ({ inputs: [], notes: [problem.message], isEnded: true }),
+        ),
+      );
+    const found = await this.#changes.get(row);
+    if (found.isEnded) this.#changes.delete(row);
+    return found;
   }
 
   /** Returns the time of day, or the seconds of a simulation, with so many digits after the second. */
