@@ -23,7 +23,7 @@ from zactor.debug.snapshots import (
     ObjectCopy,
     ValuePath,
     fields_of,
-    is_array,
+    is_dense_array,
     is_fixed,
     is_frozen,
     is_handle,
@@ -216,7 +216,7 @@ class ChangeFinder:
             if kind is set:
                 return live.copy()
             return {key: self._copy(each, _inside(path, key, are_fields=are_fields)) for key, each in live.items()}
-        if kind is bytearray or is_array(live):
+        if kind is bytearray or is_dense_array(live):
             if (len(live) if kind is bytearray else live.nbytes) > ARRAY_BYTES_MAX:
                 raise _NotFollowed(f"it has more than {ARRAY_BYTES_MAX >> 20} MiB")
             return live.copy() if kind is bytearray else ArrayCopy(live)

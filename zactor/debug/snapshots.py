@@ -32,7 +32,7 @@ from zactor.recording.values import ElidedBytes
 from zactor.table import Table, current_rows, table_by_keys, value_in
 from zactor.values.classes import made
 from zactor.values.secret import BLANK, is_secret
-from zactor.values.shapes import is_array_type, is_row
+from zactor.values.shapes import is_array_type, is_row, is_tensor
 
 Result = TypeVar("Result")
 
@@ -96,12 +96,12 @@ class ArrayCopy:
     __hash__ = None  # type: ignore[assignment]
 
     def __init__(self, live: Any) -> None:
-        self.array = live.copy() if is_array_type(type(live)) else live.detach().clone()
+        self.array = live.detach().clone() if is_tensor(live) else live.copy()
         self.form = _form_of(live)
         self.content = _bytes_of(live)
 
     def __eq__(self, live: object) -> bool:
-        return is_array(live) and _form_of(live) == self.form and _bytes_of(live) == self.content
+        return is_dense_array(live) and _form_of(live) == self.form and _bytes_of(live) == self.content
 
 
 class HandleMark:
@@ -166,11 +166,9 @@ def is_frozen(kind: type) -> bool:
     return issubclass(kind, tuple | frozenset) or bool(options and options.frozen)
 
 
-def is_array(value: Any) -> bool:
+def is_dense_array(value: Any) -> bool:
     """Return whether a value is a tensor, or an array whose bytes are its content."""
-    if is_array_type(type(value)):
-        return not value.dtype.hasobject
-    return "torch" in sys.modules and isinstance(value, sys.modules["torch"].Tensor)
+    return is_tensor(value) or (is_array_type(type(value)) and not value.dtype.hasobject)
 
 
 def _form_of(array: Any) -> tuple[object, ...]:
@@ -178,7 +176,7 @@ def _form_of(array: Any) -> tuple[object, ...]:
 
 
 def _bytes_of(array: Any) -> bytes:
-    if not is_array_type(type(array)):  # numpy lacks some dtypes of torch, such as bfloat16
+    if is_tensor(array):  # numpy lacks some dtypes of torch, such as bfloat16
         flat = array.detach().cpu().resolve_conj().resolve_neg().contiguous().reshape(-1)
         array = flat.view(sys.modules["torch"].uint8).numpy()
     return array.tobytes()  # type: ignore[no-any-return]
@@ -274,7 +272,7 @@ def part_at(value: Any, path: ValuePath) -> Any:
             elif isinstance(value, list | tuple | deque):
                 value = _base_of(type(value)).__getitem__(value, step)
             else:
-                value = value[step] if is_array(value) else MISSING
+                value = value[step] if is_dense_array(value) else MISSING
         except (LookupError, TypeError):
             return MISSING
     return value

@@ -136,7 +136,7 @@ def replay(
             as_json=as_json,
             watch=None if report is None else report.watch,
         )
-        if request.debugger is not None and stop:
+        if report is not None or (debugger and stop):
             stack.callback(setattr, sys, "breakpointhook", sys.breakpointhook)
             sys.breakpointhook = partial(_break_once_begun, request.debugger)
         replayed = FAILED
@@ -157,9 +157,9 @@ def _new_debugger() -> pdb.Pdb:
     return debugger
 
 
-def _break_once_begun(debugger: pdb.Pdb, *_values: object, **_named: object) -> None:
-    """Do a `breakpoint()` of the actor's code, but not in the messages before `--stop-at`."""
-    if hasattr(debugger, "botframe"):  # pdb has this attribute from its start on
+def _break_once_begun(debugger: pdb.Pdb | None, *_values: object, **_named: object) -> None:
+    """Do a `breakpoint()` of the actor's code, but not before the debugger has stopped where the user wants."""
+    if debugger is not None and hasattr(debugger, "botframe"):  # pdb has this attribute from its start on
         debugger.set_trace(sys._getframe(1))
 
 
@@ -183,7 +183,9 @@ def _debug(request: ReplayRequest, found: WatchedInput) -> None:
         return
     watch = ChangeWatch(break_before=found.began)
     quiet = _log_printer(None, request.as_json)
-    _replay(msgspec.structs.replace(request, on_log=quiet, stop_at=NO_MESSAGE, debugger=pdb.Pdb(), watch=watch))
+    debugger = _new_debugger()
+    sys.breakpointhook = partial(_break_once_begun, debugger)
+    _replay(msgspec.structs.replace(request, on_log=quiet, stop_at=NO_MESSAGE, debugger=debugger, watch=watch))
 
 
 def _trace_command(topology: str | None, folder: Path | None, run: str) -> str:
