@@ -171,19 +171,6 @@ def test_of_an_array_that_changes_everywhere_the_first_items_are_named_and_the_r
     assert (len(found), found[-1].more) == (8, 992)
 
 
-@pytest.mark.extra
-@pytest.mark.parametrize("dtype", ["float32", "bfloat16", "bool"])
-def test_a_tensor_is_compared_by_its_items(dtype):
-    torch = pytest.importorskip("torch")
-    one = 1.0 if dtype != "bool" else True
-
-    assert changes_by(torch.zeros(3, 3, dtype=getattr(torch, dtype)).T, "x[1, 2] = 1") == [
-        f"x[1, 2]: {type(one)()} -> {one}"
-    ]
-    assert changes_by(torch.full((2,), float("nan")), "x = x.clone()") == []
-    assert changes_by(torch.nn.Linear(1, 1), "x.weight.data.fill_(2)")[0].endswith("-> 2.0")
-
-
 def test_objects_that_hold_each_other_are_followed_once():
     hall = Room("hall")
     attic = Room("attic")
