@@ -19,6 +19,7 @@ import pytest
 import torch
 from PIL import Image
 
+from tests.debug.test_changes import changes_by
 from tests.docs.pages import examples, page_of
 from tests.stateful.durable.harness import Ground
 from zactor import Actor, ActorFailed, Bulk, Message, Ref, Stream, Table, TooLarge, Topic, on
@@ -514,3 +515,18 @@ def test_the_recipes_of_the_guide_bring_a_table_and_a_picture_back() -> None:
     pd.testing.assert_frame_equal(recipe["table_of"](rows).to_pandas(), FRAME)
     pd.testing.assert_frame_equal(pd.read_parquet(io.BytesIO(FRAME.to_parquet())), FRAME)
     assert Image.fromarray(Pair("q").ask(Loose(value=np.asarray(image)))) == image
+
+
+@pytest.mark.parametrize(
+    ("tensor", "statement", "expected"),
+    [
+        (torch.zeros(3, 3).T, "x[1, 2] = 1", ["x[1, 2]: 0.0 -> 1.0"]),
+        (torch.zeros(2, dtype=torch.bfloat16), "x[1] = 1", ["x[1]: 0.0 -> 1.0"]),
+        (torch.tensor(False), "x |= True", ["x: False -> True"]),
+        (torch.full((2,), float("nan")), "x = x.clone()", []),
+        (torch.zeros(1), "x = x.long()", ["x: tensor([0.]) -> tensor([0])"]),
+        (torch.nn.LayerNorm(1), "x.weight.data.fill_(2)", ["x._parameters['weight'][0]: 1.0 -> 2.0"]),
+    ],
+)
+def test_a_replay_finds_the_changed_items_of_a_tensor(tensor: Any, statement: str, expected: list[str]) -> None:
+    assert changes_by(tensor, statement) == expected
