@@ -75,8 +75,11 @@ DATES: list[tuple[type, tuple[str, ...]]] = [
 _SECRETS = "random._urandom"
 """The source of the module `secrets`. Actors get a virtual source too, since tokens must not come from `self.rng`."""
 
-_UNWATCHED = ("logging", "structlog", "importlib")
-"""The packages whose calls stay real. No actor sees the time of a log event, and only the first seed imports."""
+_UNWATCHED = ("logging", "structlog", "importlib", "pdb", "bdb")
+"""The packages whose calls stay real. No actor sees the time of a log event, and only the first seed imports.
+
+The debugger of a `breakpoint()` reads its settings and the source.
+"""
 
 _CALLS_STEPS = "_outcome_of"
 """The function of `stand_ins.py` that calls a step, which may be `uuid.uuid4` itself."""
