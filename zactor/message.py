@@ -23,6 +23,7 @@ from zactor.values.codec import decoder as decoder
 from zactor.values.codec import encode as encode
 from zactor.values.codec import is_sendable
 from zactor.values.copying import copier, struct_copier
+from zactor.values.plain import way_for
 from zactor.values.renames import Renamed, former_names_of
 from zactor.values.renames import field as field
 from zactor.values.shapes import Bulk as Bulk
@@ -476,7 +477,7 @@ def _check_type(path: str, annotation: Any, within: tuple[Any, ...]) -> None:
     if kind in within or own in (Ref, typing.Literal) or is_model(own):  # `within` ends recursive types
         return
     if not is_sendable(own):
-        raise TypeError(f"{path} is a {own.__name__}, which no message can hold: {_SENDABLE_FIX}")
+        raise TypeError(f"{path} is a {own.__name__}, which no message can hold: {way_for(own) or _SENDABLE_FIX}")
     for name, inner in types_of(kind).items():
         _check_type(f"{path}.{name}", inner, (*within, kind))
     for inner in typing.get_args(kind):
