@@ -168,6 +168,9 @@ KEYS: dict[str, dict[str, Key]] = {
         "away": Key("away: store", "One replica of this node may stop for good. The clients must go on without it."),
         "also": Key("also: [stall_disk]", "Which of `busy`, `stall_disk` and `wrong_clock` the seed draws, too."),
         "without": Key("without: [slow_disk]", "Faults that the seed does not draw."),
+        "spare": Key(
+            "spare: greeter", "Nodes whose computers get no faults. Other nodes can still be cut off from them."
+        ),
         "steady": Key("steady: greeter", "Nodes whose computers have a true clock. All other clocks are wrong."),
         "operators": Key(
             "operators: {store: [lose_folder]}", "What [operators](simulation.md#operators) do to these nodes.", "-"

@@ -58,6 +58,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "zactor.clocks.clock": "STEP_NS",
         "zactor.clocks.steps": "DISCIPLINE=RULE PANIC_NS=STEP_NS_MAX",
     },
+    "zactor.sim.runner": {"zactor.sim.targets": "places"},
     "zactor.sim.escapes": {"zactor.sim.stand_ins": "stand_in"},
     "zactor.cell": {"zactor.kernel.asking.asks": "asking"},
     "zactor.clocks.estimator": {

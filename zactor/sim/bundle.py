@@ -16,7 +16,8 @@ from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.values.text import read_text
 
-FORMAT = 1
+FORMAT = 2
+"""Format 2 has short runs, and clients that leave. An older zactor would skip those fields, and run another plan."""
 
 SIZE_MAX = 1 << 30
 """The size of the largest bundle that is read, in bytes."""

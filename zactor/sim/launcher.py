@@ -189,13 +189,16 @@ class SimLauncher:
         if all(each.bound or each.incarnation != 1 for each in self.members.values()):  # all that start together
             self.publish()
 
-    def kill(self, world: ProcessWorld, because: str) -> None:
-        """End a process at once, as a crash does. The launcher notices 1 ms later, and applies the restart policy."""
+    def kill(self, world: ProcessWorld, because: str, *, starts_at_once: bool = False) -> None:
+        """End a process as a crash does. The launcher notices 1 ms later, and applies the restart policy.
+
+        With `starts_at_once`, the policy is not asked, and does not count this end.
+        """
         member = self.members[world.process]
         self._sim.end(world)
         member.ready = set()
         member.world = None
-        self._sim.push(self._sim.now_ns + MILLISECOND_NS, self._over, member, because)
+        self._sim.push(self._sim.now_ns + MILLISECOND_NS, self._over, member, because, starts_at_once)
 
     def _observed(self, world: ProcessWorld, node: str, state: str, because: str) -> None:
         member = self.members.get(world.process)
@@ -240,9 +243,9 @@ class SimLauncher:
         if world.up:
             self.kill(world, because)
 
-    def _over(self, member: SimulatedProcess, because: str) -> None:
+    def _over(self, member: SimulatedProcess, because: str, starts_at_once: bool) -> None:
         now_ns = self._sim.now_ns
-        if member.gone is not None:
+        if member.gone is not None or starts_at_once:
             self._boot(member)
             self.publish()
             return

@@ -53,10 +53,16 @@ class Nemesis:
         self.struck: Callable[[Fault], None] = lambda _fault: None
         """Called when a fault that has waited for a write ends its processes."""
 
-    def schedule(self, faults: Sequence[Fault]) -> None:
-        """Plan each fault for its time `at_ns`, counted from now."""
+    def schedule(self, faults: Sequence[Fault], since_ns: int | None = None) -> None:
+        """Plan each fault for its time `at_ns`, counted from `since_ns`, or else from now."""
+        since_ns = self._sim.now_ns if since_ns is None else since_ns
         for fault in faults:
-            self._sim.push(self._sim.now_ns + fault.at_ns, self._do, fault)
+            self._sim.push(since_ns + fault.at_ns, self._do, fault)
+
+    def shorten(self, fault: Fault, end_ns: int) -> None:
+        """End a fault that has begun at the time `end_ns`, which is before its planned end."""
+        for values in self._sim.forget(lambda event, values: event == self._undo and values[0] is fault):
+            self._sim.push(end_ns, self._undo, *values)
 
     def heal(self) -> None:
         """End the passing faults, such as partitions, pauses and disk faults, and cancel the planned faults.
@@ -280,17 +286,17 @@ class Nemesis:
         if fault.writing:
             self.struck(fault)
         for world in worlds:
-            self._launcher.kill(world, f"nemesis: {fault.do}")
+            self._launcher.kill(world, f"nemesis: {fault.do}", starts_at_once=fault.at_once)
         self._sim.acted[fault.do] += 1
         if fault.do != "kill":
             for machine in dict.fromkeys(self._sim.machines[world.process] for world in worlds):
                 machine.lose_power()
 
     def _later(self, fault: Fault, event: Callable[..., object], *values: object) -> None:
-        # The detour through `_undo` lets `calm` find and cancel these events.
-        self._sim.push(self._sim.now_ns + fault.for_ns, self._undo, event, values)
+        # The detour through `_undo` lets `calm` and `shorten` find these events.
+        self._sim.push(self._sim.now_ns + fault.for_ns, self._undo, fault, event, values)
 
-    def _undo(self, event: Callable[..., object], values: tuple[object, ...]) -> None:
+    def _undo(self, _fault: Fault, event: Callable[..., object], values: tuple[object, ...]) -> None:
         event(*values)
 
     def _silenced(self, world: ProcessWorld, since_ns: int) -> None:
@@ -314,6 +320,10 @@ class Nemesis:
             match fault.do:
                 case "partition":
                     network.shut(source, target)
+                    if fault.in_flight:
+                        network.recall(source, target)
+                    if fault.then_cut:
+                        self._later(fault, network.cut, source, target)
                     self._later(fault, network.open, source, target)
                     continue
                 case "refuse":

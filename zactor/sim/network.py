@@ -15,7 +15,7 @@ loss of the very last frame.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from heapq import heappush
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -83,9 +83,10 @@ class NetworkPath:
 class Direction:
     """One direction of a simulated connection. `sources` has the names under which the target sees each lane."""
 
-    __slots__ = ("connection", "lanes", "sources", "take", "target", "way")
+    __slots__ = ("connection", "lanes", "source", "sources", "take", "target", "way")
 
     def __init__(self, target: ProcessWorld, way: NetworkPath, route: ConnectionRoute) -> None:
+        self.source = route.process
         self.target = target
         self.take = target.take  # the function that gets the frames
         self.way = way
@@ -120,6 +121,8 @@ class Network:
         self._rng = IntegerRng(sim.stream("network"))
         self._bits = self._rng.bits
         self._tokens = 0
+        self.on_sent: Callable[[str, str, bytes, int], None] | None = None
+        """Called for a frame that is on its way, with its two processes and the time at which it will arrive."""
 
     def way(self, source: str, target: str) -> NetworkPath:
         """Return the path from the process `source` to the process `target`, and create the path at its first use."""
@@ -159,6 +162,8 @@ class Network:
             at_ns = last_ns[lane]
         last_ns[lane] = at_ns
         heappush(sim.heap, (at_ns, sim.order(), direction.take, (direction.sources[lane], frame, blobs)))
+        if self.on_sent is not None:
+            self.on_sent(world.process, direction.target.process, frame, at_ns)
         return True
 
     def _find(self, world: ProcessWorld, to: str) -> Direction | None:
@@ -262,6 +267,18 @@ class Network:
             way.since_ns = self._sim.now_ns
             self._sim.push(way.since_ns + self._sim.peer_timeout_ns, self._silence, source, target, way.since_ns)
 
+    def recall(self, source: str, target: str) -> None:
+        """Let the frames that are on their way wait in the partition, as if TCP had to send them again."""
+        world = self._sim.processes.get(source)
+        direction = world.directions.get(target) if world is not None and world.up else None
+        if direction is None or max(direction.way.last_ns) < self._sim.now_ns:
+            return
+        arrivals = self._sim.forget(lambda event, values: event == direction.take and values[0] in direction.sources)
+        direction.way.held[:0] = [
+            _HeldFrame(direction, direction.sources.index(name), frame, blobs) for name, frame, blobs in arrivals
+        ]
+        self._acted["partition"] += len(arrivals)
+
     def _silence(self, source: str, target: str, since_ns: int) -> None:
         """End and renew the connections after a long silence, as ZeroMQ's own heartbeats do."""
         way = self.way(source, target)
@@ -327,12 +344,15 @@ class Network:
             self._acted["lose"] += 1
             way.has_lost = True
             return
-        self._pass(direction, lane, frame, blobs)
+        at_ns = self._pass(direction, lane, frame, blobs)
+        if self.on_sent is not None:
+            self.on_sent(direction.source, direction.target.process, frame, at_ns)
         if way.doubles and rng.percent(way.doubles):
             self._acted["double"] += 1
             self._pass(direction, lane, frame, blobs)
 
-    def _pass(self, direction: Direction, lane: int, frame: bytes, blobs: Sequence[bytes]) -> None:
+    def _pass(self, direction: Direction, lane: int, frame: bytes, blobs: Sequence[bytes]) -> int:
+        """Plan the arrival of a frame, and return its time."""
         way = direction.way
         if way.extra_ns:
             self._acted["slow"] += 1
@@ -344,6 +364,7 @@ class Network:
             at_ns = max(at_ns, way.last_ns[lane])
             way.last_ns[lane] = at_ns
         self._sim.push(at_ns, direction.take, direction.sources[lane], frame, blobs)
+        return at_ns
 
 
 def _kinds_in(frame: bytes) -> set[bytes]:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Literal
+from typing import Literal, Protocol
 
 import msgspec
 
@@ -31,19 +31,19 @@ from zactor.sim import swarm
 from zactor.sim.departures import Departures
 from zactor.sim.escapes import guarded
 from zactor.sim.failure import FailurePlace, OperationEnd, ends_of
-from zactor.sim.heap import SECOND_NS, START_NS, IntegerRng
+from zactor.sim.heap import SECOND_NS, START_NS, Heap
 from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.operator import SimOperator
-from zactor.sim.procedures import LEAST, Procedures
+from zactor.sim.procedures import Procedures
 from zactor.sim.seen import LONGER_FOR_RARE, ClientHistory
 from zactor.sim.tally import Tally
+from zactor.sim.targets import may_stay_away, targets_of
 from zactor.sim.timelines import timelines
 from zactor.sim.world import Knobs, Log, ProcessWorld, Simulation
-from zactor.topology.hosts import zone_of
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.placement import with_replicas
-from zactor.topology.trials import FAULTS, ON_REQUEST, OPERATIONS, Fault, Trial
+from zactor.topology.trials import FAULTS, OPERATIONS, Fault, Trial
 
 Word = Literal["ok", "violation", "unknown", "stuck", "idle"]
 
@@ -65,7 +65,8 @@ INPUTS_MAX = 200_000
 class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     """Everything that decides a simulated run, besides the code. A plan can be saved, changed, and run again.
 
-    Faults come for `for_ns`. Later faults come only until the run counts.
+    Faults come for `for_ns`. Later faults come only until the run counts. `short_run` is 0 for the long run of a seed,
+    and else the number of a short run: see `zactor.sim.search`.
     """
 
     seed: int
@@ -76,6 +77,8 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     for_ns: int
     sharding: dict[str, dict[str, int]] = {}
     operations: dict[int, int] = {}  # by client: after how many operations it leaves; only shrinking sets this
+    short_run: int = 0
+    joins_ns: dict[int, int] = {}  # by client: when it starts, if not at once; at the latest when the faults end
 
 
 class SeedResult(msgspec.Struct, kw_only=True):
@@ -98,42 +101,35 @@ class SeedResult(msgspec.Struct, kw_only=True):
     wrong_ns: int | None = None  # when the violation showed: in a pass, or at the last end in `evidence`
     evidence: tuple[OperationEnd, ...] = ()  # of the operations that a judge has named
     place: FailurePlace | None = None  # a second run finds it: see `zactor.trials.causes`
+    has_ended: bool = False  # whether all clients have come to their end, as those of a protocol that decides once
+    short_runs: int = 0  # how many the seed has tried after its long run
+    short_run: int = 0  # the short run to which the other fields belong, or 0 for the long run
+
+
+def streams_of(seed: int, short_run: int) -> int:
+    """Return the number from which the random streams of a run follow. Each run of a seed has its own."""
+    return seed + (short_run << 64)
 
 
 def plan_of(topology: Topology, seed: int) -> SeedPlan:
-    """Draw the plan of a seed for a topology. A `nemesis` in the topology's file replaces the drawn faults."""
+    """Draw the plan of a seed's long run. A `nemesis` in the topology's file replaces the drawn faults."""
     trial = trial_of(topology)
-    streams = Simulation(seed, Knobs(), 0)  # only for its streams; each purpose has its own numbers
-    rng = IntegerRng(streams.stream("swarm"))
-    clients = rng.between(max(2, trial.clients - 1), trial.clients + 2)
-    replicas = {name: rng.between(*bounds) for name, bounds in trial.replicas.items()}
-    sharding = {}
-    for name, choices in trial.sharding.items():
-        sharding[name] = {key: rng.pick(each) for key, each in choices.items()}
+    streams = Heap(seed)  # only for its streams; each purpose has its own numbers
+    clients, replicas, sharding = swarm.draw_sizes(streams.stream("swarm"), trial)
     topology = as_drawn(topology, replicas, sharding)
-    nodes = [instance.name for instance in topology.instances]
-    steady = {_computer(process) for process in topology.processes if _has_any(process, trial.steady)}
-    unsteady = [
-        instance.name
-        for process in topology.processes
-        if _computer(process) not in steady
-        for instance in process.instances
-    ]
+    targets = targets_of(topology, trial)
     names = [f"@client-{number}" for number in range(clients)]
-    spared = {"refuse", "stop", *trial.without} | ({"rot"} if trial.damage == 0 else set())
-    spared |= ON_REQUEST.difference(trial.also)
-    kinds = [kind for kind in FAULTS if kind not in spared]
-    clocks = swarm.Clocks(unsteady, trial.ppm)
+    clocks = swarm.Clocks(targets.clocks, trial.ppm)
     faults = topology.nemesis or swarm.draw_faults(
         streams.stream("faults"),
-        [*nodes, *places(topology)],
-        names,
+        [*targets.nodes, *targets.places],
+        [*targets.spared, *names],
         trial.for_ns,
-        kinds,
+        targets.kinds,
         (LONGEST - 1) * trial.for_ns,
         clocks,
     )
-    if trial.away and not topology.nemesis and (away := _away(topology, trial.away)):
+    if trial.away and not topology.nemesis and (away := may_stay_away(topology, trial.away)):
         faults = (*faults, *swarm.draw_stop(streams.stream("away"), away, trial.for_ns))
     if not topology.nemesis:
         stream = streams.stream("operators")
@@ -168,38 +164,6 @@ def as_drawn(topology: Topology, replicas: Mapping[str, int], sharding: Mapping[
     return with_replicas(msgspec.structs.replace(topology, nodes=nodes), counts | dict(replicas))
 
 
-def places(topology: Topology) -> list[str]:
-    """Return the hosts with processes, and the zones with several such hosts, by their names in a `Fault`."""
-    hosts = dict.fromkeys(process.host for process in topology.processes if process.host)
-    zones = Counter(zone_of(name, topology.hosts[name]) for name in hosts)
-    return [*(f"host:{name}" for name in hosts), *(f"zone:{name}" for name, count in zones.items() if count > 1)]
-
-
-def _computer(process: Process) -> str:
-    return process.host or process.name
-
-
-def _has_any(process: Process, names: Collection[str]) -> bool:
-    """Return whether any of these nodes or instances runs in a process."""
-    return any(each.node in names or each.name in names for each in process.instances)
-
-
-def _away(topology: Topology, names: Collection[str]) -> list[str]:
-    """Return the candidates for a lasting stop: the instances of `names`, or the hosts that run only such instances.
-
-    A node with fewer than three copies of a shard is no candidate, since the shard needs all its copies.
-    """
-    needed = {name for name, node in topology.nodes.items() if node.sharding and node.sharding.copies < LEAST}
-    names = [name for name in names if name.partition("/")[0] not in needed]
-    if not topology.hosts:
-        return [each.name for each in topology.instances if each.name in names or each.node in names]
-    hosts = dict.fromkeys(process.host for process in topology.processes)
-    for process in topology.processes:
-        if not _has_any(process, names) or _has_any(process, needed):
-            hosts.pop(process.host, None)
-    return [f"host:{name}" for name in hosts]
-
-
 def trial_of(topology: Topology) -> Trial:
     """Return the `sim` part of a topology. Raises `UserError` if it has none."""
     if topology.sim is None and topology.file.endswith(".py"):
@@ -217,6 +181,9 @@ def check(topology: Topology) -> None:
     trial = trial_of(topology)
     kind = workload_kind(topology)
     links_of(kind, topology)
+    if not topology.nemesis and not targets_of(topology, trial).nodes:
+        fix = "name fewer nodes, or leave kinds of faults out by `without`"
+        raise UserError(f"{topology.file}: sim.spare: no node is left for the faults; {fix}")
     last_client_of(topology, 0)
     try:
         model_named(model_of(topology), Path(topology.folder))
@@ -239,6 +206,16 @@ Booted = Callable[[Kernel, Sequence[Instance]], None]
 """A function that gets the kernel and the instances of each new incarnation, also of a client, before it runs."""
 
 
+class Adversary(Protocol):
+    """Causes further faults while it watches a run."""
+
+    events_max: int
+    """The run is given up as "unknown" when its actors have had more inputs."""
+
+    def begin(self, sim: Simulation, nemesis: Nemesis) -> None:
+        """Begin to watch, now that all nodes are ready."""
+
+
 def run(
     topology: Topology,
     plan: SeedPlan,
@@ -247,6 +224,7 @@ def run(
     *,
     tally: Tally | None = None,
     limit_s: float | None = None,
+    adversary: Adversary | None = None,
 ) -> SeedResult:
     """Simulate a topology under a plan, and return the verdict. `listen` gets each log event.
 
@@ -254,11 +232,11 @@ def run(
     is given up as "unknown".
     """
     topology = as_drawn(topology, plan.replicas, plan.sharding)
-    whole = _Run(topology, plan, listen, booted, limit_s)  # kinds are imported before the guard
+    whole = _Run(topology, plan, listen, booted, limit_s, adversary)  # kinds are imported before the guard
     enabled = gc.isenabled()
     gc.disable()  # a cycle with a Later would be freed at another moment in each run
     try:
-        with guarded(now_ns=whole.now_ns, seed=plan.seed) as escapes:
+        with guarded(now_ns=whole.now_ns, seed=streams_of(plan.seed, plan.short_run)) as escapes:
             return whole.run(escapes, tally)
     finally:
         whole.close()
@@ -287,12 +265,14 @@ class _Run:
         listen: Callable[[Log], None] | None,
         booted: Booted | None,
         limit_s: float | None,
+        adversary: Adversary | None,
     ) -> None:
+        self._adversary = adversary
         self._limit_ns = None if limit_s is None else START_NS + round(limit_s * SECOND_NS)
         self._topology = topology
         self._plan = plan
         self._trial = trial_of(topology)
-        self._sim = sim = Simulation(plan.seed, plan.knobs, topology.peer_timeout_ns)
+        self._sim = sim = Simulation(streams_of(plan.seed, plan.short_run), plan.knobs, topology.peer_timeout_ns)
         self._booted = booted
         self._launcher = SimLauncher(sim, topology, self._fill)
         self._nemesis = Nemesis(sim, self._launcher, self._trial.damage)
@@ -360,8 +340,10 @@ class _Run:
         self._go_on(READY_NS, self._launcher.all_ready)
         if not self._launcher.all_ready():
             raise TrialEnd("stuck", f"not ready after {READY_NS // SECOND_NS} s: {', '.join(self._launcher.missing())}")
-        names = [self._add_client(client) for client in self._clients]
-        self._launcher.publish()
+        names = [client.name for client in self._clients]
+        self._start_clients()
+        if self._adversary is not None:
+            self._adversary.begin(self._sim, self._nemesis)
         self._nemesis.schedule([fault for fault in self._plan.faults if fault.do not in OPERATIONS])
         self._operator.schedule([fault for fault in self._plan.faults if fault.do in OPERATIONS], self._procedures.do)
         last_ns = self._sim.now_ns + max((fault.at_ns for fault in self._plan.faults), default=0)
@@ -369,7 +351,7 @@ class _Run:
         while not self._operator.is_done:
             self._go_on(STEP_NS)
         if self._plan.for_ns >= ENOUGH_S * SECOND_NS:
-            self._go_on(last_ns - self._sim.now_ns, lambda: not self._idle())
+            self._go_on(last_ns - self._sim.now_ns, lambda: self._has_ended() or not self._idle())
         self._nemesis.heal()
         self._seen.healed(workload_kind(self._topology).needed)
         self._go_on(trial.heal_ns, lambda: not self._seen.late(names))
@@ -387,6 +369,24 @@ class _Run:
             self._run_last(self._last_client)
         self._settle()
         self._judge()
+
+    def _start_clients(self) -> None:
+        """Start the clients, or plan their start if they join late."""
+        for number, client in zip(self._plan.clients, self._clients, strict=True):
+            if late_ns := min(self._plan.joins_ns.get(number, 0), self._plan.for_ns):
+                self._sim.push(self._sim.now_ns + late_ns, self._join, client)
+            else:
+                self._add_client(client)
+        self._launcher.publish()
+
+    def _join(self, client: Instance) -> None:
+        self._add_client(client)
+        self._launcher.publish()
+
+    def _has_ended(self) -> bool:
+        """Return whether each client's `run` has returned after an answer."""
+        done = self._seen.finished_clients & self._seen.gone_clients
+        return all(client.name in done for client in self._clients)
 
     def _run_last(self, client: Instance) -> None:
         """Run the workload's `last_client` to its end."""
@@ -431,6 +431,8 @@ class _Run:
             if self._limit_ns is not None and sim.now_ns >= self._limit_ns:
                 raise TrialEnd("unknown", "the run was given up at its limit of time")
             before = sim.inputs()
+            if self._adversary is not None and before > self._adversary.events_max:
+                raise TrialEnd("unknown", "the run was given up at its limit of events")
             try:
                 sim.run_until(min(end_ns, sim.now_ns + STEP_NS), lambda: sim.inputs() - before > INPUTS_MAX)  # noqa: B023
             except UserError:
@@ -563,19 +565,24 @@ class _Run:
             marks=dict(self._marks),
             wrong_ns=max((end.at_ns for end in self._evidence), default=sim.wrong_ns),
             evidence=self._evidence,
+            has_ended=self._has_ended(),
+            short_run=self._plan.short_run,
         )
 
     def _idle(self) -> str:
         """Return why a simulated run tested too little to count, such as too few faults or operations; else ""."""
-        finished = self._seen.finished()
-        acted = classes(self._sim.acted)
         if self._plan.for_ns < ENOUGH_S * SECOND_NS:
             return f"{self._plan.for_ns / SECOND_NS:g} s of faults; a seed counts from {ENOUGH_S} s on"
-        if finished < ENOUGH_OPERATIONS:
-            return f"{finished} operations were finished; a seed counts from {ENOUGH_OPERATIONS} on"
-        if len(acted) < ENOUGH_CLASSES:
-            return f"{len(acted)} classes of faults acted; a seed counts from {ENOUGH_CLASSES} on"
-        return "" if self._in_flight else "no operation was in flight while a fault acted"
+        return too_little(self._seen.finished(), self._sim.acted, self._in_flight)
+
+
+def too_little(operations: int, acted: Mapping[str, int], in_flight: int) -> str:
+    """Return why runs with these sums have tested too little to count, or "" if they count."""
+    if operations < ENOUGH_OPERATIONS:
+        return f"{operations} operations were finished; a seed counts from {ENOUGH_OPERATIONS} on"
+    if len(classes(acted)) < ENOUGH_CLASSES:
+        return f"{len(classes(acted))} classes of faults acted; a seed counts from {ENOUGH_CLASSES} on"
+    return "" if in_flight else "no operation was in flight while a fault acted"
 
 
 def classes(acted: Mapping[str, int]) -> list[str]:

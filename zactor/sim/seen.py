@@ -58,6 +58,7 @@ class ClientHistory:
         self._accuse = accuse
         self.finished_clients: set[str] = set()
         self.gone_clients: set[str] = set()  # they have left on purpose, and so are never `late`
+        self._satisfied: set[str] = set()  # the clients whose last operation was answered
         self._open: dict[tuple[str, int], tuple[int, str]] = {}
         self._answered: Counter[str] = Counter()
         self._functions: set[str] = set()  # functions that were asked and answered
@@ -77,10 +78,13 @@ class ClientHistory:
             call = self.history.invoke(node, fields["function"], *fields["arguments"], key=fields["key"])
             self._open[node, fields["operation"]] = (call, fields["function"])
             self._called.add(fields["function"])
+            self._satisfied.discard(node)
         elif event in (ANSWERED, FAILED, UNKNOWN):
             self._end(node, event, fields)
         elif event == FINISHED:
             self.finished_clients.add(node)
+            if node in self._satisfied:  # a client that gives up after a failure has made no progress
+                self.gone_clients.add(node)
         elif event == BAD_ANSWER:
             self._accuse(f"{node}: {fields['because']}", "answer")
         elif event == "handler_failed" and level == "error":
@@ -94,6 +98,7 @@ class ClientHistory:
         if event == ANSWERED:
             self._functions.add(function)
             self._answered[node] += 1
+            self._satisfied.add(node)
             self.history.complete(call, fields["result"])
         elif event == FAILED:
             self.history.fail(call)

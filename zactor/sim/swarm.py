@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, IntegerRng
 from zactor.sim.world import Knobs
-from zactor.topology.trials import FAULTS, Fault
+from zactor.topology.trials import FAULTS, Fault, Trial
 
 FIRST_NS = 500 * MILLISECOND_NS
 """The time of the first fault. The clients have begun by then."""
@@ -29,6 +29,35 @@ GAPS_NS = tuple(span * MILLISECOND_NS for span in (250, 600, 1500, 3000))
 LATENCIES_NS = (50_000, 200_000, 1_000_000, 5_000_000, 15_000_000)
 SYNCS_NS = (200_000, 1_000_000, 5_000_000, 20_000_000)
 TURNS_NS = (2_000, 20_000, 200_000)
+
+
+class Sizes(NamedTuple):
+    """The number of clients, the replicas by node, and the copies and shards by node."""
+
+    clients: int
+    replicas: dict[str, int]
+    sharding: dict[str, dict[str, int]]
+
+
+def fewest_clients(trial: Trial) -> int:
+    """Return the lowest number of clients that a run of a trial has."""
+    return max(2, trial.clients - 1)
+
+
+def most_clients(trial: Trial) -> int:
+    """Return the highest number of clients that a run of a trial has."""
+    return trial.clients + 2
+
+
+def draw_sizes(stream: random.Random, trial: Trial) -> Sizes:
+    """Draw the numbers that a trial leaves open."""
+    rng = IntegerRng(stream)
+    clients = rng.between(fewest_clients(trial), most_clients(trial))
+    replicas = {name: rng.between(*bounds) for name, bounds in trial.replicas.items()}
+    sharding = {}
+    for name, choices in trial.sharding.items():
+        sharding[name] = {key: rng.pick(each) for key, each in choices.items()}
+    return Sizes(clients, replicas, sharding)
 
 
 def draw_knobs(stream: random.Random) -> Knobs:
@@ -55,7 +84,7 @@ def draw_clocks(stream: random.Random, clocks: Clocks) -> tuple[Fault, ...]:
     """Draw faults at time 0 that give each of these clocks an offset and a drift."""
     rng = IntegerRng(stream)
     return tuple(
-        _fault(rng, kind, 0, [node], [], clocks._replace(nodes=[node]))
+        draw_fault(rng, kind, 0, [node], [], clocks._replace(nodes=[node]))
         for node in clocks.nodes
         for kind in ("step", "drift")
     )
@@ -85,7 +114,7 @@ def draw_faults(
         at_ns += rng.waiting(gap_ns if at_ns < span_ns else max(GAPS_NS))
         if at_ns >= span_ns + more_ns:
             break
-        faults.append(_fault(rng, rng.pick(chosen), at_ns, nodes, clients, clocks or Clocks(nodes)))
+        faults.append(draw_fault(rng, rng.pick(chosen), at_ns, nodes, clients, clocks or Clocks(nodes)))
     return tuple(faults)
 
 
@@ -115,7 +144,8 @@ def draw_operations(
     return tuple(faults)
 
 
-def _fault(rng: IntegerRng, kind: str, at_ns: int, nodes: list[str], clients: list[str], clocks: Clocks) -> Fault:
+def draw_fault(rng: IntegerRng, kind: str, at_ns: int, nodes: list[str], clients: list[str], clocks: Clocks) -> Fault:
+    """Draw a fault of a kind that hits some of `nodes`. The other end of a path may also be one of `clients`."""
     about = FAULTS[kind]
     for_ns = rng.pick((100, 400, 1500, 4000)) * MILLISECOND_NS if "for" in about.needs else 0
     for_ns += rng.below(for_ns + 1)

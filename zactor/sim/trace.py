@@ -22,6 +22,9 @@ PASS, TIMER, DISK, LOG, FAULT, BOOK, MAIL = range(7)
 UNSTABLE = frozenset({"traceback", "root_id"})
 """The fields of log events that are not hashed, since they differ between versions of Python or of zactor."""
 
+UNHASHED = frozenset({"handler_unfinished"})
+"""The warnings that earlier versions do not log. With these in the hash, their failure files would seem changed."""
+
 
 class Trace:
     """Hashes the events of a simulated run, each with its time and the number of its process.
@@ -41,7 +44,7 @@ class Trace:
 
     def log(self, now_ns: int, number: int, event: str, node: str, fields: Mapping[str, Any]) -> None:
         """Add a log event to the hash, except a library's event, which may have the real time."""
-        if "logger" in fields:
+        if "logger" in fields or event in UNHASHED:
             return
         if not UNSTABLE.isdisjoint(fields):
             fields = {name: value for name, value in fields.items() if name not in UNSTABLE}

@@ -159,15 +159,22 @@ class Simulation(Heap):
         self.now_ns = max(self.now_ns, end_ns)
         self.events += count
 
-    def forget(self, is_meant: Callable[[Callable[..., object], tuple[Any, ...]], bool]) -> None:
-        """Remove the planned events for which `is_meant(function, arguments)` is true."""
+    def forget(self, is_meant: Callable[[Callable[..., object], tuple[Any, ...]], bool]) -> list[tuple[Any, ...]]:
+        """Remove the planned events for which `is_meant(function, arguments)` is true.
+
+        Return their arguments, in the order in which the events would have happened.
+        """
         kept = []
+        removed = []
         for entry in self.heap:
             _, _, event, values = entry
-            if not is_meant(event, values):
+            if is_meant(event, values):
+                removed.append(entry)
+            else:
                 kept.append(entry)
         self.heap[:] = kept  # in place: `run_until` holds this list
         heapq.heapify(self.heap)
+        return [values for _, _, _, values in sorted(removed)]
 
     def inputs(self) -> int:
         """Return the number of inputs of all actors: messages, timers, answers, and completed operations."""

@@ -214,6 +214,7 @@ def _sim() -> Schema:
         "without": {"type": "array", "items": {"enum": list(FAULTS)}},
         "links": {"type": "object", "additionalProperties": _TEXT_OR_TEXTS},
         "steady": _TEXT_OR_TEXTS,
+        "spare": _TEXT_OR_TEXTS,
         "away": _TEXT_OR_TEXTS,
         "ppm": {"type": "integer", "minimum": 1},
         "operators_every": _DURATION,

@@ -68,6 +68,7 @@ class TrialReader:
             "also": ("also", self._faults),
             "links": ("links", self._links),
             "steady": ("steady", self._names),
+            "spare": ("spare", self._names),
             "away": ("away", self._names),
             "operators": ("operators", self._operators),
             "operators_every": ("operators_every_ns", self._duration),

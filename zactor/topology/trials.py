@@ -93,6 +93,10 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `nodes` and `others` have names of instances, `*`, or places such as `host:b`. A fault of a place hits all its
     processes at once. `rate` is in percent; `by_ns` may be negative for a clock. `to` is a number of replicas; with 0
     the number is drawn.
+
+    Only the simulator's search sets the last three fields. With `in_flight`, a partition also holds the frames that are
+    on their way, and with `then_cut` it ends with a `cut`, which loses all that it has held. With `at_once`, an ended
+    process starts again without a pause, as after `zactor restart`.
     """
 
     at_ns: int
@@ -108,6 +112,9 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     times: int = 1
     ppm: int = 0
     to: int = 0
+    in_flight: bool = False
+    then_cut: bool = False
+    at_once: bool = False
 
     def __str__(self) -> str:
         words = [f"{self.at_ns / SECOND_NS:.3f} s", self.do, " ".join(self.nodes)]
@@ -115,8 +122,12 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             words += ["->" if self.one_way else "<->", " ".join(self.others)]
         if self.writing:
             words.append("while writing")
+        if self.at_once:
+            words.append("and start at once")
         if self.for_ns:
             words.append(f"for {self.for_ns / SECOND_NS:.3f} s")
+        if self.then_cut:
+            words.append("and cut")
         if self.by_ns:
             words.append(f"by {self.by_ns / SECOND_NS:.3f} s")
         if self.rate:
@@ -142,6 +153,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     - `also`: the faults of `ON_REQUEST` that are drawn.
     - `links`: the workload's links. A role that is not named is linked to the nodes that handle its messages.
     - `steady`: nodes whose clocks are right and get no faults. All other clocks begin with an offset and a drift.
+    - `spare`: nodes that no fault is aimed at, nor at their computers. Other nodes can still be cut off from them.
     - `ppm`: the largest drift of a clock.
     - `away`: nodes of which one instance may stay away. Clients must succeed without that instance.
     - `operators`: the `OPERATIONS` that are drawn for a node, one in each `operators_every_ns`.
@@ -162,6 +174,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     also: tuple[str, ...] = ()
     links: dict[str, tuple[str, ...]] = {}
     steady: tuple[str, ...] = ()
+    spare: tuple[str, ...] = ()
     ppm: int = 500
     away: tuple[str, ...] = ()
     operators: dict[str, tuple[str, ...]] = {}
