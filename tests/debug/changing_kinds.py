@@ -53,6 +53,7 @@ class Till(Actor):
         self.accounts: dict[str, int] = {}
         self.lock = threading.Lock()
         self.later_answer: Later[int] | None = None
+        await self.sleep(0.01)
         if "accounts" in await self.disk.list():
             self.accounts = json.loads(await self.disk.read("accounts", 0, 1000))
 

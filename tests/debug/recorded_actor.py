@@ -40,11 +40,11 @@ class Recorded:
         self.virtual.run(seconds=1)
         return format_id(waits[-1].id)
 
-    def crash(self):
+    def crash(self, seconds=1):
         self.virtual.kill("p")
         self._fill(self.virtual.restart("p"))
         self.virtual.start()
-        self.virtual.run(seconds=1)
+        self.virtual.run(seconds=seconds)
 
     def end(self):
         for recorder in self._recorders:

@@ -31,6 +31,7 @@ def till(tmp_path_factory):
     till.send(Hold(), Hold(), Login(password=Secret("hunter2")))
     till.refund = till.send(Pay(name="ada", cents=-2))
     till.send(Pay(name="ada", cents=10))
+    till.crash(seconds=0.005)  # within `on_start`
     till.crash()
     till.end()
     return till
@@ -230,6 +231,18 @@ def test_a_ring_says_from_when_it_knows(tmp_path, replay):
     assert first == ("checkpoint", f"sum: None -> {200 - len(others)}")
     assert 0 < len(others) < 200
     assert "older inputs are not in it" in printed.err
+
+
+def test_a_missing_recording_is_named(tmp_path, replay):
+    adder = Recorded(tmp_path, kinds.Adder)
+    adder.crash()
+    adder.crash()
+    adder.end()
+    assert "gone" not in replay(adder, "--changes").err
+
+    (tmp_path / "p.2.rec").unlink()
+
+    assert "the recordings before p.3.rec are gone" in replay(adder, "--changes").err
 
 
 def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeypatch):

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import functools
-import os
-import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -13,10 +9,8 @@ from typing import Any
 
 import msgspec
 
+from zactor.cli.change_texts import InputTexts, change_texts
 from zactor.cli.common import FAILED, OK, say
-from zactor.cli.gaps import moment
-from zactor.clocks.hlc import WALL_MASK
-from zactor.debug import sim_info
 from zactor.debug.attributes import StopCondition, parse_path, shown_path
 from zactor.debug.changes import Change, value_text
 from zactor.debug.shown import place_at, place_of_function, text_of
@@ -24,16 +18,9 @@ from zactor.debug.snapshots import MISSING
 from zactor.debug.watch import ChangeWatch, WatchedInput
 from zactor.errors import UserError
 from zactor.message import format_id
-from zactor.recording.file import HEAD_PROCESS, read
-from zactor.values.phrases import counted, cut_after
+from zactor.values.phrases import counted
 from zactor.values.text import one_line
 from zactor.values.words import to_json
-
-LINE_CHANGES_MAX = 12
-"""The number of changes from which the line of an input leaves some out."""
-
-LINE_LENGTH_MAX = 160
-"""The most characters of a message or a value in the line of an input."""
 
 CHANGES_MAX = 1000
 """The most changes that are shown of a single input, and in JSON."""
@@ -43,8 +30,6 @@ LENGTH_MAX = 2000
 
 UNFOLLOWED_MAX = 10
 """The most values that are named as not followed."""
-
-_moment_of_second = functools.lru_cache(1)(lambda second: moment(second * 10**9).removesuffix("000"))
 
 
 class ChangesWanted(msgspec.Struct, frozen=True):
@@ -64,15 +49,11 @@ class ChangeReport:
 
     def __init__(self, node: str, where: Path, wanted: ChangesWanted, trace: str, *, as_json: bool) -> None:
         self._node = node
-        self._where = where
+        self._texts = InputTexts(where)
         self._wanted = wanted
         self._trace = trace
         self._as_json = as_json
         self._output = sys.stdout  # during a replay with `--json`, `sys.stdout` is standard error
-        self._trial: sim_info.TrialNote | None = None
-        with contextlib.suppress(OSError, msgspec.MsgspecError):  # only a simulation has this file
-            self._trial = msgspec.json.decode((where / sim_info.FILE).read_bytes(), type=sim_info.TrialNote)
-        self._processes: dict[str, str] = {}  # by the names of recordings
         self._condition = None if wanted.condition is None else StopCondition(wanted.condition)
         self.watch = ChangeWatch(
             self._show if wanted.lists_changes else None,
@@ -87,22 +68,15 @@ class ChangeReport:
         elif self._wanted.message:
             self._show_whole(each, changes)
         else:
-            self._output.write(self.line_of(each, changes) + "\n")
-
-    def line_of(self, each: WatchedInput, changes: list[Change]) -> str:
-        """Return an input with its first changes as one line."""
-        texts = _texts_of(changes, LINE_CHANGES_MAX, LINE_LENGTH_MAX)
-        if each.failure:
-            texts.append(f"FAILED: {each.failure}")
-        return one_line(f"{self._heading(each)}  {'; '.join(texts)}")
+            self._output.write(self._texts.line(each, changes) + "\n")
 
     def _show_whole(self, each: WatchedInput, changes: list[Change]) -> None:
-        texts = _texts_of(changes, CHANGES_MAX, LENGTH_MAX) or ["none"]
+        texts = change_texts(changes, CHANGES_MAX, LENGTH_MAX) or ["none"]
         fields = self._fields(each, [])
         rows = [("changes", texts[0]), *(("", text) for text in texts[1:]), ("failed", each.failure)]
         rows += [("handler", fields["handler"]), *(("resumes", place) for place in fields["resumes"])]
         rows.append(("trace", fields["trace"]))
-        lines = [self._heading(each, LENGTH_MAX), *(f"  {name:8} {text}" for name, text in rows if text)]
+        lines = [self._texts.heading(each, LENGTH_MAX), *(f"  {name:8} {text}" for name, text in rows if text)]
         self._output.writelines(f"{one_line(line)}\n" for line in lines)
 
     def _fields(self, each: WatchedInput, changes: list[Change]) -> dict[str, Any]:
@@ -110,7 +84,7 @@ class ChangeReport:
         return {
             "node": self._node,
             "recording": each.recording,
-            "at_ns": self._time_ns(each),
+            "at_ns": self._texts.time_ns(each),
             "input": each.sort,
             "message": None if each.message is None else text_of(each.message),
             "sender": each.sender,
@@ -123,36 +97,7 @@ class ChangeReport:
             "trace": number and self._trace.replace("{}", number, 1),
         }
 
-    def _heading(self, each: WatchedInput, length_max: int = LINE_LENGTH_MAX) -> str:
-        """Return the time of an input, the message with its sender, and the id."""
-        what = "" if each.message is None else cut_after(text_of(each.message), length_max)
-        if each.sort == "timer":
-            what = f"timer {what}"
-        elif each.sender:
-            what += f" from {each.sender}"
-        if each.sort == "result":
-            what = what or getattr(each.function, "__name__", "a callback")
-            places = [f"resumed at {os.path.basename(code.co_filename)}:{line}" for code, line in each.resumes[:1]]
-            what = f"{what}, {' '.join([*places, each.after]).strip() or 'resumed'}"
-        elif each.sort not in ("message", "timer"):
-            what = f"{each.sort} after {what}" if what else each.sort
-        return f"{self._time(each)}  {what}  {format_id(each.ids[0]) if each.ids else '-'}"
-
-    def _time_ns(self, each: WatchedInput) -> int:
-        if self._trial is None:
-            return each.stamp & WALL_MASK
-        if each.recording not in self._processes:
-            self._processes[each.recording] = read(self._where / each.recording, head_only=True).head[HEAD_PROCESS]
-        return self._trial.true_ns(self._processes[each.recording], each.now_ns)
-
-    def _time(self, each: WatchedInput) -> str:
-        at_ns = self._time_ns(each)
-        if self._trial is not None:
-            return f"{at_ns / 1e9:.6f} s"
-        second, ms = divmod(at_ns // 10**6, 1000)
-        return f"{_moment_of_second(second)}{ms:03d}"
-
-    def finish(self, code: int, replay_again: Callable[[ChangeWatch], None]) -> int:
+    def finish(self, code: int, replay_again: Callable[[ChangeWatch], object]) -> int:
         """Print what is known only after the replays, whose exit code is `code`. Return that of the command."""
         watch = self.watch
         wanted = self._wanted
@@ -161,7 +106,7 @@ class ChangeReport:
         if watch.found is not None:
             self._show_found(watch.found, replay_again)
         self._say_gaps()
-        stretch = f"from {self._time(watch.first)} to {self._time(watch.last)}"
+        stretch = f"from {self._texts.time(watch.first)} to {self._texts.time(watch.last)}"
         seen = f"{counted(watch.count, 'input')} of {self._node} {stretch}"
         if wanted.message and not watch.reported:
             raise UserError(f"no message {format_id(wanted.message)} is among the {seen}")
@@ -177,12 +122,11 @@ class ChangeReport:
             say(f"{watch.reported:,} of {seen} changed {' or '.join(wanted.paths) or 'an attribute'}")
         return code
 
-    def _show_found(self, found: WatchedInput, replay_again: Callable[[ChangeWatch], None]) -> None:
+    def _show_found(self, found: WatchedInput, replay_again: Callable[[ChangeWatch], object]) -> None:
         """Print the input after which the condition holds. The search has followed only the condition's attributes."""
         assert self._condition is not None
-        looks = [
-            self._condition.changes
-        ]  # these remain if the code keeps a state outside of the actor, and differs now
+        # These changes remain if the second replay ends early, as with code that keeps a state in its module.
+        looks = [self._condition.changes]
         replay_again(ChangeWatch(lambda _each, changes: looks.append(changes), number=self.watch.count))
         text = self._wanted.condition
         if self._as_json:
@@ -198,29 +142,7 @@ class ChangeReport:
         if len(unfollowed) > UNFOLLOWED_MAX:
             say(f"not followed: {len(unfollowed) - UNFOLLOWED_MAX} more values")
         if self.watch.is_open and self.watch.last is not None and self.watch.last.sort == "restart":
-            say(f"not followed: the restart at {self._time(self.watch.last)}, since its on_start never returned")
-
-
-def _texts_of(changes: list[Change], count_max: int, length_max: int) -> list[str]:
-    """Describe about `count_max` changes. Each attribute gets its share, so that a large one hides no other."""
-    if len(changes) <= count_max:
-        return [_change_text(change, length_max) for change in changes]
-    by_attribute: dict[str, list[Change]] = {}
-    for change in changes:
-        name, *_ = re.split(r"[.[]", shown_path(change.path))
-        by_attribute.setdefault(name, []).append(change)
-    share = max(1, count_max // len(by_attribute))
-    texts = []
-    for name, own in by_attribute.items():
-        texts += [_change_text(change, length_max) for change in own[:share]]
-        if len(own) > share:
-            texts.append(f"{len(own) - share:,} more in {name}")
-    return texts
-
-
-def _change_text(change: Change, length_max: int) -> str:
-    text = f"{shown_path(change.path)}: {value_text(change.old, length_max)} -> {value_text(change.new, length_max)}"
-    return f"{text}, and {change.more:,} more items" if change.more else text
+            say(f"not followed: the restart at {self._texts.time(self.watch.last)}, since its on_start never returned")
 
 
 def _change_fields(change: Change) -> dict[str, str | None]:

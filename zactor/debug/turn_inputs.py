@@ -45,8 +45,9 @@ class TurnInputs:
         if self._is_restarting and self.cell.state != "ready":
             return
         self._is_restarting = False
-        self._actor = self.cell.actor or self._actor
-        self._watch.end(self._actor, self._failures.take_last())
+        self._actor = self._actor if self.cell.actor is None else self.cell.actor
+        if self._actor is not None:  # else the open input is a restart of the recording before, which never ended
+            self._watch.end(self._actor, self._failures.take_last())
 
     def _begin(self, sort: InputSort, function: Any, mail: Mail = NOTHING, **more: Any) -> None:
         self.end()

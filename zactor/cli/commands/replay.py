@@ -45,7 +45,7 @@ from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
 from zactor.live.logs import as_logged
 from zactor.message import check_key, format_id, parse_id
-from zactor.recording.file import NothingRecorded, read
+from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, read
 from zactor.recording.firstfailure import is_first, mark_seen
 from zactor.topology.model import Instance
 from zactor.values.text import did_you_mean, harmless, one_line
@@ -170,10 +170,21 @@ def _replay(request: ReplayRequest) -> int:
     return _replay_all(request) if request.changed_message is None else _what_if(request, request.changed_message)
 
 
-def _replay_silently(request: ReplayRequest, watch: ChangeWatch) -> None:
+def watch_replay(where: Path, node: str, watch: ChangeWatch) -> int:
+    """Replay an actor or an entity for a watch, and print nothing. Return the exit code. Raises `UserError`."""
+    with Project(None, where) as project:
+        request = ReplayRequest(
+            project, where, node, None, [], _log_printer(None, as_json=False), 0, None, as_json=False
+        )
+        return _replay_silently(request, watch)
+
+
+def _replay_silently(request: ReplayRequest, watch: ChangeWatch) -> int:
     """Replay once more for a watch, without what the first replay has printed already."""
     with open(os.devnull, "w") as nowhere, contextlib.redirect_stdout(nowhere), contextlib.redirect_stderr(nowhere):
-        _replay(msgspec.structs.replace(request, on_log=_log_printer(None, as_json=False), stop_at=0, watch=watch))
+        return _replay(
+            msgspec.structs.replace(request, on_log=_log_printer(None, as_json=False), stop_at=0, watch=watch)
+        )
 
 
 def _debug(request: ReplayRequest, found: WatchedInput) -> None:
@@ -209,7 +220,11 @@ def _replay_all(request: ReplayRequest) -> int:
     stopped = False
     fed: list[str] = []
     count = 0
+    incarnation = 0
     for recording in recordings_with(where, node):
+        if request.watch is not None and 0 < incarnation < recording.head[HEAD_INCARNATION] - 1:
+            say(f"the recordings before {recording.name} are gone, so its first line has their changes, too")
+        incarnation = recording.head[HEAD_INCARNATION]
         kind, policy = request.project.kind_of(recording, node)
         try:
             options = request.stop_at, request.debugger, _state_of(where), request.watch

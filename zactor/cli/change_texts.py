@@ -1,0 +1,109 @@
+"""The line that describes an input of a replayed actor with its changes, for `replay` and `sim`."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+from pathlib import Path
+
+import msgspec
+
+from zactor.cli.gaps import moment
+from zactor.clocks.hlc import WALL_MASK
+from zactor.debug import sim_info
+from zactor.debug.attributes import shown_path
+from zactor.debug.changes import Change, value_text
+from zactor.debug.shown import text_of
+from zactor.debug.watch import WatchedInput
+from zactor.message import format_id
+from zactor.recording.file import HEAD_PROCESS, read
+from zactor.values.phrases import cut_after
+from zactor.values.text import one_line
+
+LINE_CHANGES_MAX = 12
+"""The number of changes from which the line of an input leaves some out."""
+
+LINE_LENGTH_MAX = 160
+"""The most characters of a message or a value in the line of an input."""
+
+_moment_of_second = functools.lru_cache(1)(lambda second: moment(second * 10**9).removesuffix("000"))
+
+
+class InputTexts:
+    """Describes the inputs of the run in the folder `where`."""
+
+    def __init__(self, where: Path) -> None:
+        self._where = where
+        self._trial: sim_info.TrialNote | None = None
+        with contextlib.suppress(OSError, msgspec.MsgspecError):  # only a simulation has this file
+            self._trial = msgspec.json.decode((where / sim_info.FILE).read_bytes(), type=sim_info.TrialNote)
+        self._processes: dict[str, str] = {}  # by the names of recordings
+
+    def line(self, each: WatchedInput, changes: list[Change]) -> str:
+        """Return an input with its first changes as one line."""
+        texts = change_texts(changes)
+        if each.failure:
+            texts.append(f"FAILED: {each.failure}")
+        return one_line(f"{self.heading(each)}  {'; '.join(texts)}")
+
+    def heading(self, each: WatchedInput, length_max: int = LINE_LENGTH_MAX) -> str:
+        """Return the time of an input, the message with its sender, and the id."""
+        what = "" if each.message is None else cut_after(text_of(each.message), length_max)
+        if each.sort == "timer":
+            what = f"timer {what}"
+        elif each.sender:
+            what += f" from {each.sender}"
+        if each.sort == "result":
+            what = what or getattr(each.function, "__name__", "a callback")
+            places = [f"resumed at {os.path.basename(code.co_filename)}:{line}" for code, line in each.resumes[:1]]
+            what = f"{what}, {' '.join([*places, each.after]).strip() or 'resumed'}"
+        elif each.sort not in ("message", "timer"):
+            what = f"{each.sort} after {what}" if what else each.sort
+        return f"{self.time(each)}  {what}  {format_id(each.ids[0]) if each.ids else '-'}"
+
+    def time_ns(self, each: WatchedInput) -> int:
+        """Return the time of an input: from 1970, or the true time from the start of a simulation."""
+        if self._trial is None:
+            return each.stamp & WALL_MASK
+        if each.recording not in self._processes:
+            self._processes[each.recording] = read(self._where / each.recording, head_only=True).head[HEAD_PROCESS]
+        return self._trial.true_ns(self._processes[each.recording], each.now_ns)
+
+    def time(self, each: WatchedInput) -> str:
+        """Return the time of an input for people."""
+        at_ns = self.time_ns(each)
+        if self._trial is not None:
+            return f"{at_ns / 1e9:.6f} s"
+        second, ms = divmod(at_ns // 10**6, 1000)
+        return f"{_moment_of_second(second)}{ms:03d}"
+
+
+def change_texts(
+    changes: list[Change], count_max: int = LINE_CHANGES_MAX, length_max: int = LINE_LENGTH_MAX
+) -> list[str]:
+    """Describe about `count_max` changes. Each attribute gets its share, so that a large one hides no other."""
+    if len(changes) <= count_max:
+        return [_change_text(change, length_max) for change in changes]
+    by_attribute: dict[str, list[Change]] = {}
+    for change in changes:
+        by_attribute.setdefault(attribute_of(change), []).append(change)
+    share = max(1, count_max // len(by_attribute))
+    texts = []
+    for name, own in by_attribute.items():
+        texts += [_change_text(change, length_max) for change in own[:share]]
+        if len(own) > share:
+            texts.append(f"{len(own) - share:,} more in {name}")
+    return texts
+
+
+def attribute_of(change: Change) -> str:
+    """Return the name of the attribute within which something has changed."""
+    name, *_ = re.split(r"[.[]", shown_path(change.path))
+    return name
+
+
+def _change_text(change: Change, length_max: int) -> str:
+    text = f"{shown_path(change.path)}: {value_text(change.old, length_max)} -> {value_text(change.new, length_max)}"
+    return f"{text}, and {change.more:,} more items" if change.more else text
