@@ -15,7 +15,10 @@ from tests.debug.changing_kinds import Fetch, Hold, Login, Pay, Score
 from tests.debug.recorded_actor import Recorded
 from zactor import Actor, Secret, Table, on
 from zactor.cli.main import run
+from zactor.debug.replay import Replay
+from zactor.debug.watch import ChangeWatch
 from zactor.plugins import registry
+from zactor.recording.file import read
 
 pytestmark = pytest.mark.costly
 
@@ -231,6 +234,19 @@ def test_a_ring_says_from_when_it_knows(tmp_path, replay):
     assert first == ("checkpoint", f"sum: None -> {200 - len(others)}")
     assert 0 < len(others) < 200
     assert "older inputs are not in it" in printed.err
+
+
+def test_an_error_of_the_watch_is_no_failure_of_the_actor(tmp_path):
+    adder = Recorded(tmp_path, kinds.Adder)
+    adder.send(Score(points=1), Score(points=2))
+    adder.end()
+
+    def write(each, _changes):
+        if each.sort == "message":
+            raise BrokenPipeError
+
+    with pytest.raises(BrokenPipeError):
+        Replay(read(tmp_path / "p.1.rec"), "a", watch=ChangeWatch(write)).run()
 
 
 def test_a_missing_recording_is_named(tmp_path, replay):

@@ -11,7 +11,9 @@ from hypothesis import strategies as st
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
+from zactor.debug.attributes import StopCondition
 from zactor.debug.replay import Replay, ReplayOutcome
+from zactor.debug.watch import ChangeWatch
 from zactor.errors import AskCycle, Cancelled, Failure, Overloaded, Refused
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message, Ref
@@ -297,6 +299,15 @@ def test_an_actor_is_re_executed_alone_from_the_tap_to_the_last_output(seed: int
     assert outcome.difference is None
     assert outcome.outputs > 100
     assert outcome.unknown < outcome.outputs // 4
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_to_watch_all_attributes_changes_no_replay(seed: int) -> None:
+    recording = recorded(seed)
+    watch = ChangeWatch(lambda _each, _changes: None, condition=StopCondition("self.__class__ is None"))
+
+    assert Replay(recording, "hub", Hub, watch=watch).run() == replay(recording, Hub)
+    assert watch.reported > 10
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -50,7 +50,7 @@ class InputTexts:
 
     def heading(self, each: WatchedInput, length_max: int = LINE_LENGTH_MAX) -> str:
         """Return the time of an input, the message with its sender, and the id."""
-        what = "" if each.message is None else cut_after(text_of(each.message), length_max)
+        what = "" if each.message is None else cut_after(message_text(each.message), length_max)
         if each.sort == "timer":
             what = f"timer {what}"
         elif each.sender:
@@ -96,6 +96,14 @@ def change_texts(
         if len(own) > share:
             texts.append(f"{len(own) - share:,} more in {name}")
     return texts
+
+
+def message_text(message: object) -> str:
+    """Return a message as Python writes it."""
+    try:
+        return text_of(message)
+    except Exception:  # a `__repr__` of the user
+        return f"{type(message).__name__}(...)"
 
 
 def attribute_of(change: Change) -> str:

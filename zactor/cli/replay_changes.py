@@ -9,11 +9,11 @@ from typing import Any
 
 import msgspec
 
-from zactor.cli.change_texts import InputTexts, change_texts
+from zactor.cli.change_texts import InputTexts, change_texts, message_text
 from zactor.cli.common import FAILED, OK, say
 from zactor.debug.attributes import StopCondition, parse_path, shown_path
 from zactor.debug.changes import Change, value_text
-from zactor.debug.shown import place_at, place_of_function, text_of
+from zactor.debug.shown import place_at, place_of_function
 from zactor.debug.snapshots import MISSING
 from zactor.debug.watch import ChangeWatch, WatchedInput
 from zactor.errors import UserError
@@ -86,7 +86,7 @@ class ChangeReport:
             "recording": each.recording,
             "at_ns": self._texts.time_ns(each),
             "input": each.sort,
-            "message": None if each.message is None else text_of(each.message),
+            "message": None if each.message is None else message_text(each.message),
             "sender": each.sender,
             "id": number,
             "changes": [_change_fields(change) for change in changes[:CHANGES_MAX]],

@@ -216,6 +216,8 @@ class Replay(IdleTap):
                 Differs("an input", str(problem), "nothing").with_traceback(problem.__traceback__)
             )
         except Stopped:
+            if self._watched is not None and self._watched.error is not None:
+                raise self._watched.error from None
             stopped_at = self._state() or "it has no attributes"
         except RecordingEnds:
             if self._story.doubts:

@@ -16,7 +16,7 @@ from typing import Any
 
 from zactor.actor import Actor, Handler
 from zactor.debug.alone import break_at
-from zactor.debug.outcome import Failures
+from zactor.debug.outcome import Failures, Stopped
 from zactor.debug.shown import is_users, own_handler, own_message
 from zactor.debug.watch import ChangeWatch, InputSort, WatchedInput
 from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Wait, mails_of, sender_name
@@ -39,6 +39,8 @@ class TurnInputs:
         self._is_restarting = False
         self._mail = NOTHING  # of the last input
         self._timer_id = 0
+        self.error: Exception | None = None
+        """The exception of the watch that has ended the replay."""
 
     def end(self) -> None:
         """End the last input. Raises `Stopped` if the replay is to end here."""
@@ -50,9 +52,13 @@ class TurnInputs:
             self._watch.end(self._actor, self._failures.take_last())
 
     def _begin(self, sort: InputSort, function: Any, mail: Mail = NOTHING, **more: Any) -> None:
-        self.end()
-        if not self._is_restarting:
-            self._announce(sort, function, mail, **more)
+        try:
+            self.end()
+            if not self._is_restarting:
+                self._announce(sort, function, mail, **more)
+        except Exception as problem:  # as of a closed pipe; the kernel would take it for a failure of the actor
+            self.error = problem
+            raise Stopped from None
 
     def _announce(self, sort: InputSort, function: Any, mail: Mail = NOTHING, **more: Any) -> None:
         kernel = self.cell.kernel
