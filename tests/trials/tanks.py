@@ -166,6 +166,20 @@ class Bucket(Actor):
         return 0
 
 
+class Cellar(Actor):
+    """Loses an order when the next one of that client comes."""
+
+    def on_start(self) -> None:
+        self.orders: dict[str, int] = {}
+
+    @on
+    def fill(self, message: Fill) -> int:
+        if message.order == "1.3":
+            del self.orders["1.2"]
+        self.orders[message.order] = 1
+        return 0
+
+
 class Stopwatch(Actor):
     @on
     def fill(self, message: Fill) -> int:
@@ -241,6 +255,8 @@ def nothing_overflows(actors: Mapping[str, Actor]) -> str | None:
     for name, tank in actors.items():
         if isinstance(tank, Tank) and tank.litres > LIMIT:
             return f"{name} overflows"
+        if isinstance(tank, Cellar) and "1.9" in tank.orders and "1.2" not in tank.orders:
+            return "order 1.2 was lost"
     return None
 
 

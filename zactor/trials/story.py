@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 import statistics
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, zip_longest
 
 import msgspec
@@ -65,6 +65,7 @@ class _Line(msgspec.Struct, kw_only=True):
     kind: str = ""  # none for a line that is never folded
     number: int = 0  # of its input
     note: str = ""
+    given: ActorInput | None = None  # if the line stands for a message, a timer or a restart
     is_idle: bool = False  # a timer, or a message of an actor to itself, that has sent nothing to others
 
     def fields(self) -> list[tuple[str, str]]:
@@ -72,8 +73,13 @@ class _Line(msgspec.Struct, kw_only=True):
         return [(name, value.strip("'")) for name, value in _FIELD.findall(self.text)] or [("", self.text)]
 
 
-def story_of(examination: Examination, because: str) -> Iterator[str]:
-    """Yield the lines of the story of a failure. `because` is the sentence of its verdict."""
+def story_of(
+    examination: Examination, because: str, changes_by: Callable[[ActorInput], str] | None = None
+) -> Iterator[str]:
+    """Yield the lines of the story of a failure. `because` is the sentence of its verdict.
+
+    With `changes_by`, the line of an input is followed by one with the changes of the actor's attributes.
+    """
     lines = _lines(examination, examination.past(because))
     shown = {index for index, line in enumerate(lines) if not line.kind}
     length = _length(shown, len(lines))
@@ -84,7 +90,7 @@ def story_of(examination: Examination, because: str) -> Iterator[str]:
         shown.add(index)
     if not examination.is_whole:
         yield f"{'...':>10}  the run is too long, and its first inputs are left out"
-    yield from _folded(lines, shown)
+    yield from _folded(lines, shown, changes_by)
 
 
 # --- all lines
@@ -101,7 +107,7 @@ def _lines(examination: Examination, past: Sequence[ActorInput]) -> list[_Line]:
     for each in past:
         if each.sort == "start":
             if each.actor in started:
-                lines.append(_Line(at_ns=each.at_ns, who=each.actor, text="starts again"))
+                lines.append(_Line(at_ns=each.at_ns, who=each.actor, text="starts again", given=each))
             started.add(each.actor)
         elif each.sort != "result":
             line = _line_of(each)
@@ -131,7 +137,8 @@ def _line_of(given: ActorInput) -> _Line:
     elif given.sort == "answer":
         kind = f"answer to {given.asked.partition('(')[0]}"
         text = f"{kind}: {text}"
-    return _Line(at_ns=given.at_ns, who=who, text=text, kind=kind, number=given.number)
+    own = None if given.sort == "answer" else given
+    return _Line(at_ns=given.at_ns, who=who, text=text, kind=kind, number=given.number, given=own)
 
 
 def _log_lines(given: ActorInput, *, is_blamed: bool) -> Iterator[_Line]:
@@ -221,21 +228,23 @@ def _length(shown: set[int], count: int) -> int:
 
 
 # --- the text
-def _folded(lines: Sequence[_Line], shown: set[int]) -> Iterator[str]:
+def _folded(lines: Sequence[_Line], shown: set[int], changes_by: Callable[[ActorInput], str] | None) -> Iterator[str]:
     width = max((len(lines[index].who) for index in shown), default=0)
     start = 0
     for index in (*sorted(shown), len(lines)):
         hidden = lines[start:index]
         if len(hidden) == 1:
-            yield _text_of(hidden[0], width)
+            yield from _texts_of(hidden[0], width, changes_by)
         elif hidden:
             counts = Counter(line.kind for line in hidden).most_common()
             yield f"{'...':>10}  {first_few([f'{count:,} {kind}' for kind, count in counts], 5)}"
         if index < len(lines):
-            yield _text_of(lines[index], width)
+            yield from _texts_of(lines[index], width, changes_by)
         start = index + 1
 
 
-def _text_of(line: _Line, width: int) -> str:
+def _texts_of(line: _Line, width: int, changes_by: Callable[[ActorInput], str] | None) -> Iterator[str]:
     text = shortened(one_line(line.text), TEXT_LENGTH_MAX)
-    return f"{line.at_ns / SECOND_NS:10.6f}  {line.who:<{width}}  {text}{line.note}"
+    yield f"{line.at_ns / SECOND_NS:10.6f}  {line.who:<{width}}  {text}{line.note}"
+    if changes_by is not None and line.given is not None and (changes := changes_by(line.given)):
+        yield f"{'':10}  {'':{width}}    => {one_line(changes)}"

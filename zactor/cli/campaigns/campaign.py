@@ -6,7 +6,16 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from zactor.cli.campaigns.failures import FAILURES, bundles_of, keep, print_result, print_shrunk, say_recorded, shrunk
+from zactor.cli.campaigns.failures import (
+    FAILURES,
+    bundles_of,
+    keep,
+    print_result,
+    print_shrunk,
+    say_recorded,
+    show_recorded,
+    shrunk,
+)
 from zactor.cli.campaigns.seeds import SeedReport, name_of
 from zactor.cli.campaigns.summary import CampaignSummary, coverage_lines
 from zactor.cli.common import FAILED, OK, VIOLATION, say, shown
@@ -37,6 +46,7 @@ class Campaign:
         self._record = record
         self._recorded = 0
         self._as_json = as_json
+        self._shows_changes = not as_json  # only for the first failure, since that replays several actors
         self.summary = CampaignSummary()
 
     def add_report(self, report: SeedReport) -> None:
@@ -75,7 +85,8 @@ class Campaign:
             self._recorded += 1
             if run_recorded(self._topology, plan, path.with_suffix("")).trace != result.trace:
                 say(f"seed {result.seed} does not repeat: something in the code depends on more than the seed")
-        say_recorded(result, path.with_suffix(""))
+        show_recorded(self._topology, result, path.with_suffix(""), has_last_changes=self._shows_changes)
+        self._shows_changes = False
 
     def end(self) -> int:
         """Print the summary, and return the exit code. A single seed has no summary, but for watched lines."""

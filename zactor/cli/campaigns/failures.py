@@ -10,6 +10,13 @@ from pathlib import Path
 
 import msgspec
 
+from zactor.cli.campaigns.changes import (
+    StoryChanges,
+    is_of_invariant,
+    print_last_changes,
+    print_log_with_changes,
+    say_changes_command,
+)
 from zactor.cli.campaigns.progress import clear_progress, show_progress
 from zactor.cli.campaigns.seeds import name_of
 from zactor.cli.campaigns.summary import line_of, reason_of
@@ -58,6 +65,16 @@ def print_result(result: SeedResult, *, as_json: bool) -> None:
     else:
         sys.stdout.write(f"{line_of(result)}\n")
     sys.stdout.flush()
+
+
+def show_recorded(topology: Topology, result: SeedResult, folder: Path, *, has_last_changes: bool) -> None:
+    """Lead from a recorded run to its cause: by the last changes before a broken invariant, and by commands."""
+    is_invariant = is_of_invariant(topology, result)
+    if is_invariant and has_last_changes:
+        print_last_changes(result, folder)
+    say_recorded(result, folder)
+    if is_invariant:
+        say_changes_command(result, folder)
 
 
 def say_recorded(result: SeedResult, folder: Path) -> None:
@@ -112,23 +129,27 @@ def run_again(
     *,
     smaller: bool,
     story: bool,
+    changes: bool = False,
     record: str | None,
     as_json: bool,
 ) -> int:
     """Simulate the failure in a bundle again, print the result, and return the exit code.
 
     With `smaller`, the bundle's file is replaced by a shrunk failure, and the story is that of the shrunk failure.
+    With `changes`, the story has the changes of attributes.
     """
     if path == STANDARD:
         path = bundles_of(topology, folder) / f"{name_of(bundle.result.seed)}.json"
     kept = bundles_of(topology, folder) / path.stem
     plan = bundle.plan
-    with printing_log(as_json=True) if story and as_json else nullcontext() as listen:
+    if changes and as_json:
+        print_log_with_changes(topology, plan, as_json=True)
+    with printing_log(as_json=True) if story and as_json and not changes else nullcontext() as listen:
         result = runner.run(topology, plan, listen) if record == "off" else run_recorded(topology, plan, kept, listen)
     result = located(topology, plan, result)
     is_shrinking = smaller and result.verdict in FAILURES
     if story and not as_json and not is_shrinking:
-        _print_story(topology, plan, result)
+        _print_story(topology, plan, result, changes=changes)
     print_result(result, as_json=as_json)
     if result.trace != bundle.result.trace:
         say(f"the trace differs from that of {shown(path)}: the code, its settings or a model have changed since then")
@@ -140,18 +161,19 @@ def run_again(
         found = shrunk(topology, plan, result, save)
         if not as_json:
             if story:
-                _print_story(topology, found.plan, found.result)
+                _print_story(topology, found.plan, found.result, changes=changes)
             print_shrunk(plan, result, found)
         result = found.result
         if record != "off":
             run_recorded(topology, found.plan, kept)
     if record != "off":
-        say_recorded(result, kept)
+        show_recorded(topology, result, kept, has_last_changes=not as_json)
     if result.verdict in FAILURES:
         return VIOLATION
     return OK if result.verdict == "ok" else FAILED
 
 
-def _print_story(topology: Topology, plan: SeedPlan, result: SeedResult) -> None:
-    for line in story_of(examine(topology, plan, result), result.because):
+def _print_story(topology: Topology, plan: SeedPlan, result: SeedResult, *, changes: bool) -> None:
+    changes_by = StoryChanges(topology, plan).text_for if changes else None
+    for line in story_of(examine(topology, plan, result), result.because, changes_by):
         sys.stdout.write(f"{line}\n")

@@ -172,7 +172,9 @@ def _replay(request: ReplayRequest) -> int:
 
 def watch_replay(where: Path, node: str, watch: ChangeWatch) -> int:
     """Replay an actor or an entity for a watch, and print nothing. Return the exit code. Raises `UserError`."""
-    with Project(None, where) as project:
+    with Project(None, where) as project, contextlib.ExitStack() as stack:
+        stack.callback(setattr, sys, "breakpointhook", sys.breakpointhook)
+        sys.breakpointhook = partial(_break_once_begun, None)
         request = ReplayRequest(
             project, where, node, None, [], _log_printer(None, as_json=False), 0, None, as_json=False
         )

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Annotated
@@ -16,6 +16,7 @@ from typing import Annotated
 import typer
 
 from zactor.cli.campaigns.campaign import Campaign
+from zactor.cli.campaigns.changes import print_log_with_changes
 from zactor.cli.campaigns.failures import run_again
 from zactor.cli.campaigns.progress import clear_progress, show_progress
 from zactor.cli.campaigns.seeds import SeedOptions, SeedReport, in_this_process, in_workers
@@ -67,6 +68,9 @@ def sim(
     story: Annotated[
         bool, typer.Option("--story", help="Print the log events; for a saved failure, the messages that led to it.")
     ] = False,
+    changes: Annotated[
+        bool, typer.Option("--changes", help="With --story: also show how the attributes of the actors changed.")
+    ] = False,
     lines: Annotated[bool, typer.Option("--lines", help="Also name the lines of your actors that never ran.")] = False,
     record: Annotated[
         str | None,
@@ -78,6 +82,8 @@ def sim(
     """Simulate a topology's workload under faults, and judge each seed. The exit code is 3 if a seed fails."""
     if record not in (None, *RECORDS):
         raise UserError(f"--record takes {', '.join(RECORDS)}, not {record!r}")
+    if changes and not story:
+        raise UserError("--changes adds to the story: give --story, too; or use: replay NODE -r FOLDER --changes")
     given = None if is_bundle(file) else given_file(file)
     bundle = read_bundle(file) if given is None else None
     if given is not None and file == STANDARD and '"zactor_bundle"' in given.text:
@@ -90,7 +96,15 @@ def sim(
                 topology = bundle.topology(file.parent)
             _prepare(topology)
             code = run_again(
-                topology, bundle, file, folder, smaller=smaller, story=story, record=record, as_json=as_json
+                topology,
+                bundle,
+                file,
+                folder,
+                smaller=smaller,
+                story=story,
+                changes=changes,
+                record=record,
+                as_json=as_json,
             )
         raise typer.Exit(code)
     numbers = range(seed, seed + 1) if seed is not None else _range(seeds or DEFAULT_SEEDS)
@@ -104,7 +118,9 @@ def sim(
     if jobs > 1 and not story:
         reports = in_workers(given, in_time, options, jobs)
     else:
-        reports = in_this_process(topology, in_time, options, story=story, as_json=as_json)
+        reports = in_this_process(topology, in_time, options, story=story and not changes, as_json=as_json)
+    if changes:
+        reports = _with_stories(topology, reports, as_json=as_json)
     goal = f"--for {budget}" if budget else f"{numbers.stop - numbers.start:,} in all"
     try:
         with closing(reports):
@@ -124,6 +140,15 @@ def _in_time(numbers: range, limit_s: float | None) -> Iterator[int]:
         if limit_s is not None and time.monotonic() - began_s >= limit_s:
             return
         yield number
+
+
+def _with_stories(
+    topology: Topology, reports: Iterator[SeedReport], *, as_json: bool
+) -> Generator[SeedReport, None, None]:
+    """Print the log events and the changes of each seed, before its report goes on."""
+    for report in reports:
+        print_log_with_changes(topology, report.plan, as_json=as_json)
+        yield report
 
 
 def _take_all(campaign: Campaign, reports: Iterator[SeedReport], goal: str) -> None:

@@ -1,0 +1,103 @@
+"""A broken invariant is followed by the last changes of the actors, and a story can have the changes, too."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import re
+import shlex
+
+import pytest
+
+from tests.trials import tanks
+from zactor.cli.campaigns import changes
+from zactor.cli.main import run as zactor
+
+pytestmark = pytest.mark.costly
+
+RUSTY = {"more": "replicas: 3, settings: {rusts: true}", "faults": "{at: 3s, do: kill, node: tank/0}"}
+BUNDLE = ".zactor/tanks/sim/seed-1.json"
+
+
+@pytest.fixture
+def sim(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+
+    def run(*words, code=3, **parts):
+        if parts:
+            (tmp_path / "tanks.yaml").write_text(tanks.text(**parts))
+        assert zactor(["sim", *words]) == code
+        return capsys.readouterr()
+
+    return run
+
+
+def blocks(printed):
+    """Return the lines with changes by actor, without their times."""
+    found = re.findall(r"^  the last changes of (\S+):\n((?:    .*\n)+)", printed, re.MULTILINE)
+    return {actor: [line.partition(" s  ")[2] for line in lines.splitlines()] for actor, lines in found}
+
+
+def test_the_last_changes_end_with_the_input_that_broke_the_invariant(sim, capsys):
+    said = sim("tanks.yaml", "--seed", "1", **RUSTY)
+
+    found = blocks(said.out)
+    assert list(found) == ["tank/0", "tank/1", "tank/2"]
+    assert re.fullmatch(r"restart  -  pings: \d+ -> 0; is_rusty: False -> True", found["tank/0"][0])
+    assert re.fullmatch(r"Fill\(order=.*\) from @client-\d  \S+  litres: 0 -> 41", found["tank/0"][-1])
+    assert len(found["tank/1"]) == 1  # of all its heartbeats
+    at = re.search(r"  at (\S+ s) in tank/0", said.out)[1]
+    assert f"    {at}  Fill(" in said.out
+    assert blocks(sim(BUNDLE).out) == found
+
+    (command,) = re.findall(r" (replay .* --changes)", said.err)
+    assert zactor(shlex.split(command)) == 0
+    assert capsys.readouterr().out.endswith(found["tank/0"][-1] + "\n")
+
+
+def test_an_item_that_the_sentence_names_is_shown_though_others_changed_later(sim):
+    said = sim("tanks.yaml", "--seed", "1", node="Cellar", client="Filler")
+
+    assert "order 1.2 was lost" in said.out
+    assert [line.rpartition("  ")[2] for line in blocks(said.out)["tank"][:2]] == [
+        "orders['1.2']: nothing -> 1",
+        "orders['1.2']: 1 -> nothing; orders['1.3']: nothing -> 1",
+    ]
+
+
+def test_only_the_first_failure_and_some_actors_are_replayed(sim, monkeypatch):
+    monkeypatch.setattr(changes, "ACTORS_MAX", 1)
+    said = sim("tanks.yaml", "--seeds", "1..2", **RUSTY)
+
+    assert said.out.count("the last changes of") == 1
+    assert "  and 2 further actors\n" in said.out
+    assert said.err.count("--changes") == 2
+
+
+@pytest.mark.parametrize("flags", [["--json"], ["--record", "off"]])
+def test_no_changes_are_printed_into_json_or_without_recordings(sim, flags):
+    assert "the last changes" not in sim("tanks.yaml", "--seed", "1", *flags, client="Pourer").out
+
+
+def test_a_story_has_the_changes_below_their_messages(sim):
+    sim("tanks.yaml", "--seed", "1", **RUSTY)
+
+    plain = sim(BUNDLE, "--story").out
+    told = sim(BUNDLE, "--story", "--changes").out
+
+    assert re.search(r"starts again\n +=> pings: \d+ -> 0; is_rusty: False -> True\n", told)
+    assert re.search(r"-> tank/0 +Fill\(order=.*\)\n +=> litres: 0 -> 41\n", told)
+    assert re.sub(r" +=> .*\n", "", told) == plain
+    assert "give --story" in sim(BUNDLE, "--changes", code=2).err
+
+
+@pytest.mark.platform
+def test_the_log_events_of_a_seed_have_the_changes_of_entities_between_them(sim):
+    parts = {"node": "Barrels", "client": "OakFiller", "given": "most: 3"}
+    said = sim("tanks.yaml", "--seed", "1", "--story", "--changes", "--json", **parts)
+
+    events = [each for each in map(json.loads, said.out.splitlines()) if "event" in each]
+    changed = [(each["node"], each["changes"]) for each in events if each["event"] == "attributes_changed"]
+    assert changed[1:5] == [("tank:oak", f"litres: {count} -> {count + 1}") for count in range(4)]
+    assert len(events) > len(changed)
+    assert all(one["at_ns"] <= other["at_ns"] + 10 for one, other in itertools.pairwise(events))

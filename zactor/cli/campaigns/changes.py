@@ -1,0 +1,238 @@
+"""Shows how the attributes of simulated actors have changed: before a broken invariant, and in a story.
+
+The simulator itself copies no attribute. The changes come from a replay of the run's recordings, as with
+`zactor replay --changes`.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+import tempfile
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from operator import itemgetter
+from pathlib import Path
+from typing import NamedTuple
+
+from zactor.cli.change_texts import InputTexts, attribute_of, change_texts
+from zactor.cli.commands.replay import watch_replay
+from zactor.cli.commands.runs import recordings_of
+from zactor.cli.common import OK, say, shown
+from zactor.cli.replaycode import instances_of
+from zactor.cli.sim_log import printing_log
+from zactor.debug import capture
+from zactor.debug.capture.listeners import InTurns
+from zactor.debug.changes import Change
+from zactor.debug.snapshots import Field
+from zactor.debug.watch import ChangeWatch, WatchedInput
+from zactor.errors import UserError
+from zactor.home.folders import command_name
+from zactor.message import format_id
+from zactor.recording.entities import OPENED
+from zactor.recording.file import ACTOR, INPUT, INPUT_TAG, KIND, read
+from zactor.sim import runner
+from zactor.sim.heap import MILLISECOND_NS
+from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.sim.world import Log
+from zactor.topology.model import Topology
+from zactor.trials.causes import ActorInput
+from zactor.trials.recorded_sim import run_recorded
+from zactor.values.phrases import counted
+from zactor.values.text import one_line
+
+ACTORS_MAX = 5
+"""The most actors whose last changes follow a broken invariant. Each costs a replay."""
+
+STORY_ACTORS_MAX = 30
+"""The most actors whose changes a story has, for the same reason."""
+
+LAST_LINES = 4
+"""So many of the inputs that were the last to change an attribute are shown of each actor."""
+
+NAMED_LINES = 4
+"""So many further inputs are shown because they changed an item whose key the invariant's sentence has."""
+
+RARE = 12
+"""An item that changes more often is routine, and its key is in the sentence only by chance."""
+
+ROUNDING_NS = 10
+"""The true time of an input is computed from a clock that drifts, and may be too late by so much."""
+
+_WORD = re.compile(r"[@\w](?:[\w./:@-]*\w)?")
+_TUPLE = re.compile(r"\([^()]*,[^()]*\)")  # its numbers are parts of a value, and no keys
+
+
+class ChangedBy(NamedTuple):
+    """An input that has changed an actor."""
+
+    at_ns: int
+    number: int  # among the inputs of the actor that have changed something
+    each: WatchedInput
+    changes: list[Change]
+
+
+def _actors_in(folder: Path) -> list[str]:
+    """Return the names of the actors and entities that a run's recordings have, without clients and shards."""
+    names: dict[str, None] = {}
+    for path in sorted(path for path in recordings_of(folder) if path.name[:1] != "@"):
+        recording = read(path)
+        hosts = tuple(f"{each.name}/" for each in instances_of(recording) if each.sharding)
+        for _, entry in recording.records:
+            is_start = entry[KIND] == INPUT and entry[INPUT_TAG] in ("boot", OPENED)
+            if is_start and not f"{entry[ACTOR]}/".startswith(hosts):
+                names[entry[ACTOR]] = None
+    return list(names)
+
+
+def _follow(folder: Path, actor: str, until_ns: int | None, on_change: Callable[[ChangedBy], None]) -> None:
+    """Replay an actor, and give each input that has changed it up to a time to `on_change`."""
+    texts = InputTexts(folder)
+
+    def note(each: WatchedInput, changes: list[Change]) -> None:
+        at_ns = texts.time_ns(each)
+        if until_ns is None or at_ns <= until_ns + ROUNDING_NS:
+            on_change(ChangedBy(at_ns, watch.reported, each, changes))
+
+    watch = ChangeWatch(note)
+    try:
+        if watch_replay(folder, actor, watch) != OK:
+            say(f"later changes of {actor} are missing, since its replay differs from the run")
+    except UserError as problem:
+        say(f"the changes of {actor} are missing: {problem}")
+
+
+# --- after a broken invariant
+def is_of_invariant(topology: Topology, result: SeedResult) -> bool:
+    """Return whether a seed has failed by an invariant, and not by a judge, an exception or a bad answer."""
+    trial = runner.trial_of(topology)
+    return result.verdict == "violation" and result.rule in (
+        *runner.invariants_of(topology, trial.judges),
+        *trial.settles,
+    )
+
+
+def print_last_changes(result: SeedResult, folder: Path) -> None:
+    """Print the last changes of the actors before the invariant of a recorded run broke.
+
+    First comes the actor after whose input it broke, and then those that its sentence names.
+    """
+    words = _WORD.findall(result.because)
+    keys = set(_WORD.findall(_TUPLE.sub("", result.because)))
+    actors = _actors_in(folder)
+    first = [*([] if result.place is None else [result.place.replay, result.place.actor]), *words]
+    ordered = list(dict.fromkeys([*(name for name in first if name in actors), *actors]))
+    for actor in ordered[:ACTORS_MAX]:
+        last = _LastChanges(keys)
+        _follow(folder, actor, result.wrong_ns, last.add)
+        if lines := last.lines(InputTexts(folder)):
+            sys.stdout.write(f"  the last changes of {one_line(actor)}:\n")
+            sys.stdout.writelines(f"    {line}\n" for line in lines)
+    if len(ordered) > ACTORS_MAX:
+        sys.stdout.write(f"  and {counted(len(ordered) - ACTORS_MAX, 'further actor')}\n")
+
+
+def say_changes_command(result: SeedResult, folder: Path) -> None:
+    """Say how to list all changes of the actor at which a recorded run went wrong."""
+    actor = "NODE" if result.place is None else result.place.replay or "NODE"
+    command = f"{command_name()} replay {shlex.quote(actor)} -r {shlex.quote(shown(folder))} --changes"
+    say(f"seed {result.seed}: list the changes of an actor with: {command}")
+
+
+class _LastChanges:
+    """Chooses a few inputs of one actor. The very last ones would often be heartbeats, which change only a deadline."""
+
+    def __init__(self, words: set[str]) -> None:
+        self._words = words
+        self._by_attribute: dict[str, ChangedBy] = {}
+        self._by_item: defaultdict[tuple[str, str], list[ChangedBy]] = defaultdict(list)
+        self._restart: list[ChangedBy] = []
+
+    def add(self, changed: ChangedBy) -> None:
+        if changed.each.sort == "restart":
+            self._restart = [changed]
+        for change in changed.changes:
+            attribute = attribute_of(change)
+            if changed.each.ids:  # the first start sets each attribute, which says nothing
+                self._by_attribute[attribute] = changed
+            for key in self._words.intersection(_keys_in(change)):
+                if len(self._by_item[attribute, key]) <= RARE:
+                    self._by_item[attribute, key].append(changed)
+
+    def lines(self, texts: InputTexts) -> list[str]:
+        """Return the last restart, the last change of some attributes, and the last ones of the items with a word."""
+        last = {each.number: each for each in self._by_attribute.values()}
+        named = {each.number: each for own in self._by_item.values() if len(own) <= RARE for each in own}
+        chosen = {each.number: each for each in self._restart}
+        chosen |= {number: last[number] for number in sorted(last)[-LAST_LINES:]}
+        chosen |= {number: named[number] for number in sorted(named)[-NAMED_LINES:]}
+        lines = []
+        for _, changed in sorted(chosen.items()):
+            named_first = sorted(changed.changes, key=lambda change: self._words.isdisjoint(_keys_in(change)))
+            lines.append(texts.line(changed.each, named_first))
+        return lines
+
+
+def _keys_in(change: Change) -> Iterator[str]:
+    for step in change.path[1:]:
+        if type(step) is slice:
+            yield from map(str, range(step.start, step.stop or step.start))
+        elif type(step) is not Field:
+            yield str(step)
+
+
+# --- in a story
+def _all_changes(
+    topology: Topology, plan: SeedPlan, listen: Callable[[Log], None] | None
+) -> dict[str, list[ChangedBy]]:
+    """Simulate a plan, and return the inputs that have changed each actor. `listen` gets the log events."""
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = Path(scratch, "run")
+        run_recorded(topology, plan, folder, listen)
+        actors = _actors_in(folder)
+        if len(actors) > STORY_ACTORS_MAX:
+            say(f"the story has the changes of the first {STORY_ACTORS_MAX} of {len(actors):,} actors")
+        found: dict[str, list[ChangedBy]] = {actor: [] for actor in actors[:STORY_ACTORS_MAX]}
+        for actor, own in found.items():
+            _follow(folder, actor, None, own.append)
+    return found
+
+
+@capture.listening(InTurns(is_simulated=True))
+def print_log_with_changes(topology: Topology, plan: SeedPlan, *, as_json: bool) -> None:
+    """Print all log events of a plan's run, with an event `attributes_changed` for each input that changed an actor."""
+    logs: list[Log] = []
+    found = _all_changes(topology, plan, logs.append)
+    ordered = [(log[0], log) for log in logs]
+    for actor, own in found.items():
+        for at_ns, _, each, changes in own:
+            fields = {"input": each.sort, "id": format_id(each.ids[0]) if each.ids else ""}
+            fields["changes"] = "; ".join(change_texts(changes))
+            ordered.append((at_ns + ROUNDING_NS, (at_ns, "info", actor, "attributes_changed", fields)))
+    with printing_log(as_json=as_json) as listen:
+        for _, log in sorted(ordered, key=itemgetter(0)):  # by time, and the changes of an input after its events
+            listen(log)
+
+
+class StoryChanges:
+    """Describes the changes for the lines of a failure's story."""
+
+    def __init__(self, topology: Topology, plan: SeedPlan) -> None:
+        self._by_id: defaultdict[tuple[str, int], list[Change]] = defaultdict(list)
+        self._restarts: defaultdict[str, list[ChangedBy]] = defaultdict(list)
+        for actor, own in _all_changes(topology, plan, None).items():
+            for changed in own:
+                if changed.each.sort == "restart":
+                    self._restarts[actor].append(changed)
+                for number in changed.each.ids:
+                    self._by_id[actor, number] += changed.changes
+
+    def text_for(self, given: ActorInput) -> str:
+        """Return the changes by a restart, or by all parts of the handler of a message; or ""."""
+        if given.sort == "start":
+            restarts = (each for each in self._restarts[given.actor] if abs(each.at_ns - given.at_ns) < MILLISECOND_NS)
+            changes = [change for restart in restarts for change in restart.changes]
+        else:
+            changes = self._by_id.get((given.address, given.id), [])
+        return "; ".join(change_texts(changes))
