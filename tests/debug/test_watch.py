@@ -14,6 +14,7 @@ from tests.debug import changing_kinds as kinds
 from tests.debug.changing_kinds import Fetch, Hold, Login, Pay, Score
 from tests.debug.recorded_actor import Recorded
 from zactor import Actor, Secret, Table, on
+from zactor.cli.change_texts import message_text
 from zactor.cli.main import run
 from zactor.debug.replay import Replay
 from zactor.debug.watch import ChangeWatch
@@ -76,6 +77,10 @@ def test_a_line_has_the_time_the_message_its_sender_its_id_and_both_values(till,
     ]
     assert first[0].endswith(":21.100")
     assert "changed accounts['ada']" in printed.err
+
+
+def test_a_long_field_of_a_message_hides_no_other():
+    assert message_text(Pay(name="a" * 500, cents=7), 30) == "Pay(name='aaaaaaaaa..., cents=7)"
 
 
 def test_a_restart_shows_what_was_lost_and_not_what_was_read_back(till, replay):

@@ -7,6 +7,7 @@ import functools
 import os
 import re
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -15,9 +16,9 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.debug import sim_info
 from zactor.debug.attributes import shown_path
 from zactor.debug.changes import Change, value_text
-from zactor.debug.shown import text_of
+from zactor.debug.shown import TEXT_LENGTH_MAX, text_of
 from zactor.debug.watch import WatchedInput
-from zactor.message import format_id
+from zactor.message import BUILT_IN, Message, format_id
 from zactor.recording.file import HEAD_PROCESS, read
 from zactor.values.phrases import cut_after
 from zactor.values.text import one_line
@@ -50,7 +51,7 @@ class InputTexts:
 
     def heading(self, each: WatchedInput, length_max: int = LINE_LENGTH_MAX) -> str:
         """Return the time of an input, the message with its sender, and the id."""
-        what = "" if each.message is None else cut_after(message_text(each.message), length_max)
+        what = "" if each.message is None else message_text(each.message, length_max)
         if each.sort == "timer":
             what = f"timer {what}"
         elif each.sender:
@@ -98,10 +99,16 @@ def change_texts(
     return texts
 
 
-def message_text(message: object) -> str:
-    """Return a message as Python writes it."""
+def message_text(message: Any, length_max: int) -> str:
+    """Return a message as Python writes it. A long one is cut within its long fields, so that it keeps the others."""
     try:
-        return text_of(message)
+        text = text_of(message)
+        is_whole = len(text) <= min(length_max, TEXT_LENGTH_MAX - 1)
+        if is_whole or type(message).__repr__ is not Message.__repr__ or message.wire.startswith(BUILT_IN):
+            return cut_after(text, length_max)
+        fields = msgspec.structs.asdict(message).items()
+        texts = (f"{name}={cut_after(repr(value), length_max // 3)}" for name, value in fields)
+        return f"{type(message).__name__}({', '.join(texts)})"
     except Exception:  # a `__repr__` of the user
         return f"{type(message).__name__}(...)"
 

@@ -86,7 +86,7 @@ class ChangeReport:
             "recording": each.recording,
             "at_ns": self._texts.time_ns(each),
             "input": each.sort,
-            "message": None if each.message is None else message_text(each.message),
+            "message": None if each.message is None else message_text(each.message, LENGTH_MAX),
             "sender": each.sender,
             "id": number,
             "changes": [_change_fields(change) for change in changes[:CHANGES_MAX]],

@@ -72,7 +72,7 @@ class Project:
         # Clients of asyncio libraries ask for the running loop when they are made. This loop never runs their tasks.
         loop = self._stack.enter_context(contextlib.closing(asyncio.new_event_loop()))
         loop.set_exception_handler(lambda _loop, _context: None)
-        self._stack.callback(asyncio._set_running_loop, None)
+        self._stack.callback(asyncio._set_running_loop, asyncio._get_running_loop())
         self._stack.enter_context(capture.listening(InTurns(is_simulated=False)))
         self._stack.callback(self._use_code, None)
         self._loop = loop
