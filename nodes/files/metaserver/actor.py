@@ -25,6 +25,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, ClassVar, cast
 
 from nodes.raft.actor import RaftPeer
+from nodes.raft.messages import TakeSnapshotNow
 from zactor.actor import Down, LinkChanged, Need, NodeConfig, Up, link, on
 from zactor.context import Later
 from zactor.errors import Failure, Refused, UserError
@@ -63,6 +64,10 @@ SURVEY_LEAST_NS = 10**7
 """The shortest useful `survey_every`. A survey of a few servers takes about a millisecond of each interval."""
 
 MARK_AGAIN_S = 5.0
+
+SNAPSHOT_LOOK_S = 0.05
+SNAPSHOT_LOOKS_MAX = 6_000
+"""An operator's snapshot waits 300 s for an earlier one, which is half the time for which the operator waits."""
 
 
 class SurveyAll(Message[None]):
@@ -274,6 +279,19 @@ class Metadata(RaftPeer):
             await self._member_parts.snapshotter.take_now()
         except Refused:  # an earlier snapshot is being written, or the disk is full
             self.after(MARK_AGAIN_S, message)
+
+    @on(interleave=True)
+    async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:
+        """Write a snapshot for an operator, after the one in progress. Raises `Refused`, `DiskFull`.
+
+        The server takes a snapshot by itself after a change of format, and so often just after its start.
+        """
+        for _ in range(SNAPSHOT_LOOKS_MAX):
+            if not self._member_parts.snapshotter.is_active:
+                return await super().take_snapshot_now(message)
+            await self.sleep(SNAPSHOT_LOOK_S)
+        waited_s = SNAPSHOT_LOOKS_MAX * SNAPSHOT_LOOK_S
+        raise Refused(f"another snapshot is still being written or transferred after {waited_s:g} s; try again later")
 
     # --- file servers
     @on

@@ -13,6 +13,7 @@ from nodes.files.invariants import is_whole
 from nodes.files.messages import SMALL_SIZE_MAX, IsAFolder, NoRoom, NotUpgraded
 from nodes.files.metaserver import merging
 from nodes.files.metaserver.actor import MARK_AGAIN_S, Metadata
+from nodes.raft.messages import TakeSnapshotNow
 from tests.nodes.files.conftest import DoAppend, DoClose, DoGet, DoRead, System
 from zactor.errors import Refused
 from zactor.message import Ref
@@ -266,6 +267,18 @@ def test_a_proposal_of_the_leader_that_fails_is_repeated_at_a_later_survey(monke
     system.run(3)
 
     assert (system.listing("/.snapshots/s"), len(attempts)) == ([("a", 0)], 2)
+
+
+def test_the_snapshot_of_an_operator_waits_for_the_one_in_progress() -> None:
+    system = System(servers=2)
+    log_of(system, 1)
+    taken = len(system.events("snapshot_taken"))
+
+    waits = [system.begin(TakeSnapshotNow(), "metadata") for _ in range(2)]
+    for wait in waits:
+        system.virtual.result(wait)
+
+    assert len(system.events("snapshot_taken")) == taken + 2
 
 
 def test_the_snapshot_that_older_versions_refuse_is_written_later_if_it_cannot_be_at_once(monkeypatch) -> None:
