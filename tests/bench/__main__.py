@@ -17,6 +17,7 @@ from zactor.units import parse_size
 EXIT_MISSED = 1
 EXIT_USAGE = 2
 EXIT_UNPROVED = 3
+EXIT_FAILED = 4
 EXIT_INTERRUPTED = 130
 
 Measured = list[tuple[str, Row]]
@@ -49,14 +50,16 @@ def main() -> int:
         print("\n".join(harness.as_json(name, row) for name, row in measured), flush=True)
     else:
         print(harness.as_table(rows), flush=True)
-    sys.stderr.write(harness.missing_peers(rows))
+    sys.stderr.write(harness.missing_peers(rows) + harness.failures(rows))
     if seen := next((row.busy for row in rows if row.busy), ""):
         sys.stderr.write(f"bench: these figures prove nothing: {seen}\n")
     return exit_code(rows)
 
 
 def exit_code(rows: Sequence[Row]) -> int:
-    """Return 0 only if each bar was judged, and is met."""
+    """Return 0 only if no row has failed, and each bar was judged, and is met."""
+    if any(row.failure for row in rows):
+        return EXIT_FAILED
     verdicts = {row.met() for row in rows if row.bar is not None}
     if False in verdicts:
         return EXIT_MISSED
@@ -117,7 +120,7 @@ def _epilog() -> str:
             ),
             "",
             "exit codes: 0 each bar is met, or there is none; 1 a bar is missed; 2 wrong usage;",
-            "3 a bar was not judged: its peer is missing, or the computer is busy",
+            "3 a bar was not judged: its peer is missing, or the computer is busy; 4 a row has failed",
         ]
     )
 

@@ -12,10 +12,13 @@ import math
 import statistics
 import sys
 import time
+import traceback
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field, replace
 from typing import Literal, Self
+
+from zactor.errors import UserError
 
 Measure = Callable[[], Awaitable[float]]
 Unit = Literal["1/s", "B/s", "us", "s", "B", "lost", "count"]
@@ -40,6 +43,10 @@ QUICK_S = 45.0
 """In a quick run, a group begins no further round that would end after this time. Its first round may take longer."""
 
 LESS_IS_BETTER: tuple[Unit, ...] = ("us", "s", "B", "lost")
+
+
+class MissingCase(LookupError):
+    """A benchmark lacks a case that the headline table names."""
 
 
 @dataclass(frozen=True)
@@ -71,6 +78,16 @@ class Row:
     varied: list[float] = field(default_factory=list)
     busy: str = ""
     """What else the computer did between the rounds: then no bar is judged."""
+    failure: str = ""
+    """Why the row could not be measured."""
+
+    def fail(self, error: Exception) -> None:
+        """Print an error, and drop the figures of the row, since its rounds are incomplete."""
+        traceback.print_exception(error)
+        self.failure = f"{type(error).__name__}: {error}"
+        self.ours = [math.nan]
+        self.theirs = []
+        self.varied = [math.nan]
 
     @property
     def less_is_better(self) -> bool:
@@ -139,27 +156,41 @@ async def run(
 
 
 async def run_group(bench: Bench, scale: Scale, rounds: int | None, look: Callable[[], str] = str) -> list[Row]:
-    """Open the group that the scale names, and measure its rows."""
+    """Open the group that the scale names, and measure its rows.
+
+    A row that fails costs no other row its figures. If the group fails to start or to stop, a further row says so.
+    """
     started_s = time.monotonic()
-    async with bench.open(scale) as opened:
-        rows = [row for row in opened if scale.wants(row.case)]
-        sys.stderr.write(missing_peers(rows))
-        round_s = 0.0
-        for number in range(rounds or (bench.rounds_quick if scale.quick else bench.rounds)):
-            round_started_s = time.monotonic()
-            if scale.quick and number and round_started_s - started_s + round_s > QUICK_S:
-                break  # the machine is busy: what was measured until now has to do
-            for row in rows:
-                if not (row.once and row.ours):
-                    await _measure(row, peer_first=bool(number % 2))
-                    # A run takes minutes, and a later failure would lose all figures.
-                    figures = " : ".join(_short(each[-1]) for each in (row.ours, row.theirs) if each)
-                    sys.stderr.write(f"bench: [{time.monotonic() - started_s:.0f} s] {row.case}: {figures}\n")
-            round_s = time.monotonic() - round_started_s
-            seen = look()
-            for row in rows:
-                row.busy = row.busy or seen
-        return rows
+    rows: list[Row] = []
+    try:
+        async with bench.open(scale) as opened:
+            rows = [row for row in opened if scale.wants(row.case)]
+            sys.stderr.write(missing_peers(rows))
+            count = rounds or (bench.rounds_quick if scale.quick else bench.rounds)
+            await _measure_rounds(rows, count, scale, started_s, look)
+    except (UserError, MissingCase):
+        raise
+    except Exception as error:
+        rows.append(Row(f"start and stop of {scale.group or 'the benchmark'}", "count", unmeasured))
+        rows[-1].fail(error)
+    return rows
+
+
+async def _measure_rounds(rows: list[Row], count: int, scale: Scale, started_s: float, look: Callable[[], str]) -> None:
+    round_s = 0.0
+    for number in range(count):
+        round_started_s = time.monotonic()
+        if scale.quick and number and round_started_s - started_s + round_s > QUICK_S:
+            break  # the machine is busy: what was measured until now has to do
+        for row in rows:
+            if not row.failure and not (row.once and row.ours):
+                await _measure(row, peer_first=bool(number % 2))
+                figures = " : ".join(_short(each[-1]) for each in (row.ours, row.theirs) if each)
+                sys.stderr.write(f"bench: [{time.monotonic() - started_s:.0f} s] {row.case}: {figures}\n")
+        round_s = time.monotonic() - round_started_s
+        seen = look()
+        for row in rows:
+            row.busy = row.busy or seen
 
 
 async def _measure(row: Row, *, peer_first: bool) -> None:
@@ -168,8 +199,13 @@ async def _measure(row: Row, *, peer_first: bool) -> None:
         turns.insert(0 if peer_first else 1, (row.theirs, row.peer.measure))
     if row.variant is not None:
         turns.append((row.varied, row.variant.measure))
-    for figures, measure in turns:
-        figures.append(await measure())
+    try:
+        for figures, measure in turns:
+            figures.append(await measure())
+    except UserError:
+        raise
+    except Exception as error:
+        row.fail(error)
 
 
 async def unmeasured() -> float:
@@ -181,6 +217,11 @@ def missing_peers(rows: Iterable[Row]) -> str:
     """Return a line for each peer of the rows that does not run here, with the way to install it."""
     peers = (row.peer for row in rows if row.peer is not None and row.peer.missing)
     return "".join(dict.fromkeys(f"bench: {peer.name} does not run here: {peer.mend}\n" for peer in peers))
+
+
+def failures(rows: Iterable[Row]) -> str:
+    """Return a line for each row that has failed, with the cause."""
+    return "".join(f"bench: {row.case} has failed: {row.failure}\n" for row in rows if row.failure)
 
 
 def median_us(spans_ns: Sequence[int]) -> float:
@@ -217,8 +258,9 @@ def as_json(bench: str, row: Row) -> str:
             "bar": row.bar,
             "met": row.met(),
             "runs": list(zip(map(_or_null, row.ours), theirs, strict=True)),
-            "beside": {row.variant.name: statistics.median(row.varied)} if row.variant is not None else {},
+            "beside": {row.variant.name: _or_null(statistics.median(row.varied))} if row.variant is not None else {},
             "busy": row.busy,
+            "failure": row.failure,
             "cpu_s": [_cost(row.ours, "cpu"), _cost(row.theirs, "cpu")],
             "syncs": [_cost(row.ours, "syncs"), _cost(row.theirs, "syncs")],
         }

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import NamedTuple
 
-from tests.bench.harness import Bench, Row, Scale, run_group
+from tests.bench.harness import Bench, MissingCase, Row, Scale, run_group
 from tests.bench.named import BENCHES, NamedBench
 from zactor.errors import UserError
 
@@ -129,4 +129,4 @@ def _row_of(headline: Headline, rows: Sequence[Row], scale: Scale) -> Row:
     for row in rows:
         if row.case == headline.case and row.peer is not None and row.peer.name == headline.peer:
             return Row(headline.name, row.unit, row.measure, row.peer, bar=headline.bar if is_usual else None)
-    raise LookupError(f"`bench {headline.bench}` has no case {headline.case!r} beside {headline.peer}")
+    raise MissingCase(f"`bench {headline.bench}` has no case {headline.case!r} beside {headline.peer}")

@@ -8,7 +8,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
+
 from tests.bench import busy
+from tests.bench.__main__ import EXIT_FAILED, exit_code
+from tests.bench.files import start
 from tests.bench.harness import (
     Bench,
     Figure,
@@ -18,6 +22,7 @@ from tests.bench.harness import (
     Scale,
     as_json,
     as_table,
+    failures,
     median_us,
     p99_us,
     run,
@@ -158,6 +163,7 @@ def test_a_row_as_json_has_the_figures_of_each_round() -> None:
         "runs": [[2, 6], [4, 6]],
         "beside": {},
         "busy": "",
+        "failure": "",
         "cpu_s": [None, None],
         "syncs": [None, None],
     }
@@ -183,3 +189,45 @@ def test_a_side_that_cannot_be_measured_has_no_figure() -> None:
 
     assert as_table([row]).splitlines()[1].split() == ["case", "1/s", "-", "-..-", "(p)", "1.00", "unproved"]
     assert "NaN" not in as_json("name", row)
+
+
+@pytest.mark.parametrize("side", ["ours", "peer", "variant"])
+def test_a_row_that_fails_is_named_and_leaves_the_others_their_figures(side: str) -> None:
+    measures = {name: measure_of(1) if name == side else measure_of(1, 1, 1) for name in ("ours", "peer", "variant")}
+    bad = Row("bad", "1/s", measures["ours"], Peer("p", measures["peer"]), variant=Peer("v", measures["variant"]))
+
+    @asynccontextmanager
+    async def opened(_scale: Scale) -> AsyncIterator[list[Row]]:
+        yield [bad, Row("good", "1/s", measure_of(1, 2, 3))]
+
+    rows = asyncio.run(run(Bench(opened, rounds=3), Scale()))
+
+    assert [line.split()[:3] for line in as_table(rows).splitlines()[1:]] == [["bad", "1/s", "-"], ["good", "1/s", "2"]]
+    assert failures(rows) == "bench: bad has failed: IndexError: pop from empty list\n"
+    assert "NaN" not in as_json("name", bad)
+    assert exit_code(rows) == EXIT_FAILED
+
+
+def test_a_group_that_fails_to_start_or_to_stop_loses_no_figures() -> None:
+    @asynccontextmanager
+    async def opened(scale: Scale) -> AsyncIterator[list[Row]]:
+        if scale.group == "second":
+            yield [Row("second case", "1/s", measure_of(7))]
+        raise RuntimeError("no topology")
+
+    rows = asyncio.run(run(Bench(opened, rounds=1, groups=("first", "second")), Scale()))
+
+    assert [row.case for row in rows if row.failure] == ["start and stop of first", "start and stop of second"]
+    assert rows[1].ours == [7]
+
+
+@pytest.mark.parametrize("only", ["from a snapshot", "longest silence", "started"])
+def test_a_row_about_many_files_makes_them_if_it_is_measured_alone(only: str, tmp_path: Path, monkeypatch) -> None:
+    async def fill(*_command: str) -> float:
+        raise RuntimeError("the files are being made")
+
+    monkeypatch.setattr(start, "figure_of", fill)
+    monkeypatch.setattr(start, "_up", None)
+    (row,) = [row for row in start.ManyFiles(tmp_path, 10).rows() if only in row.case]
+
+    assert measured(row, rounds=1).failure == "RuntimeError: the files are being made"

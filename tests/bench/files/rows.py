@@ -141,6 +141,7 @@ class Through:
         self._client = client
         self._pids = {"client": client.pid, **pids}
         self._size = size_bytes
+        self._has_streamed = False
 
     def rows(self) -> list[Row]:
         """A row for each process; with the first one it all streams through."""
@@ -149,10 +150,11 @@ class Through:
 
     def _peak(self, name: str) -> Measure:
         async def measure() -> float:
-            if name == "client":
+            if not self._has_streamed:
                 for pid in self._pids.values():
                     forget_peak(pid)
                 await self._client.measure("through", size_bytes=self._size)
+                self._has_streamed = True
             return peak_bytes(self._pids[name])
 
         return measure

@@ -34,7 +34,9 @@ class ManyFiles:
     def __init__(self, folder: Path, count: int) -> None:
         self._folder = folder
         self._count = count
-        self._started_bytes = self._silence_s = 0.0
+        self._filled_bytes: float | None = None
+        self._started_bytes: float | None = None
+        self._silence_s: float | None = None
 
     def rows(self) -> list[Row]:
         """Their memory as they came, the time of a start, and their memory after it, in this order."""
@@ -47,10 +49,15 @@ class ManyFiles:
         ]
 
     async def _fill(self) -> float:
-        return await figure_of(*module("files.namespace", self._folder, self._count))
+        if self._filled_bytes is None:
+            self._filled_bytes = await figure_of(*module("files.namespace", self._folder, self._count))
+        return self._filled_bytes
 
     async def _start(self) -> float:
-        """Seconds from `zactor up` until a file was found."""
+        """Seconds from `zactor up` until a file was found. Also takes the figures of the two rows after it."""
+        await self._fill()
+        self._started_bytes = None
+        self._silence_s = None
         with tempfile.TemporaryDirectory(dir=self._folder.parent) as temporary:
             where = Path(temporary)
             async with _up(where) as book:
@@ -82,10 +89,18 @@ class ManyFiles:
         return longest_s
 
     async def _silence(self) -> float:
-        return self._silence_s
+        if self._silence_s is None:
+            await self._start()
+        figure, self._silence_s = self._silence_s, None  # each round has its own start
+        assert figure is not None
+        return figure
 
     async def _memory_after_start(self) -> float:
-        return self._started_bytes
+        if self._started_bytes is None:
+            await self._start()
+        figure, self._started_bytes = self._started_bytes, None
+        assert figure is not None
+        return figure
 
 
 @asynccontextmanager
