@@ -14,27 +14,57 @@ DESCRIPTORS_MAX = 1_024
 """The most descriptors of a process that are searched at a `close`. With more, each `close` stores the file."""
 
 
-def has_open_to_write(thread: int, top: str, inode: int, name: str) -> bool:
-    """Return whether a process has the file with this inode number, below the folder `top`, open for writing.
+def has_open_to_write(thread: int, device: bytes, inode: int, name: str) -> bool:
+    """Return whether a process has a file open for writing. `device` is its file system's `major:minor` in `MOUNTS`.
 
+    Paths say nothing, since a bind mount or a container gives the file another. Nothing here calls a file system.
     The link of such a descriptor in /proc is writable. Linux shows the number from 5.14 on; before, `name` decides.
     """
     folder = f"/proc/{thread}/fd"
     for descriptor in os.listdir(folder)[:DESCRIPTORS_MAX]:
         with suppress(FileNotFoundError):  # it was closed meanwhile
             target = os.readlink(f"{folder}/{descriptor}")
-            if not target.startswith(f"{top}/") or not os.lstat(f"{folder}/{descriptor}").st_mode & stat.S_IWUSR:
+            if not target.startswith("/") or not os.lstat(f"{folder}/{descriptor}").st_mode & stat.S_IWUSR:
                 continue
-            shown = re.search(rb"^ino:\s*(\d+)", Path(f"{folder}info/{descriptor}").read_bytes(), re.MULTILINE)
-            if int(shown[1]) == inode if shown else os.path.basename(target) == name:
-                return True
+            info = Path(f"{folder}info/{descriptor}").read_bytes()
+            shown = _field(info, b"ino")
+            has_name = os.path.basename(target) == name
+            is_alike = int(shown) == inode if shown else has_name
+            if is_alike:
+                found = _device_of(_field(info, b"mnt_id"), thread)
+                if found == device or (found is None and has_name):
+                    return True
     return False
+
+
+def _device_of(mount: bytes, thread: int) -> bytes | None:
+    """Return the device of a mount that this process or a thread sees. A descriptor may be of a third namespace."""
+    for table in (MOUNTS, Path(f"/proc/{thread}/mountinfo")):
+        found = re.search(rb"^%s \d+ (\S+)" % mount, table.read_bytes(), re.MULTILINE)
+        if found:
+            return found[1]
+    return None
 
 
 def process_of(thread: int) -> int | None:
     """Return the id of the process that a thread belongs to. None if the thread has ended, or cannot be seen."""
+    found = _status_field(thread, b"Tgid")
+    return int(found) if found else None
+
+
+def groups_of(thread: int) -> list[int]:
+    """Return the supplementary groups of a thread. None are found if the thread has ended, or cannot be seen."""
+    return [int(group) for group in _status_field(thread, b"Groups").split()]
+
+
+def _status_field(thread: int, name: bytes) -> bytes:
     try:
-        found = re.search(rb"^Tgid:\s*(\d+)", Path(f"/proc/{thread}/status").read_bytes(), re.MULTILINE)
+        return _field(Path(f"/proc/{thread}/status").read_bytes(), name)
     except OSError:
-        return None
-    return int(found[1]) if found else None
+        return b""
+
+
+def _field(text: bytes, name: bytes) -> bytes:
+    """Return the value in a line `name: value` of a file in /proc, or b"" if there is no such line."""
+    found = re.search(rb"^%s:[ \t]*(.*)" % name, text, re.MULTILINE)
+    return found[1] if found else b""

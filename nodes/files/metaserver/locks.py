@@ -31,6 +31,10 @@ class LockTable:
         """Return each lock after the id of its file, in an order on which all replicas agree."""
         return [(file, lock) for file in sorted(self._locks) for lock in self._locks[file]]
 
+    def on(self, file: int) -> list[FileLock]:
+        """Return the locks on a file."""
+        return list(self._locks.get(file, ()))
+
     def conflict(self, file: int, wanted: FileLock) -> FileLock | None:
         """Return a lock of another holder that is in the way of `wanted`, if there is one."""
         if wanted.kind == "none":

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import fcntl
+import functools
 import itertools
 import os
 import stat
@@ -20,11 +21,12 @@ from typing import Literal, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from zactor.system.mounts import process_of
+from zactor.system.mounts import groups_of, process_of
 
 from ..operations import FileLock, Settings, Special, Stat
 from ..paths import NAME_SIZE_MAX
 from . import protocol
+from .cut_writes import piece_size
 from .filesystem import MountedFiles
 from .locking import MountLocks
 from .names import MountedNames, Shown
@@ -33,7 +35,7 @@ from .protocol import Feature, KernelChannel, KernelRequest, Opcode
 from .remote import refusal
 
 IO_SIZE = protocol.WRITE_SIZE_MAX
-"""The size of reads and writes that stat(2) recommends. Each one costs a call from the kernel."""
+"""The size of reads and writes that stat(2) recommends. Smaller ones cost more calls from the kernel."""
 
 SPACE_UNIT = 4_096
 
@@ -54,6 +56,11 @@ WALKS_MAX = 4_096
 
 TIME_NS_MAX = (1 << 63) - 1
 SECOND_NS = 10**9
+
+_NO_LOCKS = (
+    "this kernel passes no locks on to a mount, so flock and fcntl do not keep other mounts out; "
+    "use a locked file or a database from one mount alone, and say so with --local-locks"
+)
 
 _FILE_TYPES = {"file": stat.S_IFREG, "folder": stat.S_IFDIR, "link": stat.S_IFLNK}
 _SPECIALS: dict[int, Special] = {
@@ -99,6 +106,7 @@ class FuseCalls:
         self._running: dict[int, asyncio.Task[None]] = {}  # by the number of the request
         self._interrupted: set[int] = set()
         self._is_stopped = False
+        self._piece_size = 0  # at which the kernel cuts a write; `_init` sets it
         self._walks: dict[int, tuple[int, float]] = {}  # by thread: the node of its last lookup, and when
         self._folder_handles = itertools.count(1)
         self._listings: dict[int, list[Stat]] = {}  # by the handle of an open folder
@@ -204,7 +212,11 @@ class FuseCalls:
         wanted = sum(Feature)
         if not self._files.options.cache_s:  # the kernel could not keep the attributes of a listing
             wanted -= Feature.DO_READDIRPLUS
-        pages = IO_SIZE // os.sysconf("SC_PAGE_SIZE")
+        passes_locks = offered & Feature.POSIX_LOCKS and offered & Feature.FLOCK_LOCKS
+        if not passes_locks and not self._files.options.has_local_locks:
+            self._say(_NO_LOCKS)
+        pages = protocol.PAGES_MAX if offered & Feature.MAX_PAGES else protocol.PAGES_FIXED
+        self._piece_size = piece_size(pages, os.sysconf("SC_PAGE_SIZE"))
         self.is_mounted.set()
         return protocol.INIT_OUT.pack(
             protocol.MAJOR,
@@ -213,7 +225,7 @@ class FuseCalls:
             offered & wanted,
             BACKGROUND_MAX,
             BACKGROUND_MAX,
-            IO_SIZE,
+            self._piece_size,
             1,
             pages,
         )
@@ -390,11 +402,25 @@ class FuseCalls:
     async def _create(self, call: _Call) -> bytes:
         flags, mode = protocol.CREATE_IN.unpack_from(call.request.body)
         (name,) = _texts(call.request.body[protocol.CREATE_IN.size :])
-        handle = await self._files.create(
-            call.node, name, flags, self._settings_of_new(call, mode), call.request.thread
-        )
+        settings = self._settings_of_new(call, mode)
+        may_open = functools.partial(self._may_open, call.request, flags)
+        handle = await self._names.create(call.node, name, flags, settings, call.request.thread, may_open)
         shown = self._names.show(self._files.descriptors[handle].node)
         return self._entry_out(shown) + self._open_out(handle)
+
+    def _may_open(self, request: KernelRequest, flags: int, found: Stat) -> bool:
+        """Return whether the mode of a file lets the caller open it. Only with `--allow-other` do modes count."""
+        if not self._allows_others or request.uid == 0:
+            return True
+        needed = 0 if flags & os.O_ACCMODE == os.O_WRONLY else os.R_OK
+        if flags & (os.O_ACCMODE | os.O_TRUNC):
+            needed |= os.W_OK
+        granted = found.mode
+        if request.uid == (self._uid if found.owner is None else found.owner):
+            granted = found.mode >> 6
+        elif (self._gid if found.group is None else found.group) in (request.gid, *groups_of(request.thread)):
+            granted = found.mode >> 3
+        return granted & needed == needed
 
     def _open_out(self, handle: int) -> bytes:
         descriptor = self._files.descriptors[handle]
@@ -416,10 +442,12 @@ class FuseCalls:
         if self._allows_others and request_flags & protocol.WRITE_KILL_SUIDGID and mode & dropped:
             await self._names.set(call.node, Settings(mode & ~dropped))
         start = None if flags & os.O_APPEND else offset
-        goes_on = size > IO_SIZE - os.sysconf("SC_PAGE_SIZE")
+        is_synchronous = bool(flags & os.O_DSYNC)  # `O_SYNC` has this bit, too
+        self._files.descriptors[handle].is_synchronous = is_synchronous
+        goes_on = size == self._piece_size and (start is None or is_synchronous)
         written = await self._files.write(handle, content, start, call.request.thread, goes_on=goes_on)
         await self._refresh_readers(handle)
-        if flags & os.O_DSYNC:  # `O_SYNC` has this bit, too
+        if is_synchronous and not (goes_on and written == size):
             await self._files.sync(handle)
         return protocol.WRITE_OUT.pack(written)
 

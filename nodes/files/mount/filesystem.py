@@ -8,6 +8,9 @@ The kernel looks a name up, and then opens the node that it has got. If the file
 the wrong size, or the wrong id. Then `open` answers ESTALE, and the kernel tries the whole call once more. That second
 lookup *holds* the version that it shows, so that the second `open` cannot fail in the same way.
 
+A program may open a lock file with `O_TRUNC` before it asks for the lock. If it does not get the lock, the file is not
+emptied (`Descriptor.is_locked_out`). Should another client empty the file all the same, the holder's store goes on.
+
 All methods raise `OSError`. Read `MountedFiles.open` and `MountedFiles.flush` first.
 """
 
@@ -24,8 +27,10 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 from weakref import WeakValueDictionary
 
-from ..operations import IDS_MAX, Guard, Place, Reserved, ReserveIds, Settings, Stat, StoreFile
+from ..metaserver.locks import LockTable
+from ..operations import IDS_MAX, LOCK_END, Guard, Place, Reserved, ReserveIds, Settings, Stat, StoreFile
 from .answers import Answers
+from .cut_writes import CutWrites
 from .nodes import Node, NodeTable
 from .open_file import Descriptor, OpenFile, stale
 from .reading import StoredVersion
@@ -38,11 +43,8 @@ StillWrites: TypeAlias = Callable[[int, int, str], Awaitable[bool]]
 APPEND_DELAY_S = 0.5
 """Seconds for which appends gather before they are stored."""
 
-PIECE_GAP_S = 0.05
-"""Seconds within which the next piece of a write comes, if the kernel has cut the write."""
-
-PIECES_MAX = 40
-"""How often a store of appends waits for such a piece. A stream of full pieces is stored all the same."""
+RACES_MAX = 64
+"""How often a call begins again since others have made or removed its name between two of its steps."""
 
 CHECK_S = 1.0
 """Seconds after which a reader asks again whether the file system was restored, which takes longer than that."""
@@ -68,6 +70,7 @@ class _Retry:
     def __init__(self, expiry: asyncio.TimerHandle) -> None:
         self.expiry = expiry
         self.held: Descriptor | None = None
+        self.missed: Place | None = None  # the name that a lookup has not found
 
 
 class MountedFiles:
@@ -84,6 +87,7 @@ class MountedFiles:
         self.answers = Answers(remote, options.cache_s)
         self.descriptors: dict[int, Descriptor] = {}  # by handle
         self.new_files: dict[Place, OpenFile] = {}  # those that the servers do not know yet
+        self.held_locks = LockTable()  # those of flock(2) and fcntl(2), which `locking.py` sets
         self._folder = folder
         self._still_writes = still_writes
         self._handles = itertools.count(1)
@@ -94,6 +98,7 @@ class MountedFiles:
         self._ids_era = 0
         self._retries: dict[int, _Retry] = {}  # by thread
         self._append_timers: dict[OpenFile, asyncio.TimerHandle] = {}
+        self._cut_writes = CutWrites(self._on_last_piece)
         self._background: set[asyncio.Task[None]] = set()
 
     # --- the table of open files
@@ -162,19 +167,19 @@ class MountedFiles:
         self.remote.check_era(node.era, node)
         if flags & (os.O_ACCMODE | os.O_TRUNC) and node.stat.is_read_only:
             raise refusal(errno.EROFS, node)
-        retry = self._retries.get(thread)
+        is_retry = self.is_retrying(thread, node.place)
         only_appends = flags & os.O_ACCMODE == os.O_WRONLY and flags & os.O_APPEND
         needs_content = not (flags & os.O_TRUNC or only_appends)
         lock = self.lock_of(node.id) if node.file is None else node.file.lock
         try:
             async with lock:
-                file = await self._choose(node, needs_content=needs_content, is_retry=retry is not None)
+                file = await self._choose(node, needs_content=needs_content, is_retry=is_retry)
                 descriptor = Descriptor(node, file, thread, flags)
                 self._attach(descriptor)
         except OSError as error:
             self.end_retry(thread)
-            if error.errno == errno.ESTALE and retry is None:
-                self._expect_retry(thread)
+            if error.errno == errno.ESTALE and not is_retry:
+                self.expect_retry(thread)
             raise
         self.end_retry(thread)  # only now: the held descriptor has kept the version open
         return await self._begin(descriptor, flags)
@@ -182,7 +187,7 @@ class MountedFiles:
     async def _choose(self, node: Node, *, needs_content: bool, is_retry: bool) -> OpenFile:
         """Return the version that an `open` gets. Raises ESTALE if the kernel must look the name up again."""
         shown = node.file
-        if shown is not None and shown.place is not None and shown.change is None:
+        if shown is not None and shown.place is not None and shown.change is None and not is_retry:
             raise stale(node)  # a new file that was discarded
         if shown is not None and (is_retry or shown.place is not None or not shown.has_name):
             if needs_content:
@@ -226,7 +231,10 @@ class MountedFiles:
         return file, seen
 
     async def create(self, folder: Node, name: str, flags: int, settings: Settings, thread: int = 0) -> int:
-        """Make and open a file whose name the kernel has just found to be free. Return a handle."""
+        """Make and open a file whose name the kernel has just found to be free. Return a handle.
+
+        Raises `FileExistsError` if the file must be made at once, and another client was faster.
+        """
         self.end_retry(thread)
         self.remote.check_era(folder.era, folder)
         self.remote.guard(folder.era)  # raises if the mount has lost its locks
@@ -245,7 +253,7 @@ class MountedFiles:
             if flags & os.O_EXCL:
                 reservation = Reservation(self._folder, EmptyFile(path, now_ns, era, lasting_id))
             change = StoreFile(self.remote.guard(era), lasting_id, None, settings, place=place)
-            stat = await self._make_at_once(path, change, reservation, thread)
+            stat = await self._make_at_once(path, change, reservation)
             place = None
         node = self.nodes.enter(folder, name, era, stat, None)
         file = OpenFile(self.remote, self._folder, node, stat, self.lock_of(lasting_id), place)
@@ -260,7 +268,7 @@ class MountedFiles:
         self._attach(descriptor)
         return await self._begin(descriptor, flags & ~os.O_TRUNC)
 
-    async def _make_at_once(self, path: str, change: StoreFile, reservation: Reservation | None, thread: int) -> Stat:
+    async def _make_at_once(self, path: str, change: StoreFile, reservation: Reservation | None) -> Stat:
         try:
             return await self.remote.change(path, change, Stat)
         except OSError as error:
@@ -268,9 +276,6 @@ class MountedFiles:
                 await reservation.undo(self.remote)
             elif reservation is not None:
                 reservation.end()
-            elif error.errno == errno.EEXIST:  # the kernel looks again, and opens the other client's file
-                self._expect_retry(thread)
-                raise refusal(errno.ESTALE, path) from None
             raise
 
     async def _new_id(self, folder: Node) -> int:
@@ -292,14 +297,28 @@ class MountedFiles:
             except OSError:
                 await self.release(handle)
                 raise
+            descriptor.has_only_emptied = True
         return handle
 
     # --- the second attempt at an `open`
-    def is_retrying(self, thread: int) -> bool:
-        """Return whether the lookups of a thread are for the second attempt at an `open`."""
+    def is_retrying(self, thread: int, place: Place | None) -> bool:
+        """Return whether a thread's request about a name is for the second attempt at an `open`."""
+        retry = self._retries.get(thread)
+        if retry is not None and retry.missed not in (None, place):  # that call has ended with ENOENT
+            self.end_retry(thread)
         return thread in self._retries
 
-    def _expect_retry(self, thread: int) -> None:
+    def note_missing(self, thread: int, place: Place) -> None:
+        """Note that a lookup has found nothing. If the kernel knew the name, it looks once more in the same attempt."""
+        retry = self._retries.get(thread)
+        if retry is not None and retry.missed is None:
+            retry.missed = place
+        else:
+            self.end_retry(thread)
+
+    def expect_retry(self, thread: int) -> None:
+        """Let the next lookups of a thread hold what they show."""
+        self.end_retry(thread)
         self._retries[thread] = _Retry(asyncio.get_running_loop().call_later(RETRY_S, self.end_retry, thread))
 
     def end_retry(self, thread: int) -> None:
@@ -320,12 +339,17 @@ class MountedFiles:
         async with self.lock_of(stat.id):
             file, _ = await self.newest(unlisted, needs_content=True)
             file.node = self.nodes.enter(folder, name, file.era, file.stat, file)
-            descriptor = Descriptor(file.node, file, thread, os.O_RDONLY)
-            self._attach(descriptor)
-        self.end_retry(thread)
-        self._expect_retry(thread)
+            self.hold_open(file, thread)
+        return file.node
+
+    def hold_open(self, file: OpenFile, thread: int) -> None:
+        """Keep a version open for a retrying thread, in place of what was held before."""
+        descriptor = Descriptor(file.node, file, thread, os.O_RDONLY)
+        self._attach(descriptor)
+        missed = self._retries[thread].missed if thread in self._retries else None
+        self.expect_retry(thread)
         self._retries[thread].held = descriptor
-        return descriptor.node
+        self._retries[thread].missed = missed
 
     # --- closing and storing
     async def flush(self, handle: int, thread: int = 0) -> None:
@@ -337,15 +361,27 @@ class MountedFiles:
         """
         descriptor = self.descriptors[handle]
         file = descriptor.file
-        if descriptor.has_changes and thread != descriptor.last_writer:
-            is_only_writer = sum(each.may_write for each in file.descriptors) == 1
-            if is_only_writer and await self._still_writes(descriptor.opener, file.stat.id, file.node.name):
-                return
+        if descriptor.has_changes and descriptor.is_locked_out:
+            return  # it may still get the lock
+        may_go_on = descriptor.has_changes and thread != descriptor.last_writer and self._may_put_off(descriptor)
+        if may_go_on and await self._still_writes(descriptor.opener, file.stat.id, file.node.name):
+            return
         if descriptor.has_changes:
-            async with file.lock:
-                if descriptor.has_changes:
-                    await self.store_or_discard(descriptor.file)
+            await self._store_changes_of(descriptor)
         descriptor.raise_error()
+
+    def _may_put_off(self, descriptor: Descriptor) -> bool:
+        """Return whether the store may wait while the opener has the file open for writing.
+
+        The opener may have another writer's descriptor, so usually there must be none. But those who open a lock file
+        with `O_TRUNC` meet its holder, and each other.
+        """
+        file = descriptor.file
+        others = [each for each in file.descriptors if each.may_write and each is not descriptor]
+        if not descriptor.has_only_emptied:
+            return not others
+        are_rivals = all(each.has_only_emptied and each.opener != descriptor.opener for each in others)
+        return are_rivals or bool(self.held_locks.on(file.stat.id))
 
     async def sync(self, handle: int) -> None:
         """Store the changes of a file, as fsync(2) does. After a failure a rewritten file can be synced again."""
@@ -363,8 +399,10 @@ class MountedFiles:
             descriptor.ahead.cancel()
         async with descriptor.file.lock:
             file = descriptor.file  # read under the lock: `move` may have changed it
-            if descriptor.has_changes:
+            if descriptor.has_changes and not descriptor.is_locked_out:
                 await self.store_or_discard(file)
+            elif descriptor.has_changes and sum(each.has_changes for each in file.descriptors) == 1:
+                file.discard()
             if descriptor.node.file is file:
                 descriptor.node.stat = file.stat
             if self._detach(descriptor):
@@ -403,20 +441,51 @@ class MountedFiles:
 
     async def _store(self, file: OpenFile) -> None:
         place = file.place  # a successful store sets `file.place` to None
-        try:
-            await file.store()
-        except FileExistsError:
-            await self._adopt(file)
+        for _ in range(RACES_MAX):
+            try:
+                await file.store()
+                break
+            except FileExistsError:
+                await self._adopt(file)
+            except OSError as error:
+                if error.errno != errno.ESTALE or not await self._rebase_holder(file):
+                    raise
+        else:
+            raise stale(file.node)
         if place is not None and file.place is None and self.new_files.get(place) is file:
             del self.new_files[place]
 
+    async def _rebase_holder(self, file: OpenFile) -> bool:
+        """Let a locked file get past an `O_TRUNC` that came without the lock. Return whether to store it again."""
+        locks = () if self.options.has_local_locks else self.held_locks.on(file.stat.id)
+        is_holder = any((each.kind, each.start, each.end) == ("exclusive", 0, LOCK_END) for each in locks)
+        if not is_holder or file.change != "rewrite":
+            return False
+        newest = (await self.answers.ask(file.node, "")).found.stat
+        if newest is None:
+            return False
+        if not newest.size:
+            file.stat = newest
+        elif all(each.has_only_emptied for each in file.descriptors if each.has_changes):
+            file.discard()  # the `O_TRUNC` is the holder's own, and the other version came after it
+        else:
+            return False
+        return True
+
     async def _adopt(self, file: OpenFile) -> None:
-        """Let a new file without bytes become the file that another client has made first, as two `touch` need."""
+        """Let a new file without bytes become the file that another client has made first, as two `touch` need.
+
+        The caller stores the file again, which sends nothing unless the name is free by now.
+        """
         folder = file.node.parent
         assert file.place is not None, "only a new file finds its name taken"
         assert folder is not None, "a file is in a folder"
-        stat = None if file.size else (await self.answers.ask(folder, file.place.name)).found.stat
-        if stat is None or stat.kind != "file" or stat.special:
+        if file.size:
+            raise stale(file.node)
+        stat = (await self.answers.ask(folder, file.place.name)).found.stat
+        if stat is None:
+            return
+        if stat.kind != "file" or stat.special:
             raise stale(file.node)
         is_allowed = file.settings.owner in (0, stat.owner) or stat.mode & OPEN_TO_ALL == OPEN_TO_ALL
         if self.options.allows_others and not is_allowed:  # the kernel has checked no mode of that file
@@ -429,7 +498,6 @@ class MountedFiles:
         file.place = None
         file.stat = stat
         file.discard()
-        await file.store()  # sends nothing after `discard`, but clears `has_changes` of the descriptors
 
     def discard(self, file: OpenFile, error: OSError) -> None:
         """Discard the changes of a file, and give the error to all descriptors that have made them."""
@@ -510,28 +578,52 @@ class MountedFiles:
     ) -> int:
         """Write at `offset`, or with None at the end, as `O_APPEND` does. Return the number of written bytes.
 
-        `goes_on`: the kernel may have cut a longer write here.
+        `goes_on`: the kernel has cut a longer write here, and nothing may be stored before the next piece.
         """
         descriptor = self.descriptors[handle]
-        if offset is not None:
+        size_before = self._cut_writes.resume(descriptor)
+        if offset is not None and not size_before:
             await self._before_rewrite(descriptor.file)
-        async with descriptor.file.lock:
-            file = self._changeable(descriptor)
-            try:
-                written = await file.write(content, offset)
-            except OSError as error:
-                if file.has_name and error.errno != errno.EFBIG:  # or `close` would store a part
-                    self.discard(file, error)
-                raise
-            descriptor.has_changes = True
-            descriptor.last_writer = thread
-            node = descriptor.node
-            start = node.size if offset is None else offset  # the kernel does not count the appends of others
-            node.size = max(node.size, start + written)
-            file.write_ends_s = time.monotonic() + PIECE_GAP_S if goes_on else 0.0
+        lock = descriptor.file.lock
+        if not size_before:
+            await lock.acquire()
+        written = 0
+        try:
+            written = await self._write(descriptor, content, offset, thread)
+        finally:
+            if goes_on and written == len(content):
+                self._cut_writes.pause(descriptor, size_before + written)
+            else:
+                lock.release()
+        return written
+
+    async def _write(self, descriptor: Descriptor, content: bytes | memoryview, offset: int | None, thread: int) -> int:
+        file = self._changeable(descriptor)
+        try:
+            written = await file.write(content, offset)
+        except OSError as error:
+            if file.has_name and error.errno != errno.EFBIG:  # or `close` would store a part
+                self.discard(file, error)
+            raise
+        descriptor.has_changes = True
+        descriptor.has_only_emptied = False
+        descriptor.last_writer = thread
+        node = descriptor.node
+        start = node.size if offset is None else offset  # the kernel does not count the appends of others
+        node.size = max(node.size, start + written)
         if offset is None and file not in self._append_timers:
             self._append_timers[file] = asyncio.get_running_loop().call_later(APPEND_DELAY_S, self._on_timer, file)
         return written
+
+    def _on_last_piece(self, descriptor: Descriptor) -> None:
+        """Store a synchronous write that has had the size of a piece by chance, and so was not stored at once."""
+        if descriptor.is_synchronous:
+            self.in_background(self._store_changes_of(descriptor))
+
+    async def _store_changes_of(self, descriptor: Descriptor) -> None:
+        async with descriptor.file.lock:
+            if descriptor.has_changes:
+                await self.store_or_discard(descriptor.file)
 
     async def truncate(self, handle: int, size: int) -> None:
         """Set the size of an open file, as ftruncate(2) does."""
@@ -548,6 +640,7 @@ class MountedFiles:
                     file.discard()
                 raise
             descriptor.has_changes = True
+            descriptor.has_only_emptied = False
             descriptor.node.size = descriptor.node.longest.file.size
 
     async def _before_rewrite(self, file: OpenFile) -> None:
@@ -568,17 +661,10 @@ class MountedFiles:
 
     async def _store_appends(self, file: OpenFile) -> None:
         """Store what descriptors with `O_APPEND` have written, in whole writes. A failure goes to those descriptors."""
-        for waits in range(PIECES_MAX + 1):
-            async with file.lock:
-                if time.monotonic() >= file.write_ends_s or waits == PIECES_MAX:
-                    await self._store_if_appended(file)
-                    return
-            await asyncio.sleep(PIECE_GAP_S)
-
-    async def _store_if_appended(self, file: OpenFile) -> None:
-        writers = [each for each in file.descriptors if each.has_changes]
-        if file.change == "append" or (writers and all(each.appends for each in writers)):
-            await self.store_or_discard(file)
+        async with file.lock:
+            writers = [each for each in file.descriptors if each.has_changes]
+            if file.change == "append" or (writers and all(each.appends for each in writers)):
+                await self.store_or_discard(file)
 
 
 @asynccontextmanager

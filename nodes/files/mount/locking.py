@@ -6,6 +6,10 @@ up or weakening it first stores the file. The server never lets a request wait, 
 If the session ends, others may take the locks, and the former holder must change nothing: not even another file, such
 as the journal of a database. So the mount fails all changes until each descriptor that had a lock is closed
 (`Remote.guard`). A request about a lock that gets no answer has the same effect, since its outcome is unknown.
+
+The owner of a lock of flock(2) or `F_OFD_SETLK` is a hash of the address of its descriptor in the kernel. The next
+`open` may get that address, and lock the file, before the mount hears that the earlier descriptor is closed. So the
+release of a descriptor leaves the bytes that the same owner has locked through another descriptor.
 """
 
 from __future__ import annotations
@@ -57,8 +61,9 @@ class MountLocks:
         self._refresh = refresh
         self._process_of = process_of
         self._is_local = files.options.has_local_locks
-        self._held = LockTable()
+        self._held = files.held_locks
         self._holders: dict[Descriptor, set[FileLock]] = {}  # what gives up all that was locked through a descriptor
+        self._taken: dict[Descriptor, LockTable] = {}  # the bytes that were locked through each open descriptor
         self._dropping: asyncio.Task[None] | None = None
 
     # --- taking and giving up
@@ -83,6 +88,7 @@ class MountLocks:
         began_s = time.monotonic()
         is_whole_file = (lock.start, lock.end) == (0, LOCK_END)
         pauses_s = iter(POLLS_S)
+        descriptor.lacks_lock = True
         conflict = await self._try(descriptor, lock)
         if conflict is not None and lock.is_flock and is_interrupted is not None:
             await self._give_up(descriptor, _whole(lock))  # as Linux does, or two readers would wait for each other
@@ -95,6 +101,7 @@ class MountLocks:
                 raise refusal(errno.EINTR, descriptor.node)
             await asyncio.sleep(next(pauses_s))
             conflict = await self.conflict(handle, lock) or await self._try(descriptor, lock)
+        descriptor.lacks_lock = False
 
     async def _try(self, descriptor: Descriptor, lock: FileLock) -> FileLock | None:
         """Take a lock, and show the newest version. Return what is in the way, if anything."""
@@ -126,19 +133,25 @@ class MountLocks:
             await self._refresh(node)
         return None
 
+    def _can_give_up(self, descriptor: Descriptor, lock: FileLock) -> bool:
+        return bool(self._held.replaced_by(descriptor.file.stat.id, lock)) and not self._remote.has_lost_locks
+
     async def _give_up(self, descriptor: Descriptor, lock: FileLock) -> None:
         """Store the file, and give up the bytes of `lock`. Those are given up also if the store fails."""
-        if not self._held.replaced_by(descriptor.file.stat.id, lock) or self._remote.has_lost_locks:
+        if self._can_give_up(descriptor, lock):
+            async with descriptor.file.lock:
+                await self._give_up_now(descriptor, lock)
+
+    async def _give_up_now(self, descriptor: Descriptor, lock: FileLock) -> None:
+        """Do the work of `_give_up`. The caller holds the file's lock."""
+        if self._is_local:
+            self._note(descriptor, lock)
             return
-        async with descriptor.file.lock:
-            if self._is_local:
-                self._note(descriptor, lock)
-                return
-            first_error = None
-            for file in self._changed_under(descriptor, lock):
-                error = await self._files.store_or_discard(file)
-                first_error = first_error or error
-            await self._request(descriptor, lock)
+        first_error = None
+        for file in self._changed_under(descriptor, lock):
+            error = await self._files.store_or_discard(file)
+            first_error = first_error or error
+        await self._request(descriptor, lock)
         if first_error is not None:
             raise first_error
 
@@ -185,6 +198,8 @@ class MountLocks:
             self._held.set(lasting_id, lock)
         except TooMany as error:
             raise OSError(errno.ENOLCK, str(error)) from error
+        with suppress(TooMany):  # only a process, which may unlock through other descriptors, gets so many
+            self._taken.setdefault(descriptor, LockTable()).set(lasting_id, lock)
         if lock.kind != "none":
             self._holders.setdefault(descriptor, set()).add(whole)
         elif not self._held.replaced_by(lasting_id, whole):
@@ -243,15 +258,37 @@ class MountLocks:
         """Forget a descriptor, and give up the locks that it still has."""
         descriptor = self._files.descriptors[handle]
         for whole in list(self._holders.get(descriptor, ())):
-            with suppress(OSError):
-                await self._give_up(descriptor, whole)
+            async with descriptor.file.lock:  # so that no later descriptor locks a byte meanwhile
+                for lock in self._not_taken_by_others(descriptor, whole):
+                    if self._can_give_up(descriptor, lock):
+                        with suppress(OSError):
+                            await self._give_up_now(descriptor, lock)
+        self._taken.pop(descriptor, None)
         was_holder = self._holders.pop(descriptor, None) is not None
         if was_holder and self._remote.has_lost_locks:
             await self._discard_drafts_of(descriptor.opener)
         if self._remote.has_lost_locks and not self._holders and self._dropping is None:
             self._dropping = asyncio.create_task(self._drop_all())
         await self._files.release(handle)
+        if descriptor.is_locked_out:  # the file may have its content again
+            for node in {each.node for each in descriptor.file.descriptors if each.may_read}:
+                await self._refresh(node)
         await self.settle()
+
+    def _not_taken_by_others(self, descriptor: Descriptor, whole: FileLock) -> list[FileLock]:
+        """Return the parts of `whole` that its owner has not locked through another descriptor."""
+        lasting_id = descriptor.file.stat.id
+        versions = self._files.versions(descriptor.file.era, lasting_id)
+        others = [each for file in versions for each in file.descriptors if each is not descriptor]
+        tables = [self._taken[each] for each in others if each in self._taken]
+        kept = [lock for table in tables for lock in table.replaced_by(lasting_id, whole)]
+        parts = []
+        start = 0
+        for lock in sorted(kept, key=lambda each: each.start):
+            if start < lock.start:
+                parts.append(replace(whole, start=start, end=lock.start - 1))
+            start = max(start, lock.end + 1)
+        return parts if start > LOCK_END else [*parts, replace(whole, start=start)]
 
     async def settle(self) -> None:
         """Wait a moment for the end of lost locks. A program that has closed its file may change others at once."""

@@ -9,6 +9,7 @@ import re
 import shutil
 import socket
 import subprocess
+import sys
 from pathlib import Path
 from typing import NamedTuple
 
@@ -36,6 +37,7 @@ SEARCH_S = 1.0
 
 class _MountEntry(NamedTuple):
     number: int
+    device: bytes
     kind: str
 
 
@@ -53,11 +55,16 @@ def require_fuse() -> None:
 
 
 class MountPoint:
-    """The folder of one mount."""
+    """The folder of one mount.
+
+    The process must never look into its own mount, since it would wait for its own answer. But the folder may be on
+    `PATH` or `PYTHONPATH`. So programs are searched before it is mounted, and modules are never searched in it.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.folder = os.path.realpath(folder)
         self._entry: _MountEntry | None = None
+        self._program = os.path.abspath(shutil.which(UNMOUNTER) or UNMOUNTER)
 
     def remove_dead_mount(self) -> bool:
         """Unmount what a killed `zactor fs mount` has left on the folder. Return whether there was something."""
@@ -89,11 +96,12 @@ class MountPoint:
         options = f"nosuid,nodev,fsname={source},subtype={SUBTYPE}"
         if allows_others:
             options += ",allow_other,default_permissions"
+        sys.path[:] = [each for each in sys.path if not Path(each).resolve().is_relative_to(self.folder)]
         ours, theirs = socket.socketpair()
         with ours:
             with theirs:
                 done = subprocess.run(  # noqa: S603
-                    [UNMOUNTER, "-o", options, "--", self.folder],
+                    [self._program, "-o", options, "--", self.folder],
                     env={**os.environ, "_FUSE_COMMFD": str(theirs.fileno())},
                     pass_fds=[theirs.fileno()],
                     stdin=subprocess.DEVNULL,
@@ -118,14 +126,16 @@ class MountPoint:
 
     async def still_writes(self, thread: int, lasting_id: int, name: str) -> bool:
         """Return whether the process of a thread has a file of the mount open for writing. In doubt it has not."""
+        if self._entry is None:
+            return False
         try:
-            search = asyncio.to_thread(has_open_to_write, thread, self.folder, lasting_id, name)
+            search = asyncio.to_thread(has_open_to_write, thread, self._entry.device, lasting_id, name)
             return await asyncio.wait_for(search, SEARCH_S)
         except (OSError, TimeoutError):
             return False
 
     def _unmount(self) -> None:
-        command = [UNMOUNTER, "-u", "-z", self.folder]
+        command = [self._program, "-u", "-z", self.folder]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)  # noqa: S603
         if done.returncode:
             raise UserError(f"{self.folder} cannot be unmounted: {done.stderr.strip()}")
@@ -136,5 +146,5 @@ class MountPoint:
         for line in reversed(MOUNTS.read_bytes().split(b"\n")[:-1]):
             columns = line.split(b" ")
             if columns[4] == escaped:
-                return _MountEntry(int(columns[0]), os.fsdecode(columns[columns.index(b"-") + 1]))
+                return _MountEntry(int(columns[0]), columns[2], os.fsdecode(columns[columns.index(b"-") + 1]))
         return None

@@ -15,13 +15,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ..operations import Kind, MakeEntry, Moved, MoveEntry, Place, RemoveEntry, SetSettings, Settings, Special, Stat
-from .filesystem import MountedFiles, locked
+from .filesystem import RACES_MAX, MountedFiles, locked
 from .nodes import Node
 from .open_file import Descriptor, OpenFile
 from .remote import Seen, refusal
-
-HOLDS_MAX = 16
-"""How often a second lookup tries to hold a file whose name passes from file to file."""
 
 
 class Shown(NamedTuple):
@@ -58,8 +55,8 @@ class MountedNames:
         """Find a name, and count a reference of the kernel to its node."""
         self._remote.check_era(folder.era, folder)
         place = Place(folder.id, name)
-        for _ in range(HOLDS_MAX):
-            is_retry = self._files.is_retrying(thread)
+        for _ in range(RACES_MAX):
+            is_retry = self._files.is_retrying(thread, place)
             new = self._files.new_files.get(place)
             kept = None if is_retry else self._answers.kept(folder, name, is_in_walk=is_in_walk)
             seen = kept or await self._answers.ask(folder, name)
@@ -67,13 +64,17 @@ class MountedNames:
             self._answers.note_step(folder, stat)
             if stat is None:
                 self.sent_back.discard(thread)
-                return self._look_up_new(folder, name, self._files.new_files.get(place, new), thread)
+                new = self._files.new_files.get(place, new)
+                if is_retry and new is not None and not new.descriptors:  # it was closed, so hold what is stored
+                    return await self.lookup(folder, name, thread)
+                return self._look_up_new(folder, name, new, thread)
             if stat.kind == "folder" and not is_retry:
                 self._refuse_if_renamed(self._nodes.latest(seen.found.era, stat.id), folder, name, thread)
             if not is_retry or stat.kind != "file" or stat.special:
                 break
             with suppress(FileNotFoundError):
-                return self.show(await self._files.hold(folder, name, seen, thread))
+                held = await self._files.hold(folder, name, seen, thread)
+                return self.show(held)._replace(name_valid_s=0.0)  # only this call may open the held version
         file = self._files.version_of(seen)
         if file is not None:
             await self._files.take(file, seen)
@@ -92,10 +93,13 @@ class MountedNames:
 
     def _look_up_new(self, folder: Node, name: str, file: OpenFile | None, thread: int) -> Shown:
         """Show a file that the servers did not know when they were asked. It may have been stored since."""
+        place = Place(folder.id, name)
         if file is None or not file.has_name or (file.place is not None and file.change is None):
-            self._files.end_retry(thread)
+            self._files.note_missing(thread, place)
             raise refusal(errno.ENOENT, name)
         file.node = self._nodes.enter(folder, name, file.era, file.stat, file)
+        if self._files.is_retrying(thread, place):
+            self._files.hold_open(file, thread)
         return self._show(file.node, file.status, file)
 
     def _enter(self, folder: Node, name: str, seen: Seen) -> Shown:
@@ -119,6 +123,7 @@ class MountedNames:
         return self._show(node, node.file.status, node.file, self._files.options.cache_s)
 
     def _show(self, node: Node, stat: Stat, file: OpenFile | None, valid_s: float = 0.0) -> Shown:
+        stat = self._remote.change_times.shown(stat)
         node.stat = stat
         node.size = node.longest.file.size if node.is_split else stat.size
         if node.parent is not None and node.parent.has_locks:  # a lock must show the journal beside a database, too
@@ -187,6 +192,42 @@ class MountedNames:
         return MountSpace(size, free, space.files + space.folders)
 
     # --- changing names
+    async def create(
+        self, folder: Node, name: str, flags: int, settings: Settings, thread: int, may_open: Callable[[Stat], bool]
+    ) -> int:
+        """Serve `O_CREAT` for a name that the kernel has just found to be free. Return a handle.
+
+        If another client makes the file first, that file is opened: this may be the kernel's last attempt. The kernel
+        checks no mode of a file that it takes for new, so `may_open` does.
+        """
+        for _ in range(RACES_MAX):
+            try:
+                return await self._files.create(folder, name, flags, settings, thread)
+            except FileExistsError:
+                if flags & os.O_EXCL:
+                    raise
+            self._files.expect_retry(thread)
+            try:
+                shown = await self.lookup(folder, name, thread)
+            except FileNotFoundError:
+                continue
+            return await self._open_found(shown, flags, thread, may_open)
+        raise refusal(errno.ESTALE, name)
+
+    async def _open_found(self, shown: Shown, flags: int, thread: int, may_open: Callable[[Stat], bool]) -> int:
+        """Open what `create` has looked up. The kernel gets the reference to the node only with a handle."""
+        try:
+            if shown.stat.kind != "file" or shown.stat.special:  # only the kernel can follow a link, or open a pipe
+                raise refusal(errno.EISDIR if shown.stat.kind == "folder" else errno.ESTALE, shown.node)
+            if not may_open(shown.stat):
+                raise refusal(errno.EACCES, shown.node)
+            return await self._files.open(shown.node, flags, thread)
+        except OSError as error:
+            if error.errno != errno.ESTALE:
+                self._files.end_retry(thread)
+            self._nodes.forget(shown.node.number, 1)
+            raise
+
     async def make(
         self,
         folder: Node,

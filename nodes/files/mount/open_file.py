@@ -26,7 +26,7 @@ from typing import IO, Literal
 
 from msgspec.structs import replace
 
-from ..messages import CHUNK_SIZE_MAX, CHUNKS_MAX, READ_SIZE, AlreadyExists, NotAFolder, NotFound, OtherVersion
+from ..messages import CHUNK_SIZE_MAX, CHUNKS_MAX, READ_SIZE, AlreadyExists, NoRoom, NotAFolder, NotFound, OtherVersion
 from ..operations import Guard, Place, SetSettings, Settings, Stat, StoreFile
 from .nodes import Node
 from .reading import ReadAhead, StoredVersion
@@ -49,10 +49,18 @@ class Descriptor:
         self.may_write = flags & os.O_ACCMODE != os.O_RDONLY
         self.appends = bool(flags & os.O_APPEND)
         self.has_changes = False  # it has made, cut or written the file since the last store
+        self.has_only_emptied = False  # by `O_TRUNC`; it has neither written nor cut the file since
+        self.lacks_lock = False  # its last request for a lock waits, or has failed
+        self.is_synchronous = False  # its last write had `O_SYNC` or `O_DSYNC`
         self.last_writer: int | None = None  # a thread
         self.ahead: ReadAhead | None = None
         self.error: OSError | None = None  # why its changes were discarded
         self.is_broken = False  # `error` stays, since later writes would make a file with holes
+
+    @property
+    def is_locked_out(self) -> bool:
+        """Whether it has emptied the file only on the way to a lock, as `exec 9> file; flock 9` does, and has none."""
+        return self.has_only_emptied and self.lacks_lock
 
     def raise_error(self) -> None:
         """Raise the error by which the descriptor has lost changes, if there is one."""
@@ -84,7 +92,6 @@ class OpenFile:
         self.descriptors: list[Descriptor] = []
         self.is_storing = False
         self.checked_s = time.monotonic()  # when the servers last told of the file
-        self.write_ends_s = 0.0  # until when more of the last write may come
         self._remote = remote
         self._folder = folder
         self._whole: IO[bytes] | None = None  # the draft of a rewrite; after its store, a copy of the version
@@ -100,7 +107,12 @@ class OpenFile:
             return self.stat
         given = {name: getattr(self.settings, name) for name in Settings.__struct_fields__}
         shown = {name: value for name, value in given.items() if value is not None}
-        return replace(self.stat, size=self.size, ctime_ns=max(self._changed_ns, self.stat.ctime_ns), **shown)
+        return replace(self.stat, size=self.size, ctime_ns=self._ctime_ns, **shown)
+
+    @property
+    def _ctime_ns(self) -> int:
+        """The ctime of a file with changes."""
+        return max(self._changed_ns, self._remote.change_times.shown(self.stat).ctime_ns)
 
     @property
     def has_readers(self) -> bool:
@@ -321,12 +333,14 @@ class OpenFile:
         with self._remote.changing():
             async with self._remote.calling(self.node, is_patient=True):
                 with suppress(OtherVersion, NotFound):  # then the other change counts as the later one
-                    self.stat = await self._remote.metadata.change(change, Stat)
+                    stored = await self._remote.metadata.change(change, Stat)
+                    self._remote.change_times.note(stored, self._ctime_ns)
+                    self.stat = stored
         self._changes = self._remote.changes
         self.discard()
 
     async def _append(self) -> None:
-        change = StoreFile(Guard(), self.stat.id, None, NO_SETTINGS, is_append=True)
+        change = StoreFile(Guard(), self.stat.id, None, Settings(mtime_ns=self.settings.mtime_ns), is_append=True)
         stored = await self._send(self._tail, self.size - self.stat.size, change)
         later = None
         with suppress(OSError):  # the append is made, and the next read at the end tries again
@@ -351,6 +365,10 @@ class OpenFile:
                     raise refusal(errno.EEXIST, self.node) from error
                 except (OtherVersion, NotFound, NotAFolder) as error:
                     raise self._stale() from error
+                except NoRoom as error:
+                    await remote.refuse_if_servers_away(self.node, error)
+                    raise
+        remote.change_times.note(stored, self._ctime_ns)
         self._changes = remote.changes
         self.checked_s = time.monotonic()
         return stored

@@ -19,7 +19,13 @@ MAJOR = 7
 MINOR = 31
 
 WRITE_SIZE_MAX = 1 << 20
-"""The most bytes of one read or write: 256 pages, the kernel's usual limit."""
+"""The most bytes of one write."""
+
+PAGES_MAX = 256
+"""The most pages of one read or write, which is the kernel's usual limit."""
+
+PAGES_FIXED = 32
+"""That limit in a kernel without `Feature.MAX_PAGES`, as before Linux 4.20."""
 
 READS_AT_ONCE = 32
 """The most requests that are read in one turn of the loop, so that answers of servers get their turn, too."""

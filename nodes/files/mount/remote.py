@@ -23,8 +23,9 @@ from ..clients.client import FilesClient, IdClient
 from ..clients.metadata import OutcomeT
 from ..clients.os_errors import errno_of
 from ..clients.upload import Progress
-from ..messages import BadPath, LockLost, OtherEra, OtherVersion, Replaced, TooMany
+from ..messages import BadPath, LockLost, NoRoom, OtherEra, OtherVersion, Replaced, TooMany
 from ..operations import Found, Guard, Operation
+from .change_times import ChangeTimes
 
 PROBE_S = 1.0
 """Seconds that a call waits for servers that did not answer the last call."""
@@ -76,6 +77,7 @@ class Remote:
         self.changes = 0  # how many changes of this mount have ended, with any outcome
         self.lease: LockLease | None = None  # while the mount has locks
         self.has_lost_locks = False
+        self.change_times = ChangeTimes()
         self._timeout_s = timeout_s
         self._is_away = False
         self._failed_at_s = 0.0  # by the loop's clock
@@ -154,6 +156,14 @@ class Remote:
             if number == errno.EIO:
                 self.say(f"{subject}: {type(error).__name__}: {error}")
             raise OSError(number, str(error), str(subject)) from error
+
+    async def refuse_if_servers_away(self, subject: object, error: NoRoom) -> None:
+        """Raise EIO if a store has found no room since too few file servers run. Deleting files would not help then."""
+        space = await self.files.space()
+        if sum(each.is_up for each in space.servers) < space.copies:
+            text = f"too few file servers are up: {error}; see: zactor ps"
+            self.say(f"{subject}: {text}")
+            raise OSError(errno.EIO, text, str(subject)) from error
 
     async def _wait_for_probe(self) -> None:
         """Raise `TimeoutError` unless the servers answer soon. The probe goes on, or it might never pass a hung one."""

@@ -71,6 +71,7 @@ class Kernel:
         self.names = MountedNames(files, lambda thread: thread // 10)
         self.locks = MountLocks(files, self._refresh, lambda thread: thread // 10)
         self.after_lookup: Callable[[], Awaitable[object]] | None = None
+        self.after_miss: Callable[[], Awaitable[object]] | None = None
         self.read = files.read
         self.write = files.write
         self.sync = files.sync
@@ -115,7 +116,9 @@ class Kernel:
             except FileNotFoundError:
                 if not flags & os.O_CREAT:
                     raise
-                return await self.files.create(folder, name, flags, Settings(mode), thread)
+                if self.after_miss is not None:
+                    await self.after_miss()
+                return await self.names.create(folder, name, flags, Settings(mode), thread, lambda _stat: True)
             if flags & os.O_CREAT and flags & os.O_EXCL:
                 raise OSError(errno.EEXIST, path)
             if shown.stat.kind != "file":

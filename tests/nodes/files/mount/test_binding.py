@@ -7,23 +7,28 @@ import errno
 import fcntl
 import itertools
 import os
+import re
 import socket
 import stat
+import sys
 import threading
+from pathlib import Path
 from types import SimpleNamespace
 
 import msgspec
 import pytest
 
-from nodes.files.mount import mount_point, protocol
+from nodes.files.mount import binding, mount_point, protocol
 from nodes.files.mount.binding import FuseCalls
 from nodes.files.mount.cli import local_folder
 from nodes.files.mount.mount_point import MountPoint, require_fuse
 from nodes.files.mount.protocol import KernelChannel, KernelRequest, Opcode
+from nodes.files.operations import Settings
 from tests.nodes.files.mount.mounts import APPEND, Kernel, errno_of, with_mounts
 from zactor.errors import UserError
 from zactor.home.keyfile import KeyFile, KeyHome
 from zactor.plugins import libraries
+from zactor.system import mounts
 
 pytestmark = pytest.mark.linux
 
@@ -83,6 +88,74 @@ async def test_the_mount_asks_only_for_the_features_that_it_serves(m):
     answer = await Device(m.a, m.said).send(Opcode.INIT, 0, protocol.INIT_IN.pack(7, 45, 1 << 17, (1 << 32) - 1))
 
     assert protocol.INIT_OUT.unpack(answer)[:4] == (7, 31, 1 << 17, 0x44042B)
+
+
+@pytest.mark.parametrize("lacking", [0, protocol.Feature.POSIX_LOCKS, protocol.Feature.FLOCK_LOCKS])
+@pytest.mark.parametrize("has_local_locks", [False, True])
+@with_mounts
+async def test_a_kernel_that_passes_no_locks_on_gets_a_warning(m, lacking, has_local_locks):
+    device = Device(m.mount(has_local_locks=has_local_locks), m.said)
+
+    await device.send(Opcode.INIT, 0, protocol.INIT_IN.pack(7, 31, 1 << 17, (1 << 32) - 1 - lacking))
+
+    assert ["passes no locks" in text for text in m.said] == [True] * bool(lacking and not has_local_locks)
+
+
+@pytest.mark.parametrize(
+    ("settings", "flags", "is_allowed"),
+    [
+        (Settings(0o600, USER, 0), os.O_RDWR, True),
+        (Settings(0o466, USER, 0), os.O_RDWR, False),
+        (Settings(0o660, 5, GROUP), os.O_RDWR, True),
+        (Settings(0o660, 5, 77), os.O_RDWR, True),
+        (Settings(0o660, 5, 78), os.O_RDONLY, False),
+        (Settings(0o664, 5, 78), os.O_RDONLY, True),
+        (Settings(0o664, 5, 78), APPEND, False),
+        (Settings(0o662, 5, 78), APPEND, True),
+    ],
+)
+@with_mounts
+async def test_o_creat_opens_a_file_that_was_faster_only_if_its_mode_allows(
+    m, monkeypatch, settings, flags, is_allowed
+):
+    monkeypatch.setattr(binding, "groups_of", lambda _thread: [77])
+    mount = m.mount(allows_others=True)
+    theirs = await m.b.names.make(m.b.files.nodes.root, "f", "file", settings)
+    await mount.status("/")
+
+    creating = Device(mount, m.said).entry(Opcode.CREATE, ROOT, protocol.CREATE_IN.pack(flags, 0o666) + b"f\0")
+
+    if is_allowed:
+        assert (await creating).ino == theirs.stat.id
+    else:
+        assert await errno_of(creating) == errno.EACCES
+        assert mount.files.nodes.latest(mount.remote.era, theirs.stat.id) is None
+    await mount.close()
+
+
+def test_the_groups_of_a_thread_are_found():
+    assert sorted(mounts.groups_of(threading.get_native_id())) == sorted(os.getgroups())
+    assert mounts.groups_of(0) == []
+
+
+def test_a_mount_searches_its_own_folder_neither_for_programs_nor_for_modules(tmp_path, monkeypatch):
+    def install(folder):
+        folder.mkdir(parents=True)
+        (folder / "fusermount3").write_text(f"#!/bin/sh\necho $1 in {folder.name} >&2\nexit 1\n")
+        (folder / "fusermount3").chmod(0o755)
+
+    install(tmp_path / "system")
+    monkeypatch.setenv("PATH", f"{tmp_path}/disk/bin:{tmp_path}/system")
+    others = [*sys.path, f"{tmp_path}/disk2"]
+    monkeypatch.setattr(sys, "path", [f"{tmp_path}/disk", *others, f"{tmp_path}/disk/lib"])
+    point = MountPoint(tmp_path / "disk")
+    install(tmp_path / "disk" / "bin")
+
+    with pytest.raises(UserError, match="-o in system"):
+        point.mount("disk", allows_others=False)
+    with pytest.raises(UserError, match="-u in system"):
+        point._unmount()
+    assert sys.path == others
 
 
 def test_the_channel_passes_each_request_on_and_sends_each_answer_in_one_piece():
@@ -270,15 +343,25 @@ async def test_the_end_of_a_mount_waits_for_a_store_in_progress(m):
     await closing
 
 
-def test_only_a_descriptor_for_writing_counts_as_still_open(tmp_path):
-    point = MountPoint(tmp_path)
+def test_only_a_descriptor_for_writing_counts_as_still_open_by_whichever_path(tmp_path, monkeypatch):
+    table = tmp_path / "mountinfo"
+    monkeypatch.setattr(mount_point, "MOUNTS", table)
+    monkeypatch.setattr(mounts, "MOUNTS", table)
+    with table.open("w") as file:
+        number = re.search(r"mnt_id:\s*(\d+)", Path(f"/proc/self/fdinfo/{file.fileno()}").read_text())[1]
+    point = MountPoint(Path("/mounted/elsewhere"))
 
-    def still_writes(thread=None):
+    def still_writes(thread=None, device="0:9050"):
+        bound = f"{number} 1 {device} / {tmp_path} rw - fuse.zactor disk rw\n" if device else ""
+        table.write_text(f"99999 1 0:9050 / {point.folder} rw - fuse.zactor disk rw\n{bound}")
+        point.note_mounted()
         thread = threading.get_native_id() if thread is None else thread
         return asyncio.run(point.still_writes(thread, (tmp_path / "f").stat().st_ino, "f"))
 
     with (tmp_path / "f").open("w"):
         assert still_writes()
+        assert not still_writes(device="0:9051"), "another file system has the same inode number"
+        assert not still_writes(device=""), "the table of the thread itself names the other file system"
         assert not still_writes(0), "the kernel gives 0 for a process of another namespace"
     with (tmp_path / "f").open(), (tmp_path / "other").open("w"):
         assert not still_writes()

@@ -546,6 +546,18 @@ async def test_a_file_that_does_not_fit_fails_at_close_and_changes_nothing(m, fl
     assert await m.stored() == {"f": b"old"}
 
 
+@pytest.mark.parametrize("stopped", [2, 3])
+@pytest.mark.parametrize("content", [b"small", LARGE], ids=len)
+@with_mounts
+async def test_a_close_without_enough_file_servers_fails_with_eio_and_says_why(m, stopped, content):
+    handle = await written(m.a, "/f", content)
+    for name in list(m.cluster.servers)[:stopped]:
+        m.cluster.kill(name, is_known=True)
+
+    assert await errno_of(close(m.a, handle)) == errno.EIO
+    assert "too few file servers are up" in m.said[0]
+
+
 @pytest.mark.parametrize("flags", [NEW, APPEND])
 @with_mounts
 async def test_a_full_local_disk_stores_no_part_of_a_file(m, flags, monkeypatch):

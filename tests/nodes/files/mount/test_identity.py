@@ -199,24 +199,6 @@ async def test_appends_are_stored_without_a_close_and_followers_get_each_once(m,
 
 
 @with_mounts
-async def test_a_write_that_the_kernel_has_cut_is_stored_in_one_piece(m, monkeypatch):
-    monkeypatch.setattr(filesystem, "APPEND_DELAY_S", 0.0)
-    monkeypatch.setattr(filesystem, "PIECE_GAP_S", 60.0)
-    writer = await m.a.open("/log", APPEND)
-    await m.a.write(writer, b"first half, ", None, goes_on=True)
-    for _ in range(50):
-        await m.files.stat("/")
-    assert await m.stored() == {"log": b""}
-
-    await m.a.write(writer, b"second half", None)
-    await close(m.a, writer)
-
-    assert await m.stored() == {"log": b"first half, second half"}
-    for task in m.a.files._background:
-        task.cancel()
-
-
-@with_mounts
 async def test_an_empty_log_is_followed_although_its_writer_has_emptied_it(m):
     await m.files.create("/log")
     follower = await m.b.open("/log", os.O_RDONLY)

@@ -301,6 +301,53 @@ os.rename(f"{top}/a/outer", f"{top}/a/one")
 assert os.path.samefile(f"{top}/c/one/two", ".") and os.getcwd() == f"{top}/c/one/two"
 """
 
+RECORDS = """
+import os, sys
+path, letter = sys.argv[1], sys.argv[2].encode()
+size = 1 << 20
+for flags, sizes in ((os.O_SYNC, [size]), (os.O_DSYNC, [16, size - 16]), (os.O_SYNC, [8] * 127 + [size - 1016])):
+    log = os.open(path, os.O_WRONLY | os.O_APPEND | flags)
+    for _ in range(3):
+        before = os.stat(sys.argv[3]).st_size
+        assert os.writev(log, [letter * each for each in sizes]) == size
+        assert os.stat(sys.argv[3]).st_size >= before + size
+    os.close(log)
+"""
+
+SAME_AS_A_DISK = r"""
+mkdir c
+PATH=$PWD/c/bin:$PATH PYTHONPATH=$PWD/c mount_on c
+kill $mounted
+wait $mounted
+mount_on a
+mount_on b
+
+: > a/log
+python -c "$RECORDS" a/log a b/log &
+python -c "$RECORDS" b/log b a/log
+wait $!
+python -c 'log = open("a/log", "rb"); assert all(len(set(log.read(1 << 20))) == 1 for _ in range(18))'
+
+echo former > a/lock
+exec 9> a/lock
+flock -n 9
+echo one >&9
+for each in a b; do (! flock -n 8) 8> $each/lock 9>&-; (! flock -w 0.1 8) 8> $each/lock 9>&-; done
+[ "$(cat b/lock)" = one ]
+echo two >&9
+exec 9>&-
+[ "$(xargs < b/lock)" = 'one two' ]
+
+echo old > a/report
+mkdir bound
+unshare --mount sh -ec 'mount --bind a bound; { cat b/report > seen; echo new; } > bound/report'
+[ "$(cat seen b/report | xargs)" = 'old new' ]
+
+python -c 'import os; os.write(f := os.open("a/new", os.O_WRONLY | os.O_CREAT), b"x"); before = os.fstat(f); os.close(f)
+after = os.stat("a/new"); assert (before.st_ctime_ns, before.st_mtime_ns) == (after.st_ctime_ns, after.st_mtime_ns)'
+[ -z "$(grep -hv 'mounted on' a.log b.log c.log)" ]
+"""
+
 SQLITE_WRITER = """
 import sqlite3, sys
 database = sqlite3.connect(sys.argv[1], timeout=600, isolation_level=None)
@@ -540,6 +587,7 @@ def run_story(folder: Path, story: str, *, replicas: int, capacity: str) -> None
         "SQLITE_WRITER": SQLITE_WRITER,
         "SQLITE_CHECK": SQLITE_CHECK,
         "SAVES": SAVES,
+        "RECORDS": RECORDS,
         "KERNEL_CACHE": KERNEL_CACHE,
     }
     command = [*APART, "timeout", "1800", "bash", "-eEc", f"{BEGINNING}{story}zactor down"]
@@ -560,6 +608,10 @@ def test_sqlite_flock_tail_make_and_random_calls_work_from_several_mounts(tmp_pa
 def test_the_caches_of_the_kernel_show_no_other_version_and_hide_no_rename(tmp_path):
     story = 'mount_on a; mount_on b; mount_on c --cache 60s; python -c "$KERNEL_CACHE"; '
     run_story(tmp_path, story, replicas=1, capacity="256MiB")
+
+
+def test_large_appends_lock_files_bind_mounts_and_times_work_as_on_a_disk(tmp_path):
+    run_story(tmp_path, SAME_AS_A_DISK, replicas=1, capacity="256MiB")
 
 
 def test_the_kernel_enforces_the_modes_and_a_restore_makes_descriptors_stale(tmp_path):
