@@ -198,8 +198,9 @@ class MountLocks:
             self._held.set(lasting_id, lock)
         except TooMany as error:
             raise OSError(errno.ENOLCK, str(error)) from error
-        with suppress(TooMany):  # only a process, which may unlock through other descriptors, gets so many
-            self._taken.setdefault(descriptor, LockTable()).set(lasting_id, lock)
+        if lock.kind != "none" or descriptor in self._taken:
+            with suppress(TooMany):  # only a process, which may unlock through other descriptors, gets so many
+                self._taken.setdefault(descriptor, LockTable()).set(lasting_id, lock)
         if lock.kind != "none":
             self._holders.setdefault(descriptor, set()).add(whole)
         elif not self._held.replaced_by(lasting_id, whole):
@@ -257,13 +258,13 @@ class MountLocks:
     async def release(self, handle: int) -> None:
         """Forget a descriptor, and give up the locks that it still has."""
         descriptor = self._files.descriptors[handle]
+        self._taken.pop(descriptor, None)  # at once, or two closed descriptors would leave a lock to each other
         for whole in list(self._holders.get(descriptor, ())):
             async with descriptor.file.lock:  # so that no later descriptor locks a byte meanwhile
                 for lock in self._not_taken_by_others(descriptor, whole):
                     if self._can_give_up(descriptor, lock):
                         with suppress(OSError):
                             await self._give_up_now(descriptor, lock)
-        self._taken.pop(descriptor, None)
         was_holder = self._holders.pop(descriptor, None) is not None
         if was_holder and self._remote.has_lost_locks:
             await self._discard_drafts_of(descriptor.opener)
@@ -276,11 +277,10 @@ class MountLocks:
         await self.settle()
 
     def _not_taken_by_others(self, descriptor: Descriptor, whole: FileLock) -> list[FileLock]:
-        """Return the parts of `whole` that its owner has not locked through another descriptor."""
+        """Return the parts of `whole` that its owner has not locked through a descriptor that is still open."""
         lasting_id = descriptor.file.stat.id
         versions = self._files.versions(descriptor.file.era, lasting_id)
-        others = [each for file in versions for each in file.descriptors if each is not descriptor]
-        tables = [self._taken[each] for each in others if each in self._taken]
+        tables = [self._taken[each] for file in versions for each in file.descriptors if each in self._taken]
         kept = [lock for table in tables for lock in table.replaced_by(lasting_id, whole)]
         parts = []
         start = 0

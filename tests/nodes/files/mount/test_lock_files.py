@@ -65,6 +65,20 @@ async def test_a_late_release_gives_up_just_the_bytes_that_the_next_descriptor_h
     assert held == [(1, 4, "exclusive"), (20, 29, "shared")]
 
 
+@with_mounts
+async def test_two_late_releases_at_once_leave_no_lock(m):
+    handles = [await m.a.open("/lock", SHARED) for _ in range(2)]
+    for handle, is_flock in itertools.product(handles, (True, False)):
+        await m.a.locks.set(handle, FileLock(OWNER, "exclusive", is_flock=is_flock))
+
+    async with m.a.files.descriptors[handles[0]].file.lock:  # as during a store
+        releases = asyncio.gather(*map(m.a.release, handles))
+        await asyncio.sleep(0)
+    await releases
+
+    assert not m.cluster.namespace.locks
+
+
 # --- who does not get the lock
 async def holding(m) -> int:
     """Return a descriptor of mount `a` that has the lock, and has stored a line."""
