@@ -150,6 +150,8 @@ class Cluster:
                 " --tls-private-key-file=tls.key"
                 " --service-account-issuer=t --service-account-key-file=tls.key"
                 " --service-account-signing-key-file=tls.key"
+                " --feature-gates=MutatingAdmissionPolicy=true"
+                " --runtime-config=admissionregistration.k8s.io/v1beta1=true"
                 " --service-cluster-ip-range=10.96.0.0/24 --kubelet-preferred-address-types=InternalIP &"
             ),
             "for _ in $(seq 200); do kubectl --kubeconfig=admin get --raw /readyz && break; sleep 0.5; done",

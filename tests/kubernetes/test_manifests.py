@@ -25,8 +25,8 @@ KEYS = Keys("key", "token", "run")
 CONFIGS = ROOT / "configs"
 
 
-def made(base: str, more: str = "", *, together: bool = False) -> Manifests:
-    return Manifests(read(f"include: {base}.yaml\n{more}", CONFIGS / "t.yaml"), Options(image="i", together=together))
+def made(base: str, more: str = "", **options: bool) -> Manifests:
+    return Manifests(read(f"include: {base}.yaml\n{more}", CONFIGS / "t.yaml"), Options(image="i", **options))
 
 
 def templates(manifests: Manifests) -> dict[str, Object]:
@@ -66,6 +66,34 @@ def test_manifests_do_not_depend_on_the_folder_of_the_project(tmp_path: Path) ->
 )
 def test_quorums_know_how_many_pods_they_can_lose(base: str, more: str, quorums: list[object]) -> None:
     assert [each[:3] for each in made(base, more).quorums] == quorums
+
+
+@pytest.mark.parametrize(
+    ("more", "is_warned"),
+    [
+        ("", False),
+        ("nodes: {kv: {replicas: 1}}", False),
+        ("nodes: {kv: {replicas: 2}}", True),
+        ("processes: {two: {nodes: [kv/0, kv/1]}}", True),
+    ],
+)
+def test_a_budget_that_allows_no_drain_is_warned_of(more: str, is_warned: bool) -> None:
+    manifests = made("raft-kv", more)
+    budgets = [each for each in manifests.files(KEYS)["3-policies.yaml"] if each["kind"] == "PodDisruptionBudget"]
+    blocking = [each["metadata"]["name"] for each in budgets if not each["spec"]["maxUnavailable"]]
+
+    assert len(blocking) == len(manifests.warnings) == is_warned
+    assert all(f"budget {name} allows no drain" in manifests.warnings[0] for name in blocking)
+
+
+def test_a_new_liveness_timeout_replaces_all_pods_and_a_wrong_one_is_named() -> None:
+    without, short, long = (
+        templates(made("raft-kv", more))["5-kv.yaml"] for more in ("", "liveness_timeout: 1m", "liveness_timeout: 2m")
+    )
+
+    assert without != short != long
+    with pytest.raises(UserError, match=r"t.yaml:2:19: liveness_timeout: .*1s"):
+        made("raft-kv", "liveness_timeout: 10ms")
 
 
 def test_a_file_server_has_the_zone_of_its_computer_and_room_for_its_capacity() -> None:

@@ -70,6 +70,46 @@ def test_a_volume_that_is_lost_or_older_is_noticed_also_after_all_pods_were_down
     assert said == ["1", "2", "is missing", "not ready", "1 of 2 pods answer", "is an older copy", "kept", "2"], logs
 
 
+BLOCKING = """
+import asyncio, os, time
+from zactor import Actor, Message, on
+class Block(Message[None]): ...
+class Wait(Message[None]): ...
+def until_released():
+    while not os.path.exists("/proc/1/cwd/released"):
+        time.sleep(0.1)
+class Slow(Actor):
+    @on
+    def block(self, message: Block) -> None:
+        until_released()
+    @on
+    async def wait(self, message: Wait) -> None:
+        await self.call(asyncio.to_thread, until_released)
+"""
+
+BLOCKINGS = "name: t\npeer_timeout: 2s\nliveness_timeout: 6s\nnodes: {slow: {kind: ./slow.py:Slow}}"
+
+HANGS = """
+fails() { until [ "$(curl -s -o /dev/null -w '%{http_code}' 127.0.0.10:9464/$1)" = 503 ]; do sleep 0.3; done; echo $1; }
+pod slow-0 10; launcher; ready 1
+zactor ask slow Wait --timeout 8s 2>/dev/null || grep -c 'its liveness_timeout' slow-0.log || true
+touch released; zactor ask slow Wait >&2; rm released
+
+zactor ask slow Block --timeout 1s 2>/dev/null || fails ready
+fails health; logged slow-0 'its liveness_timeout'
+touch released; ready 10; curl -s 127.0.0.10:9464/health
+
+pid=$(zactor ps --json | grep -o '"pid":[0-9]*' | cut -d: -f2)
+kill -STOP $pid; fails ready; kill -CONT $pid; ready 10; echo again
+"""
+
+
+def test_a_process_that_is_blocked_or_paused_fails_the_probes_and_one_that_awaits_does_not(tmp_path: Path) -> None:
+    said, logs = run_pods(tmp_path, BLOCKINGS, HANGS, {"code/slow.py": BLOCKING})
+
+    assert said == ["0", "ready", "health", "its liveness_timeout", "ok", "ready", "again"], logs
+
+
 SLOW = """
 import os
 from zactor import Actor, Message, on

@@ -22,7 +22,7 @@ from zactor.storage.atomic import put_in_place
 
 IGNORE = ".gitignore"
 
-OBJECT_KINDS = "statefulsets,services,poddisruptionbudgets,configmaps,secrets,cronjobs"
+OBJECT_KINDS = "statefulsets,services,poddisruptionbudgets,configmaps,secrets,cronjobs,networkpolicies"
 """The kinds of objects that an export may have or lack."""
 
 _HEAD = re.compile(

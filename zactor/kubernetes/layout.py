@@ -27,6 +27,9 @@ LAUNCHER = "launcher"
 GATEWAY = "-gateway"
 """The suffix of the Service at which clients reach the gateways of a set."""
 
+IMPORT_S_MAX = 600
+"""Seconds for a new pod to import the topology's code. Only after that does the pod answer probes."""
+
 NAME_LENGTH_MAX = 52
 """The most characters of a StatefulSet's name. Kubernetes adds 11 for a label, which may have 63."""
 

@@ -19,6 +19,7 @@ from zactor.kernel.connections.rights import Rights
 from zactor.kubernetes import layout
 from zactor.kubernetes.inside import CODE, FILE, KEYS, RELEASED, SECRETS, TOKENS, Keys, Speaks
 from zactor.kubernetes.layout import (
+    IMPORT_S_MAX,
     LAUNCHER,
     GatewayPort,
     PodSet,
@@ -57,6 +58,9 @@ MOUNTS = "/etc/zactor"
 STATE = "/var/lib/zactor"
 TEMPORARY = "/tmp"  # noqa: S108 - a volume of the pod alone
 
+DNS_PORTS = (53, 5353)
+"""A network policy sees the port of the DNS server's pod, which is 5353 in OpenShift."""
+
 USER = 65532
 USUAL = Resources(millicores=50, memory_bytes=128 << 20)
 """The resource requests of a pod whose nodes name no resources."""
@@ -70,9 +74,6 @@ KEY_LENGTH_MAX = 253
 GRACE_S = 5
 """Seconds for a pod to end, in addition to the time for its process."""
 
-IMPORT_S_MAX = 600
-"""Seconds for a new pod to import the topology's code. Only after that does the pod answer probes."""
-
 WIDTH_MAX = 1 << 30
 """A line width that is never reached, since ruamel.yaml adds a blank where it folds a quoted text after an escape."""
 
@@ -84,7 +85,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """The options of an export. With `together`, one computer may hold a whole quorum.
 
     `released` has the stamps of the nodes that may go on with whatever state their volumes have. `tokens` has the
-    rights of bearer tokens by their hashes, revoked tokens included.
+    rights of bearer tokens by their hashes, revoked tokens included. With `egress`, the network policies also allow
+    connections out of the pods. With `any_user`, the cluster chooses the user and the groups.
     """
 
     image: str
@@ -93,13 +95,15 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     together: bool = False
     released: dict[str, int] = {}
     tokens: dict[str, Rights] = {}
+    egress: bool = False
+    any_user: bool = False
 
 
 class Manifests:
     """Builds the Kubernetes objects of a topology.
 
     Raises `UserError` with a line for each name and size that Kubernetes would refuse, and for each file that the pods
-    would certainly lack. `warnings` names the files that the pods may lack.
+    would certainly lack. `warnings` names the files that the pods may lack, and the budgets that allow no drain.
     """
 
     def __init__(self, topology: Topology, options: Options) -> None:
@@ -119,7 +123,7 @@ class Manifests:
         self._gateways = {each.component: gateways_of(each.processes[0], topology) for each in self.sets}
         self._digest_key = b""  # set by `files`, before `_pod` reads it
         far = [gap for each in self.sets for gap in unreachable(each, topology)]
-        self.warnings = warnings_of([*self._mounts.gaps, *far, *self._too_large()])
+        self.warnings = warnings_of([*self._mounts.gaps, *far, *self._too_large(), *self._undrainable()])
 
     def name(self, *component: str) -> str:
         """Return the name of one of the topology's objects."""
@@ -135,7 +139,7 @@ class Manifests:
             SECRET_FILE: [self._object("v1", "Secret", KEYS, immutable=True, data=values)],
             **({SETTINGS_FILE: [secret]} if self._mounts.secret else {}),
             "2-topology.yaml": [each for each in public if each.keys() & {"data", "binaryData"}],
-            "3-policies.yaml": [self._network(), *map(self._budget, self.quorums)],
+            "3-policies.yaml": [*self._network_policies(), *map(self._budget, self.quorums)],
             "4-launcher.yaml": self._launcher(),
             **{f"5-{each.component}.yaml": self._set(each) for each in self.sets},
         }
@@ -151,6 +155,11 @@ class Manifests:
     def selector(self) -> str:
         """The flag by which kubectl finds all objects of the topology."""
         return "--selector=" + ",".join(f"{label}={value}" for label, value in self._labels().items())
+
+    @property
+    def client_labels(self) -> Object:
+        """The labels of a pod that the network policies let connect to the topology's pods."""
+        return {CLIENT: self.name()}
 
     # --- objects
     def _object(self, version: str, kind: str, component: str, **rest: Any) -> Object:
@@ -196,17 +205,34 @@ class Manifests:
                     "data in the image, as a package with kinds"
                 )
 
-    def _network(self) -> Object:
-        """Return the NetworkPolicy: the topology's pods and labelled clients reach all ports, others only probes and
-        gateways."""
+    def _undrainable(self) -> Iterator[Gap]:
+        for quorum in self.quorums:
+            if quorum.spare < 1:
+                yield Gap(
+                    f"{', '.join(quorum.components)}: the loss of one of these {quorum.pods} pods {quorum.otherwise}, "
+                    f"so the disruption budget {self.name(quorum.components[0])} allows no drain: `kubectl drain` and "
+                    f"upgrades of the cluster will wait for ever; add {quorum.who}",
+                    is_certain=False,
+                )
+
+    def _network_policies(self) -> list[Object]:
+        """Return the network policies. The topology's pods and labelled clients reach all ports, and others only probes
+        and gateways. With `egress`, those pods and clients may connect to the topology's pods and to DNS."""
         ours = {"podSelector": {"matchLabels": self._labels()}}
-        programs = {"podSelector": {"matchLabels": {CLIENT: self.name()}}}
+        programs = {"podSelector": {"matchLabels": self.client_labels}}
         gateways = {(each.port, each.protocol) for found in self._gateways.values() for each in found if each.is_open}
         ports = [
             {"port": port, "protocol": protocol} for port, protocol in [(layout.STATUS_PORT, "TCP"), *sorted(gateways)]
         ]
         spec = {**ours, "policyTypes": ["Ingress"], "ingress": [{"from": [ours, programs]}, {"ports": ports}]}
-        return self._object("networking.k8s.io/v1", "NetworkPolicy", "", spec=spec)
+        specs = {"": spec}
+        if self.options.egress:
+            # The rule for DNS names no target: the server may be a pod of any namespace, or a cache on each computer.
+            dns = [{"port": port, "protocol": protocol} for port in DNS_PORTS for protocol in ("UDP", "TCP")]
+            egress = [{"to": [ours]}, {"ports": dns}]
+            specs[""] = spec | {"policyTypes": ["Ingress", "Egress"], "egress": egress}
+            specs["clients"] = {**programs, "policyTypes": ["Egress"], "egress": egress}
+        return [self._object("networking.k8s.io/v1", "NetworkPolicy", name, spec=each) for name, each in specs.items()]
 
     def _budget(self, quorum: Quorum) -> Object:
         spec = {"maxUnavailable": min(1, quorum.spare), "selector": self._selector(*quorum.components)}
@@ -272,6 +298,7 @@ class Manifests:
         # `_pod` takes the digest of `own`. So a further element, or another order, replaces the pods of all users.
         own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances, self.topology if reads else None).name]
         own += filter(None, (pods.processes[0].environment, self._mounts.keys_of(nodes)))
+        own += filter(None, (self.topology.liveness_timeout_ns,))
         grace_s = int(seconds_to_stop(instances)) + GRACE_S
         is_drained = any(drainers_of(process, self.topology) for process in pods.processes)
         if is_drained or any(each.sharding for each in instances):
@@ -364,6 +391,7 @@ class Manifests:
             },
             "volumeMounts": [{"name": name, "mountPath": path} for name, path in mounts.items()],
         }
+        numbers = {} if self.options.any_user else dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"), USER)
         spec = {
             "automountServiceAccountToken": False,
             "enableServiceLinks": False,
@@ -371,7 +399,7 @@ class Manifests:
             "terminationGracePeriodSeconds": grace_s,
             "securityContext": {
                 "runAsNonRoot": True,
-                **dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"), USER),
+                **numbers,
                 "fsGroupChangePolicy": "OnRootMismatch",
                 "seccompProfile": {"type": "RuntimeDefault"},
             },

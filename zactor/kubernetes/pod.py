@@ -8,6 +8,10 @@ only Kubernetes decides when they change. On SIGTERM the nodes are drained, and 
 Kubernetes asks nobody before it ends a pod, and does not say whether the pod comes back. So a pod asks only the kinds
 with `only_drains`, such as the balancer: their `LetGo` waits for work in flight, and has no lasting effect. A process
 of a sharded node hands over the shards that it leads.
+
+A process that hangs still runs, so the agent listens to its pulse (`zactor.live.pulse`). A silent process is not ready
+when its peers give it up. Nobody can tell it from a handler that computes for long, so the liveness probe fails for
+silence only if the topology has a `liveness_timeout`.
 """
 
 from __future__ import annotations
@@ -30,7 +34,7 @@ from zactor.debug.runlog import OLDER
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
-from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT, drainers_of, gateways_of
+from zactor.kubernetes.layout import HANDS_PORT, IMPORT_S_MAX, STATUS_PORT, drainers_of, gateways_of
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote.agent import Agent
@@ -43,10 +47,12 @@ from zactor.live.health import LOOK_S
 from zactor.live.net import addresses
 from zactor.live.net.tunnel import TunnelCaller
 from zactor.live.process import Assignment
+from zactor.live.pulse import PulseListener
 from zactor.message import Message
 from zactor.replication.resizing import LetGo, ResizeVerdict, StepAside
 from zactor.storage.atomic import write_whole
 from zactor.topology.model import Instance, Process, Topology
+from zactor.units import format_duration
 
 INCARNATION = "incarnation"
 """The file with the number of the last incarnation. A launcher has no disk, and must not give a number twice."""
@@ -89,6 +95,9 @@ class Pod:
         self._has_tried = False  # whether this agent has begun to start the process
         self._ready_incarnation = 0  # the last incarnation that was ready
         self._ready_since_s = 0.0
+        self._pulse = PulseListener()
+        self._patience_ns = _patience_ns(process, given.topology)
+        self._warned = ""  # the last warning of silence
         launcher = addresses.join(given.launcher, HANDS_PORT)
         self._caller = TunnelCaller(launcher, given.keys.key, self._card, self._provide, ipv6=":" in given.address)
 
@@ -105,6 +114,7 @@ class Pod:
                 await self._write_memory()
         leaving.cancel()
         self._caller.close()
+        self._pulse.close()
         serving.result()
 
     async def _leave(self, terminated: asyncio.Event) -> None:
@@ -131,6 +141,7 @@ class Pod:
     def _own(self, assignment: Assignment) -> Assignment:
         """Write a process's incarnation to the volume. Return its `Assignment` with this pod's address and settings."""
         self._has_tried = True
+        self._pulse.expect(time.monotonic() + IMPORT_S_MAX)
         write_whole(self._home.folder / INCARNATION, str(assignment.incarnation).encode())
         own = {each.name: each for each in self._process.instances}
         instances = tuple(_following(own.get(each.name, each), each) for each in assignment.instances)
@@ -142,6 +153,7 @@ class Pod:
             peer_timeout_ns=topology.peer_timeout_ns,
             environment=self._process.environment,
             directory=topology.folder if topology.files else "",
+            pulse=self._pulse.address,
         )
 
     # --- for the launcher
@@ -168,10 +180,32 @@ class Pod:
         if path == status.HEALTH:
             # The agent forgets a process that it could not start, as on a full volume.
             has_failed = self._has_tried if kept is None else kept.code not in (None, 0, HOST_LOST)
-            return status.verdict("failed" if has_failed else "")
+            return status.verdict("failed" if has_failed or self._is_hung() else "")
         if path == status.READY:
             return status.verdict("not ready" if self._watch_readiness() else "")
         return HTTPStatus.NOT_FOUND, f"a pod has {status.HEALTH} and {status.READY}\n"
+
+    def _is_silent_for(self, time_ns: int) -> bool:
+        """Return whether the process runs, and has sent no pulse for this time."""
+        kept = self._agent.processes.get(self._process.name)
+        return kept is not None and kept.runs and self._pulse.silent_s(time.monotonic()) > time_ns / 1e9
+
+    def _is_hung(self) -> bool:
+        """Return whether the process has been silent for the topology's `liveness_timeout`, if there is one."""
+        timeout_ns = self._given.topology.liveness_timeout_ns
+        return timeout_ns > 0 and self._is_silent_for(timeout_ns)
+
+    def _warning_of_silence(self) -> str:
+        """Return a text that says how long the process is silent, and what Kubernetes does about that; or ""."""
+        timeout_ns = self._given.topology.liveness_timeout_ns
+        if self._is_hung():
+            return f"{_silent_for(timeout_ns)}, its liveness_timeout: /health fails, so Kubernetes restarts it"
+        if not self._is_silent_for(self._patience_ns):
+            return ""
+        if timeout_ns:
+            return f"{_silent_for(self._patience_ns)}; /health fails after {format_duration(timeout_ns)}"
+        hint = "to have Kubernetes restart a process that hangs, give the topology a key such as liveness_timeout: 10m"
+        return f"{_silent_for(self._patience_ns)}, and nobody restarts it, since a handler may still compute; {hint}"
 
     def _watch_readiness(self) -> str:
         """Note since when the nodes are ready. Return why the pod is not, or "". A ready pod needs no launcher."""
@@ -183,6 +217,8 @@ class Pod:
         if not kept.runs:
             reasons = [report.because for report in kept.reports.values() if report.because]
             return ": ".join(["its process has ended", *reasons[-1:]])
+        if self._is_silent_for(self._patience_ns):
+            return _silent_for(self._patience_ns)
         states = {report.node: report.state for report in kept.reports.values()}
         late = [each.name for each in self._process.instances if states.get(each.name) != "ready"]
         degraded = [f"{each.node} is degraded: {each.degraded}" for each in kept.reports.values() if each.degraded]
@@ -196,7 +232,7 @@ class Pod:
         return "it looks whether its copies have caught up" if is_early else ""
 
     def _show(self) -> None:
-        """Copy new log lines to standard output, for `kubectl logs`, and log changes of the pod's readiness."""
+        """Copy new log lines to standard output, for `kubectl logs`, and log changes of readiness and silence."""
         shown = {}
         for path in sorted(self._logs.glob("*.jsonl"), key=lambda each: not each.name.endswith(OLDER)):
             with contextlib.suppress(FileNotFoundError), path.open("rb") as file:  # the file may just have been renamed
@@ -209,7 +245,22 @@ class Pod:
         if because != self._said:
             self._said = because
             _log("info", "pod_not_ready" if because else "pod_ready", because)
+        warning = self._warning_of_silence()
+        if warning and warning != self._warned:
+            _log("warning", "process_silent", warning)
+        self._warned = warning
         sys.stdout.buffer.flush()
+
+
+def _patience_ns(process: Process, topology: Topology) -> int:
+    """Return the silence after which a pod is not ready: the time after which the other processes give it up."""
+    with_copies = [each.sharding for each in process.instances if each.sharding and each.sharding.copies > 1]
+    patience_ns = max((each.hung_after_ns for each in with_copies), default=topology.peer_timeout_ns)
+    return min(patience_ns, topology.liveness_timeout_ns or patience_ns)
+
+
+def _silent_for(time_ns: int) -> str:
+    return f"its process has been silent for {format_duration(time_ns)}"
 
 
 def _following(own: Instance, given: Instance) -> Instance:

@@ -53,10 +53,13 @@ JOB_S_MIN = 3600
 
 
 # --- the manifests
-def add_cron_job(files: dict[str, list[dict[str, Any]]], schedule: SaveSchedule, keys: str) -> str:
+def add_cron_job(
+    files: dict[str, list[dict[str, Any]]], schedule: SaveSchedule, keys: str, labels: dict[str, str] | None = None
+) -> str:
     """Add the CronJob to the objects of an export, and tell the launcher where saves go. Raises `UserError`.
 
-    `keys` names the Secret with the token. Return the name of the Secret from which the launcher takes credentials.
+    `keys` names the Secret with the token, and the job's pod gets the `labels`. Return the name of the Secret from
+    which the launcher takes credentials.
     """
     if schedule.url.startswith(("file://", "local://")):
         raise UserError("--save-to: the files of the launcher's pod end with it; name a URL such as s3://backups/shop/")
@@ -83,6 +86,8 @@ def add_cron_job(files: dict[str, list[dict[str, Any]]], schedule: SaveSchedule,
     shared = {key: pod[key] for key in ("automountServiceAccountToken", "enableServiceLinks", "securityContext")}
     # The pod has none of the topology's labels: it is no member, and needs only the status port.
     template = {"spec": {**shared, "restartPolicy": "Never", "containers": [container]}}
+    if labels:
+        template["metadata"] = {"labels": labels}
     # A pod that never starts has not failed, so only a deadline lets the later jobs begin.
     deadline_s = max(JOB_S_MIN, min(60 * schedule.minutes, SAVE_S_MAX + JOB_S_MIN))
     spec = {

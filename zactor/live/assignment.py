@@ -69,6 +69,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the topology is held: see `zactor.launchers.backup.hold`."""
     code: CodePlace | None = None
     import_path: ImportPath | msgspec.UnsetType = msgspec.UNSET
+    pulse: str = ""
+    """In a pod, the address to which the process sends its pulse: see `zactor.live.pulse`."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):

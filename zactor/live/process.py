@@ -38,6 +38,7 @@ from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
 from zactor.live.net import addresses
+from zactor.live.pulse import PulseSender
 from zactor.live.rehearsal import is_rehearsal
 from zactor.live.stamps import Expected, StateMissing
 from zactor.live.state_folders import StateFolders, check_sharding
@@ -132,6 +133,7 @@ class NodeProcess:
         self.world.hooks.on_losses = self._report_losses
         self.world.hooks.can_be_killed = True
         self._looking = self._loop.call_later(LOOK_S, self._look)
+        self._pulse = PulseSender(assignment.pulse) if assignment.pulse else None
 
     def _look(self) -> None:
         self._looking = self._loop.call_later(LOOK_S, self._look)
@@ -374,6 +376,8 @@ class NodeProcess:
         """Free everything, without goodbyes. Other processes see a crash, unless `stop` came before."""
         for timer in (self._looking, *self._beginning.values()):
             timer.cancel()
+        if self._pulse is not None:
+            self._pulse.close()
         self._watchdog.close()
         await self.world.close()
         self._folders.stamps.close()

@@ -79,6 +79,7 @@ class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, re
     files: str | Sequence[str] = ()
     list_purges: bool = False
     setup: str | None = None
+    liveness_timeout: str | None = None
 
 
 def load(topology: Topology, *, inline: bool = False, overrides: Sequence[str] = ()) -> model.Topology:

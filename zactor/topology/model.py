@@ -353,6 +353,8 @@ class Topology(msgspec.Struct, frozen=True):
     """Remarks about the file that the command shows to the user. They are no errors."""
     clock_settings: dict[str, Any] = {}
     """The written settings for the clock actor of each process, such as `step_max`."""
+    liveness_timeout_ns: int = 0
+    """The silence of a process after which its pod fails the liveness probe; 0 for never."""
 
     @property
     def instances(self) -> list[Instance]:

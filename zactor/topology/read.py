@@ -68,13 +68,17 @@ PEER_TIMEOUT_MIN_NS = parse_duration("100ms")
 PEER_TIMEOUT_MAX_NS = parse_duration("1h")
 """Bounds of the peer timeout. With less, a busy machine would count as dead; with more, nobody would wait that long."""
 
+LIVENESS_TIMEOUT_MIN_NS = parse_duration("1s")
+LIVENESS_TIMEOUT_MAX_NS = parse_duration("7d")
+"""Bounds of the liveness timeout. A pod cannot measure a shorter silence, and no handler computes for longer."""
+
 STOP_TIMEOUT_MIN_NS = parse_duration("100ms")
 STOP_TIMEOUT_MAX_NS = parse_duration("1h")
 """Limits of a node's stop timeout, for the same reasons."""
 
 KEYS = (
     "include", "vars", "name", "hosts", "nodes", "processes", "clock", "peer_timeout", "sim", "nemesis", "try",
-    "transport", "env", "env_file", "files", "list_purges", "setup",
+    "transport", "env", "env_file", "files", "list_purges", "setup", "liveness_timeout",
 )  # fmt: skip
 PROCESS_KEYS = ("nodes", "transport", "host", "env", "env_file")
 NODE_KEYS = (
@@ -175,6 +179,7 @@ def read(
         processes=processes,
         try_=written.try_,
         peer_timeout_ns=written.peer_timeout_ns,
+        liveness_timeout_ns=written.liveness_timeout_ns,
         sim=trial,
         nemesis=nemesis,
         text=as_one(text, tree, overrides or {}),
@@ -319,6 +324,7 @@ class _Written(msgspec.Struct, frozen=True):
     groups: list[Group]
     try_: tuple[str, ...]
     peer_timeout_ns: int
+    liveness_timeout_ns: int
     sim: SourceTree | None
     nemesis: SourceTree | None
     hosts: dict[str, Host]
@@ -365,6 +371,10 @@ class _Reader:
         if "peer_timeout" in entries:
             limits = (PEER_TIMEOUT_MIN_NS, PEER_TIMEOUT_MAX_NS)
             peer_timeout_ns = self._values.duration(entries["peer_timeout"], "peer_timeout", *limits) or PEER_TIMEOUT_NS
+        liveness_timeout_ns = 0
+        if "liveness_timeout" in entries:
+            limits = (LIVENESS_TIMEOUT_MIN_NS, LIVENESS_TIMEOUT_MAX_NS)
+            liveness_timeout_ns = self._values.duration(entries["liveness_timeout"], "liveness_timeout", *limits) or 0
         files = []
         if "files" in entries:
             files = self._values.one_or_more(entries["files"], "files", "a file, a folder or a pattern")
@@ -377,6 +387,7 @@ class _Reader:
             groups=groups,
             try_=try_,
             peer_timeout_ns=peer_timeout_ns,
+            liveness_timeout_ns=liveness_timeout_ns,
             sim=entries.get("sim"),
             nemesis=entries.get("nemesis"),
             hosts=hosts,

@@ -79,6 +79,7 @@ def schema(kinds: Mapping[str, type[Actor]]) -> Schema:
         "clock": _object({"source": _TEXT_OR_TEXTS, "step_max": _DURATION}, ["source"])
         | {"description": "The source of the time for all processes: a node of kind ntp.server."},
         "peer_timeout": _DURATION | {"title": "How long a process may be silent before it counts as lost."},
+        "liveness_timeout": _DURATION | {"title": "How long a process may be silent before Kubernetes restarts it."},
         "sim": _sim(),
         "nemesis": {"type": "array", "items": {"oneOf": [_fault(name) for name in (*FAULTS, *OPERATIONS)]}},
         "try": _TEXTS | {"description": "Commands that `up` suggests."},

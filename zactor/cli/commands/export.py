@@ -104,6 +104,12 @@ def kubernetes(
     folder: DirOption = None,
     save_to: SaveToOption = None,
     save_every: SaveEveryOption = "1d",
+    egress: Annotated[
+        bool, typer.Option("--egress", help="Let the pods reach each other and DNS in a namespace that denies all.")
+    ] = False,
+    any_user: Annotated[
+        bool, typer.Option("--any-user", help="Leave runAsUser and fsGroup to a cluster that sets them, as OpenShift.")
+    ] = False,
 ) -> None:
     """Write manifests for `kubectl apply`.
 
@@ -144,6 +150,8 @@ def kubernetes(
             together=together,
             released=stamps,
             tokens=tokens,
+            egress=egress,
+            any_user=any_user,
         )
         made = Manifests(topology, options)
     except UserError as problem:
@@ -152,8 +160,11 @@ def kubernetes(
     keys = _keys(made, kubectl, kept if output is None else output / SECRET_FILE)
     files = made.files(keys)
     if schedule is not None:
-        secret = add_cron_job(files, schedule, made.name(KEYS))
+        secret = add_cron_job(files, schedule, made.name(KEYS), made.client_labels if egress else None)
         notes.append(f"saves need the variables for their URL in the Secret {secret}")
+    if egress:
+        others = "any other address" if schedule is None else "the URL of --save-to, and for any other address"
+        notes.append(f"--egress lets the pods reach only each other and DNS; add a network policy for {others}")
     notes += advice_on_image(topology, "" if schedule is None else schedule.url)
     objects = [each for some in files.values() for each in some]
     texts = {name: as_yaml(some) for name, some in files.items()}
@@ -178,7 +189,7 @@ def kubernetes(
         remember_export(home, topology, target)
     except (UserError, OSError) as problem:
         notes.append(f"the next export cannot compare with this one: {problem}")
-    if valid := sorted(rights.name for rights in tokens.values() if rights.may):
+    if valid := sorted(rights.name for rights in tokens.values() if rights.granted):
         notes.append(f"these tokens will hold in the cluster, too: {', '.join(valid)}")
     if topology.hosts:
         notes.append(f"the hosts of {topology.name} are not used: Kubernetes places its pods")
