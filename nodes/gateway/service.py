@@ -88,7 +88,7 @@ class GatewayService:
         """
         catalog = self.catalog
         node = address.partition(":")[0]
-        if rights is not None and not rights.allow(right, node):
+        if rights is not None and not rights.allow(right, node) and not rights.allow("read", node):
             raise forbidden(rights, right, node)
         route = (catalog.topics if right == "watch" else catalog.routes).get((node, name))
         if route is None and catalog.exposure.covers(node, name):
@@ -96,9 +96,15 @@ class GatewayService:
             route = (catalog.topics if right == "watch" else catalog.routes).get((node, name))
         if route is None:
             raise self._not_found(node, name, right, rights)
+        self.check_reader(route, right, rights)
         if right == "watch" and address != node:
             raise GatewayError(400, "BadRequest", f"a subscription is to all of {node}; choose by the parameter `key`")
         return route if right == "watch" else self._addressed(route, address)
+
+    def check_reader(self, route: MessageRoute, right: Right, rights: Rights | None) -> None:
+        """Raise `GatewayError` if a caller has only the right `read`, and this use of a route is no read."""
+        if rights is not None and rights.may_read and rights.needed_for(route.contract.wire, right) != "read":
+            raise forbidden(rights, right, route.node)
 
     def _addressed(self, route: MessageRoute, address: str) -> MessageRoute:
         """Return the route to an entity, or to a node without keys. Raises `GatewayError` if the key does not fit."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -55,6 +56,31 @@ def test_no_right_covers_the_messages_of_operators(kind: str) -> None:
     for written in (kind, f"{kind}#layout"):
         for ask in (ASK, None):
             assert "do it where `up` was called" in objection(key_with(ALL), written, ask)
+
+
+READER = Rights("ada", (), ("shop",), may_read=True)
+
+
+def test_of_all_shipped_messages_a_reader_may_only_ask_the_questions_to_a_store_and_to_file_servers() -> None:
+    lines = (Path(__file__).parents[1] / "compatibility" / "wire_names.txt").read_text().splitlines()
+    kinds = {line.split()[0] for line in lines if line[:1].isalpha()} - {WhoLeads.wire}
+    reads = {"replication.Query", "replication.Watch", "replication.FindTermStart"}
+    reads |= {"files.ReadChunk", "files.ReadChecksums", "files.ReadSmall"}
+
+    assert {"replication.Submit", "replication.EndSession", "raft.RemovePeer", "files.DropChunks"} < kinds
+    assert {kind for kind in kinds if not objection(READER, f"{kind}#layout", ASK, "shop/1")} == reads
+    assert all(objection(READER, kind, None) for kind in (*kinds, "$watch", "$subscribe"))
+    assert all(objection(READER, kind, ASK, "bank") for kind in reads)
+    assert not any(objection(key_with({"ask"}), kind, ASK) for kind in (*reads, "replication.Submit"))
+
+
+@pytest.mark.parametrize("sort", [ASKED, SENT, INSPECTED, WAITING])
+def test_a_reader_has_no_session_with_a_durable_actor(sort: str) -> None:
+    assert objection(READER, "replication.Query", Asked(10**9, (("$session", 1), (sort, 1), (":bob", 0))))
+
+
+def test_a_revoked_reader_reads_nothing() -> None:
+    assert objection(client_keys.revoked({"A": READER}, "ada")["A"], "replication.Query", ASK)
 
 
 def test_a_key_uses_only_its_own_idempotency_keys() -> None:

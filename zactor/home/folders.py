@@ -51,6 +51,7 @@ FREE_BYTES_MIN = 1 << 20
 SOCKETS = "sockets"
 LOCK = "lock"
 HAND_LOCK = "hand.lock"  # of an agent
+KEY = "key"  # the secret CURVE key of the topology
 NOTE = "home"
 NOTE_OF_A_REHEARSAL = "rehearsal"  # another name, so that the clients of 0.4.0 do not find a rehearsal either
 
@@ -396,9 +397,13 @@ class Home:
             prepare_folder(self.state / FIRST_FOLDER, FIRST_FOLDER, "@format", cluster)
             write_whole(self.state / CLUSTER, text.encode())
 
+    def has_curve(self) -> bool:
+        """Return whether the topology has a CURVE key in this folder."""
+        return (self.folder / KEY).exists()
+
     def curve(self, given: str = "") -> str:
         """Return the topology's secret CURVE key, which is created at the first call. A `given` key replaces it."""
-        path = self.folder / "key"
+        path = self.folder / KEY
         if not path.exists() or given:
             from zactor.live.net.curve import new_secret
 

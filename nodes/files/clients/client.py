@@ -10,11 +10,12 @@ Read `FilesClient.put` first. It leads to `small_files` or `upload`, and `open` 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Protocol, TypeAlias
 
 import msgspec
 
-from zactor.errors import Failure, Refused
+from zactor.errors import Failure, Forbidden, Refused
 from zactor.message import Ref
 from zactor.replication.client import Caller, RetryBudget
 from zactor.replication.messages import Level, NotLeader, Unavailable
@@ -327,12 +328,14 @@ class FilesClient:
                 head = await reader.read(0, 1024)
 
         `pin=False` saves two changes of the log. Reading then raises `Replaced` if the version has gone meanwhile.
+        A client whose key has only the right `read` never pins.
         """
-        if not pin or self._metadata.level != "linearizable":
-            content = await self._metadata.content(path)
-            return Reader(self._caller, self._metadata, self._read_state, path, content, is_pinned=False)
-        content = await self._metadata.change(Pin(path), Content)
-        return Reader(self._caller, self._metadata, self._read_state, path, content)
+        if pin and self._metadata.level == "linearizable":
+            with suppress(Forbidden):  # a pin is a change, which the right `read` does not allow
+                content = await self._metadata.change(Pin(path), Content)
+                return Reader(self._caller, self._metadata, self._read_state, path, content)
+        content = await self._metadata.content(path)
+        return Reader(self._caller, self._metadata, self._read_state, path, content, is_pinned=False)
 
     async def read(self, path: str, offset: int = 0, size: int | None = None) -> bytes:
         """Return up to `size` bytes of a file from `offset` on, or the rest if `size` is None. Raises like `get`."""
@@ -608,7 +611,10 @@ class IdClient:
     async def open(self, era: int, lasting_id: int, version: int | None, *, pin: bool) -> tuple[Found, Reader]:
         """Open a version of a file, or with None the present one. Raises `FileGone`."""
         if pin:
-            found = await self.metadata.change(PinFile(Guard(era), lasting_id, version), Found)
+            try:
+                found = await self.metadata.change(PinFile(Guard(era), lasting_id, version), Found)
+            except Forbidden:  # a pin is a change, which the right `read` does not allow
+                return await self.open(era, lasting_id, version, pin=False)
         else:
             found = await self.metadata.query(GetFile(era, lasting_id, version), Found)
         stat = found.stat

@@ -228,6 +228,7 @@ class AppServer:
                     await HttpExchange(scope, receive, send).answer(204, self._cors.preflight(headers), b"")
                 return
             key = self._admission.admit(scope["method"], headers)
+            self._refuse_reader(key)
         except GatewayError as error:
             self._note_refusal(error, scope)
             lines = self._cors.completed(problem_headers(error), headers)
@@ -259,6 +260,7 @@ class AppServer:
         connection: WebSocketConnection = scope["state"]["connection"]
         try:
             key = self._admission.admit_websocket(dict(scope["headers"]), token_in(query_of(scope)))
+            self._refuse_reader(key)
         except GatewayError as error:
             self._note_refusal(error, scope)
             _end_websocket(connection, error)
@@ -275,6 +277,13 @@ class AppServer:
             _end_websocket(connection, failure)
         else:  # without a close frame, a page would take this end for a lost network
             connection.end(NORMAL_CLOSURE, "")
+
+    def _refuse_reader(self, key: str) -> None:
+        """Raise `GatewayError` for a token with the right `read`: an app may ask any node, and so change anything."""
+        rights = self._admission.rights_of(key)
+        if rights is not None and rights.may_read:
+            because = f"the token {rights.name} only reads a store or files, and an app could change them"
+            raise GatewayError(403, "Forbidden", f"{because}; make a token with another right")
 
     def _begin(self, scope: Any, call: _Call) -> None:
         scope["state"] = self.state | {"zactor_rights": self._admission.rights_of(call.key) if call.key else None}

@@ -99,7 +99,7 @@ class WebAdmission:
         if not key and not self.needs_token:
             return None
         rights = self._client.book.programs.get(key)
-        if rights is None or not rights.may:
+        if rights is None or not rights.granted:
             because = "this gateway needs a token from now on" if not key else "this token is unknown or was revoked"
             raise GatewayError(401, "Unauthorized", because)
         return rights

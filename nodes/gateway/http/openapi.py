@@ -94,13 +94,17 @@ _FEED_ANSWERS = {
 }
 
 
+def _may_post(rights: Rights, route: MessageRoute) -> bool:
+    return rights.allow(rights.needed_for(route.contract.wire, "ask"), route.node) or rights.allow("tell", route.node)
+
+
 def document(service: GatewayService, rights: Rights | None) -> dict[str, Any]:
     """Return the OpenAPI document of the routes that these rights allow. None means that no token is needed."""
     catalog = service.catalog
     writer = _OperationWriter(service, has_tokens=rights is not None)
     paths: dict[str, dict[str, Any]] = {}
     for (node, name), route in sorted(catalog.routes.items()):
-        is_allowed = rights is None or rights.allow("ask", node) or rights.allow("tell", node)
+        is_allowed = rights is None or _may_post(rights, route)
         if is_allowed and name == route.name:  # a former name of the message is served, and not listed
             address = f"{node}:{{key}}" if service.is_keyed(route) else node
             paths.setdefault(f"/v1/{address}/{name}", {})["post"] = writer.post(route)

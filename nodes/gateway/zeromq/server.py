@@ -144,13 +144,13 @@ class ZeroMQServer:
                 self._fail(work, error)
 
     def _rights(self, client: RouterClient, node: str) -> Rights | None:
-        """Return a client's rights, or None without keys. Raises `GatewayError` unless the client may ask the node."""
+        """Return a client's rights, or None without keys. Raises `GatewayError` unless it may ask or read the node."""
         if not client.key:
             return None
         rights = self._service.keys.get(client.key)
         if rights is None or not rights.granted:
             raise GatewayError(401, "Unauthorized", "this key was revoked")
-        if not rights.allow("ask", node):
+        if not rights.allow("ask", node) and not rights.allow("read", node):
             raise forbidden(rights, "ask", node)
         return rights
 
@@ -187,6 +187,7 @@ class ZeroMQServer:
             route = self._service.known_route(request.node, request.name)
             work.route = "" if route is None else route.label
             if route is not None and route.decode_json is not None:
+                self._service.check_reader(route, "ask", rights)
                 self._begin(work, request, route, self._service.message_here(route, request.fields, "plain"))
                 return
             if self._checked_bytes + len(body) > CHECKED_BYTES_MAX:

@@ -104,6 +104,13 @@ def test_no_request_without_a_token_runs_code_of_the_app(guarded):
                     assert status == (204 if (method, headers) == ("OPTIONS", PREFLIGHT) else 401)
 
 
+def test_a_token_that_only_reads_runs_no_code_of_the_app(guarded):
+    reader = {"authorization": f"Bearer {guarded.topology.zactor('key new reader --token --may read')}"}
+    with guarded.nothing_runs():
+        eventually(lambda: guarded.http["app"].get("/", headers=reader).status_code == 403)
+        assert guarded.handshake("app", **reader) == 403
+
+
 def test_a_request_in_the_body_of_a_preflight_or_behind_it_needs_its_own_token(guarded):
     inner = b"GET / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n"
     head = b"OPTIONS / HTTP/1.1\r\nhost: a\r\norigin: %b\r\naccess-control-request-method: GET\r\n" % PAGE.encode()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
+import shlex
 from pathlib import Path
 from typing import Annotated, NamedTuple, get_args
 
@@ -14,11 +16,13 @@ from zactor.cli.commands.topology import stopped_topology
 from zactor.cli.common import (
     STANDARD,
     JsonOption,
+    confirm,
     find_running,
     home_for,
     print_json,
     print_table,
     say,
+    shown,
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
@@ -42,7 +46,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 @app.callback()
 def key() -> None:
-    """Create, list and revoke keys for clients and tokens for gateways."""
+    """Create, list and revoke keys for clients and tokens for gateways, and replace the topology's key."""
 
 
 @app.command()
@@ -50,7 +54,9 @@ def new(
     name: NameArgument,
     may: Annotated[
         str,
-        typer.Option("--may", metavar="RIGHT,...", help="The rights: any of ask, tell, watch, erase, query and work."),
+        typer.Option(
+            "--may", metavar="RIGHT,...", help="The rights: any of ask, tell, watch, erase, query and work; or read."
+        ),
     ] = ",".join(RIGHTS),
     node: Annotated[
         list[str] | None,
@@ -67,6 +73,8 @@ def new(
     A key file takes the place of the topology's name: `zactor ask -t report.key`, or `Client("report.key")`. It also
     has the keys for `gateway.zeromq`, and for the `listen` of a balancer, whose workers need the right `work`. The
     holder of a key or token has its rights until it is revoked.
+
+    The rights `ask` and `tell` also change a store or files. A key with `--may read` can only read and watch them.
     """
     from zactor.home.keyfile import KeyFile
 
@@ -172,6 +180,47 @@ def revoke(name: NameArgument, flags: TopologyFlags = ONLY) -> None:
         say(f"host {host} does not answer ({because}): {name} holds there until it does")
 
 
+@app.command()
+def rotate(
+    flags: TopologyFlags = ONLY,
+    yes: Annotated[bool, typer.Option("--yes", help="Revoke the key files without asking.")] = False,
+) -> None:
+    """Replace the topology's own key, as after a leak. The topology must be down, on all its hosts.
+
+    Each key file names the old key. So all key files are revoked, and the command prints the lines that make them
+    again. Tokens and state stay.
+    """
+    from zactor.launchers.remote.engine import check_free, survey
+
+    place = _find(*flags)
+    home = place.home
+    if place.topology.has_pods:
+        raise UserError(f"the key of {home.name} is in its Secret; `zactor help security` says how to replace it")
+    if place.book is not None:
+        raise UserError(f"{home.name} runs; stop it with `{command_name()} down`, and name its file with -t")
+    if not home.has_curve():
+        raise UserError(f"{shown(home.folder)} has no key of {home.name}; do this where `up` was called")
+    if place.topology.hosts:  # `up --take` would bring the old key back from a process that still runs
+        check_free(home.name, asyncio.run(survey(place.topology, home.folder.parent)))
+    with home.at_rest("getting a new key"):
+        programs = client_keys.read(home)
+        files = [rights for public, rights in programs.items() if rights.granted and not is_token(public)]
+        if files and not yes:
+            names = ", ".join(each.name for each in files)
+            confirm(f"Revoke the key files {names}?", f"this revokes the key files {names}; accept that with --yes")
+        home.curve(new_secret())  # first, so that a crash leaves the names and rights for the next call
+        for rights in files:
+            programs = client_keys.revoked(programs, rights.name)
+        if files:
+            client_keys.write(home, programs)
+    typer.echo(f"{home.name}: has a new key" + ("; after `up`, make its key files again:" if files else ""))
+    for rights in files:
+        words = [rights.name, "--may", ",".join(rights.granted), *(f"--node={node}" for node in rights.nodes)]
+        typer.echo(f"  {command_name()} key new {shlex.join(words)}")
+    if place.topology.hosts:
+        say(f"if `up` was ever called for {home.name} on another computer, call this command there, too")
+
+
 class _KeyStore(NamedTuple):
     """Reads and changes the keys of a topology. `book` is its address book, or None if the topology does not run."""
 
@@ -238,6 +287,8 @@ def _rights(name: str, written: str, nodes: tuple[str, ...]) -> Rights:
     for word in words:
         if word not in get_args(Right):
             raise UserError(f"--may takes {', '.join(get_args(Right))}, not {word!r}")
+    if "read" in words and set(words) != {"read"}:
+        raise UserError("--may read makes a key that only reads, so it takes no other right; make a second key")
     may = tuple(right for right in RIGHTS if right in words)
     return Rights(
         _checked_name(name),
@@ -246,6 +297,7 @@ def _rights(name: str, written: str, nodes: tuple[str, ...]) -> Rights:
         may_erase="erase" in words,
         may_query="query" in words,
         may_work="work" in words,
+        may_read="read" in words,
     )
 
 

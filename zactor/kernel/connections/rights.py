@@ -19,7 +19,7 @@ from zactor.kernel.addresses import ASKED, INSPECTED, READ_FEED, REPEATED, ROUTE
 from zactor.kernel.formats.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
-Right = Literal["ask", "tell", "watch", "erase", "query", "work"]
+Right = Literal["ask", "tell", "watch", "erase", "query", "work", "read"]
 RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
 """The rights that a client key has unless they are named. Only these may stand in `Rights.may`."""
 
@@ -51,6 +51,15 @@ FOR_ERASERS = {f"{BUILT_IN}{name}" for name in _ERASING}
 FOR_QUERIES = f"{BUILT_IN}ScanState"
 """The built-in message that needs the right `query`."""
 
+FOR_READERS = {
+    *(f"replication.{name}" for name in ("Query", "Watch", "FindTermStart")),
+    *(f"files.{name}" for name in ("ReadChunk", "ReadChecksums", "ReadSmall")),
+}
+"""All messages that the right `read` allows: the questions to a replicated state machine and to a file server.
+
+None opens a session or enters a log. A session would let a reader end the sessions of others, and so their locks.
+"""
+
 _ABOUT_SHARDS = {WhoLeads.wire, f"{BUILT_IN}CountShard"}
 """Questions that an erasure and a query ask, too."""
 
@@ -76,15 +85,24 @@ class Rights(msgspec.Struct, frozen=True):
     """The right `query`, which stands apart for the same reason."""
     may_work: bool = False
     """The right `work`: a program may be a worker of a balancer, and so reads the requests of others."""
+    may_read: bool = False
+    """The right `read`. Such a key has no other right, so zactor 0.5.0 and before take it for a revoked key."""
 
     @property
     def granted(self) -> tuple[Right, ...]:
         """All rights. A client key that was revoked has none."""
-        named: dict[Right, bool] = {"erase": self.may_erase, "query": self.may_query, "work": self.may_work}
+        named: dict[Right, bool] = {
+            "erase": self.may_erase,
+            "query": self.may_query,
+            "work": self.may_work,
+            "read": self.may_read,
+        }
         return (*self.may, *(right for right, is_granted in named.items() if is_granted))
 
     def needed_for(self, wire: str, usual: Right) -> Right:
-        """Return the right by which this client may send a message: `erase`, `query`, or else the usual one."""
+        """Return the right by which this client may send a message: a special right, or else the usual one."""
+        if self.may_read and usual == "ask" and wire in FOR_READERS:
+            return "read"
         if wire == READ_FEED:
             return "watch"
         if wire == FOR_QUERIES or (self.may_query and wire in _ABOUT_SHARDS):
@@ -101,6 +119,8 @@ class Rights(msgspec.Struct, frozen=True):
 
     def refusal(self, what: Right, actor: str) -> str:
         """Explain why the client may not do that to an actor."""
+        if what in ("ask", "tell") and self.allow("read", actor):
+            return f"client key {self.name} lets you only read a store or files at {actor}; it is for: {self}"
         return f"client key {self.name} does not let you {what} {actor}; it is for: {self}"
 
     def __str__(self) -> str:
@@ -131,6 +151,8 @@ class Rights(msgspec.Struct, frozen=True):
             return "a client uses only its own idempotency keys"
         what: Right = "tell" if letter.ask is None or sort == SENT else "ask"
         what = self.needed_for(wire, what)
+        if what == "read" and chain:
+            return "a client that only reads has no session"
         return "" if self.allow(what, target) else self.refusal(what, target)
 
 
