@@ -35,6 +35,12 @@ KEYS: dict[str, dict[str, Key]] = {
             "At the top of the file: keep a list of purges, which [`restore` repeats](restoring.md#keep-purges).",
         ),
         "peer_timeout": Key("peer_timeout: 2s", "A process that is silent for this time counts as lost. 100ms to 1h."),
+        "liveness_timeout": Key(
+            "liveness_timeout: 10m",
+            "[Kubernetes restarts](../guides/deployment.md#updates-and-failures) a process that is silent for this "
+            "time. 1s to 7d. It has no effect outside of a cluster.",
+            "never",
+        ),
         "include": Key("include: base.yaml", "Files to read first. Keys in this file [override](#includes) theirs."),
         "vars": Key("vars: {servers: 3}", "Values for [`${servers}`](#variables) elsewhere in the file."),
         "sim": Key(

@@ -79,8 +79,9 @@ def test_commands_read_and_change_nothing(stores: Path) -> None:
     before = content_of(stores)
 
     assert run(stores, "kv get greeting -t reader.key") == "hello\n"
-    for line in ("kv range ''", "kv status", "kv save kv.jsonl", "fs ls /", "fs df", "fs save fs.tar", "fs fsck"):
+    for line in ("kv range ''", "kv status", "kv save kv.jsonl", "fs ls /", "fs df", "fs save fs.tar", "fs fsck", "ps"):
         run(stores, f"{line} -t reader.key")
+    assert "hello" in run(stores, "kv watch greeting --start 1 --count 1 -t reader.key")
     run(stores, "fs get /large copy -t reader.key")
     assert (stores / "copy").read_bytes() == LARGE
     for line in (

@@ -32,6 +32,11 @@ cmp large a/large
 [ "$(cat a/small)" = small ]
 fusermount3 -u a
 wait $mounted
+
+mount_on a -t reader.key --local-locks
+flock -s a/small true
+fusermount3 -u a
+wait $mounted
 [ "$(zactor fs ls / --json)" = "$before" ]
 """
 
