@@ -96,15 +96,11 @@ class GatewayService:
             route = (catalog.topics if right == "watch" else catalog.routes).get((node, name))
         if route is None:
             raise self._not_found(node, name, right, rights)
-        self.check_reader(route, right, rights)
+        if rights is not None and rights.may_read:
+            check_read(route, right, rights)
         if right == "watch" and address != node:
             raise GatewayError(400, "BadRequest", f"a subscription is to all of {node}; choose by the parameter `key`")
         return route if right == "watch" else self._addressed(route, address)
-
-    def check_reader(self, route: MessageRoute, right: Right, rights: Rights | None) -> None:
-        """Raise `GatewayError` if a caller has only the right `read`, and this use of a route is no read."""
-        if rights is not None and rights.may_read and rights.needed_for(route.contract.wire, right) != "read":
-            raise forbidden(rights, right, route.node)
 
     def _addressed(self, route: MessageRoute, address: str) -> MessageRoute:
         """Return the route to an entity, or to a node without keys. Raises `GatewayError` if the key does not fit."""
@@ -331,6 +327,12 @@ def _check_address(node: str, address: str, subject: str, *, is_keyed: bool) -> 
         check_key(node, address[len(node) + 1 :])
     except UserError as problem:
         raise GatewayError(400, "BadRequest", str(problem)) from None
+
+
+def check_read(route: MessageRoute, right: Right, rights: Rights) -> None:
+    """Raise `GatewayError` unless the right `read` covers this use of a route, which otherwise needs `right`."""
+    if rights.needed_for(route.contract.wire, right) != "read":
+        raise forbidden(rights, right, route.node)
 
 
 def _message_of(route: MessageRoute, body: bytes, blobs: tuple[bytes, ...], layout: Layout | None) -> Opaque:

@@ -28,7 +28,7 @@ from zactor.tracing.current import make_current
 from ..bodies import malformed
 from ..catalog import MessageRoute
 from ..errors import GatewayError, forbidden, stopped, unavailable
-from ..service import NEEDS_NODE, GatewayService, plain_here
+from ..service import NEEDS_NODE, GatewayService, check_read, plain_here
 from . import protocol
 from .protocol import ZeroMQRequest
 
@@ -187,7 +187,8 @@ class ZeroMQServer:
             route = self._service.known_route(request.node, request.name)
             work.route = "" if route is None else route.label
             if route is not None and route.decode_json is not None:
-                self._service.check_reader(route, "ask", rights)
+                if rights is not None and rights.may_read:
+                    check_read(route, "ask", rights)
                 self._begin(work, request, route, self._service.message_here(route, request.fields, "plain"))
                 return
             if self._checked_bytes + len(body) > CHECKED_BYTES_MAX:
