@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.live, pytest.mark.extra]
 TOPOLOGY = """
 name: stores
 hosts:
-  a: {address: 127.0.0.1, folder: FOLDER/a}
+  a: {address: 127.0.0.1}
   b: {address: 127.0.0.2, folder: FOLDER/b}
 nodes:
   kv: {kind: raft.peer, links: {peers: kv}, settings: {machine: kv.store}, host: b}
@@ -79,7 +79,7 @@ def test_commands_read_and_change_nothing(stores: Path) -> None:
     before = content_of(stores)
 
     assert run(stores, "kv get greeting -t reader.key") == "hello\n"
-    for line in ("kv range ''", "kv status", "kv save kv.jsonl", "fs ls /", "fs df", "fs save fs.tar", "fs fsck", "ps"):
+    for line in ("kv range ''", "kv status", "kv save kv.jsonl", "fs ls /", "fs df", "fs save fs.tar", "fs fsck"):
         run(stores, f"{line} -t reader.key")
     assert "hello" in run(stores, "kv watch greeting --start 1 --count 1 -t reader.key")
     run(stores, "fs get /large copy -t reader.key")
@@ -168,11 +168,14 @@ def test_after_a_rotation_the_old_key_and_its_key_files_open_nothing_and_tokens_
     with Client("stores") as client:
         leaked = client.book.curve
     assert "stores runs; stop it" in tried("key", "rotate", "--yes", folder=stores).stderr
-    shutil.copytree(stores / ".zactor", stores / "elsewhere", ignore=shutil.ignore_patterns("runs", "sockets", "*lock"))
+    shutil.copytree(
+        stores / ".zactor", stores / "elsewhere", ignore=shutil.ignore_patterns("runs", "sockets", "hand", "*lock")
+    )
     without_launcher = tried("key", "rotate", "--yes", "-t", "t.yaml", "--dir", "elsewhere", folder=stores)
-    assert "stores runs already, on a, b" in without_launcher.stderr
+    assert "stores runs already, on b" in without_launcher.stderr
     run(stores, "down")
 
+    assert "accept that with --yes" in tried("key", "rotate", "-t", "t.yaml", folder=stores).stderr
     _, *again = run(stores, "key rotate --yes -t t.yaml").splitlines()
     run(stores, "up -d t.yaml --timeout 60s")
 

@@ -291,12 +291,15 @@ class Home:
             sync(self.folder)
 
     @contextlib.contextmanager
-    def at_rest(self, doing: str) -> Iterator[None]:
-        """Hold the locks of launcher and agent against any start, for the reason `doing`. Raises `AlreadyRunning`."""
+    def at_rest(self, doing: str, *, allows_agent: bool = False) -> Iterator[None]:
+        """Hold the locks of launcher and agent against any start, for the reason `doing`. Raises `AlreadyRunning`.
+
+        With `allows_agent`, only the launcher's lock is held, so that the caller can ask the agent of this computer.
+        """
         self.check_not_removed()
         locks: list[FileLock] = []
         try:
-            for name in (LOCK, HAND_LOCK):
+            for name in (LOCK,) if allows_agent else (LOCK, HAND_LOCK):
                 lock = self._take_lock(name)
                 locks.append(lock)
                 lock.write(msgspec.json.encode(LockFile(os.getpid(), "", self.name, "", doing=doing)))

@@ -200,9 +200,9 @@ def rotate(
         raise UserError(f"{home.name} runs; stop it with `{command_name()} down`, and name its file with -t")
     if not home.has_curve():
         raise UserError(f"{shown(home.folder)} has no key of {home.name}; do this where `up` was called")
-    if place.topology.hosts:  # `up --take` would bring the old key back from a process that still runs
-        check_free(home.name, asyncio.run(survey(place.topology, home.folder.parent)))
-    with home.at_rest("getting a new key"):
+    with home.at_rest("getting a new key", allows_agent=True):
+        if place.topology.hosts:  # `up --take` would bring the old key back from a process that still runs
+            check_free(home.name, asyncio.run(survey(place.topology, home.folder.parent)))
         programs = client_keys.read(home)
         files = [rights for public, rights in programs.items() if rights.granted and not is_token(public)]
         if files and not yes:
