@@ -153,7 +153,7 @@ class Watched:
     def start(self, incarnation: int) -> None:
         self.pod._agent.state.began("s/0", "r", incarnation)
         self._address = self.pod._own(self._order).pulse
-        self.pod._agent.state.say(AgentEvent("s/0", report=life("s/0", "ready")))
+        self.pod._agent.state.say(AgentEvent("s/0", pid=7, report=life("s/0", "ready")))
 
     async def after(self, seconds: float, *, has_pulse: bool = False) -> tuple[int, int]:
         """Let time pass, and return the statuses of `/ready` and `/health`."""
@@ -213,6 +213,8 @@ async def test_a_stopped_process_is_not_hung_and_a_new_one_has_time_for_its_impo
     watched.pod._agent.state.say(AgentEvent("s/0", code=0))
     assert await watched.after(60) == (503, 200)
 
+    watched.pod._agent.state.began("s/0", "r", 2)
+    assert await watched.after(1) == (503, 200)
     watched.start(2)
     assert (await watched.after(IMPORT_S_MAX + 19))[1] == 200
     assert (await watched.after(2))[1] == 503

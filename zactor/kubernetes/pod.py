@@ -188,7 +188,9 @@ class Pod:
     def _is_silent_for(self, time_ns: int) -> bool:
         """Return whether the process runs, and has sent no pulse for this time."""
         kept = self._agent.processes.get(self._process.name)
-        return kept is not None and kept.runs and self._pulse.silent_s(time.monotonic()) > time_ns / 1e9
+        if kept is None or not kept.runs or not kept.pid:  # without a pid, the silence is that of the last incarnation
+            return False
+        return self._pulse.silent_s(time.monotonic()) > time_ns / 1e9
 
     def _is_hung(self) -> bool:
         """Return whether the process has been silent for the topology's `liveness_timeout`, if there is one."""
