@@ -23,7 +23,8 @@ import pytest
 from zactor import Ref, Secret, Table, UserError
 from zactor.debug import changes
 from zactor.debug.attributes import StopCondition, nearest_paths, parse_path, value_at
-from zactor.debug.changes import ChangeFinder, path_text, value_text
+from zactor.debug.changes import ChangeFinder
+from zactor.debug.snapshot_texts import path_text, value_text
 from zactor.debug.snapshots import MISSING, Restorer
 from zactor.recording.objects import Placeholder
 from zactor.recording.values import ElidedBytes
@@ -253,13 +254,6 @@ def test_python_works_only_on_the_changes(make):
 class Owner:
     def __del__(self):
         pass
-
-
-def nested(depth):
-    value = []
-    for _ in range(depth):
-        value = [value]
-    return value
 
 
 @pytest.mark.parametrize(

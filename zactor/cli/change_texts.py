@@ -15,8 +15,9 @@ from zactor.cli.gaps import moment
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug import sim_info
 from zactor.debug.attributes import shown_path
-from zactor.debug.changes import Change, value_text
+from zactor.debug.changes import Change
 from zactor.debug.shown import TEXT_LENGTH_MAX, text_of
+from zactor.debug.snapshot_texts import value_text
 from zactor.debug.watch import WatchedInput
 from zactor.message import BUILT_IN, Message, format_id
 from zactor.recording.file import HEAD_PROCESS, read

@@ -12,8 +12,9 @@ import msgspec
 from zactor.cli.change_texts import InputTexts, change_texts, message_text
 from zactor.cli.common import FAILED, OK, say
 from zactor.debug.attributes import StopCondition, parse_path, shown_path
-from zactor.debug.changes import Change, value_text
+from zactor.debug.changes import Change
 from zactor.debug.shown import place_at, place_of_function
+from zactor.debug.snapshot_texts import value_text
 from zactor.debug.snapshots import MISSING
 from zactor.debug.watch import ChangeWatch, WatchedInput
 from zactor.errors import UserError

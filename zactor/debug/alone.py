@@ -1,4 +1,4 @@
-"""The surroundings of an actor in a replay: a world in which nothing happens, recorded inputs, and a debugger."""
+"""The parts that all replays give their kernels: a world in which nothing happens, recorded inputs, and a debugger."""
 
 from __future__ import annotations
 

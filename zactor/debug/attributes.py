@@ -12,7 +12,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.debug.changes import Change, ChangeFinder, path_text
+from zactor.debug.changes import Change, ChangeFinder
+from zactor.debug.snapshot_texts import path_text
 from zactor.debug.snapshots import ITEMS, MISSING, Field, HandleMark, Restorer, ValuePath, by_class, fields_of, part_at
 from zactor.errors import UserError
 from zactor.values.classes import is_shipped

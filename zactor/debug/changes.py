@@ -1,4 +1,4 @@
-"""Finds the parts of an actor's values that have changed since the last look, and describes them.
+"""Finds the parts of an actor's values that have changed since the last look.
 
 `ChangeFinder.look` compares the live values with their snapshots (`snapshots.py`), and goes down only into the parts
 that differ. A snapshot is never changed: the new one shares the parts that are still equal. So Python works only on the
@@ -8,10 +8,11 @@ changes, and the snapshot from before an input is still there afterwards.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice, repeat
+from collections.abc import Iterable
+from itertools import repeat
 from typing import Any, NamedTuple
 
+from zactor.debug.snapshot_texts import SetPart
 from zactor.debug.snapshots import (
     COPIES,
     ITEMS,
@@ -332,7 +333,7 @@ def _whole_changes(before: Any, after: Any, path: ValuePath) -> list[Change]:
     if kind not in COPIES and same(before, after):
         return []
     if kind is set and max(len(before), len(after)) > SHORT:
-        return [Change(path, _SetPart(before - after), _SetPart(after - before))]
+        return [Change(path, SetPart(before - after), SetPart(after - before))]
     if kind in (str, bytes, bytearray) and (start := common_length(before, after)) > SHORT_TEXT:
         before, after = (hidden(each) if kind is str else hidden_in_bytes(bytes(each)) for each in (before, after))
         start = common_length(before, after)  # no cut may lie within a secret
@@ -353,72 +354,3 @@ def _array_changes(before: ArrayCopy, after: ArrayCopy, path: ValuePath) -> list
         inner = (*path, index[0] if len(index) == 1 else index) if index else path
         changes.append(Change(inner, before.array[index].item(), after.array[index].item()))
     return [*changes[:-1], changes[-1]._replace(more=len(places) - len(changes))]
-
-
-class _SetPart(set[Any]):
-    """The members that only one of two large sets has."""
-
-
-# --- texts
-def path_text(path: ValuePath) -> str:
-    """Return a path as Python writes it, such as `log[17].term`."""
-    text = str(path[0])
-    for step in path[1:]:
-        if type(step) is Field:
-            text += f".{step}"
-        elif type(step) is slice:
-            text += f"[{step.start}:{step.stop or ''}]"
-        elif type(step) is tuple and len(step) > 1:
-            text += f"[{', '.join(value_text(each, SHORT_TEXT) for each in step)}]"
-        else:
-            text += f"[{value_text(step, SHORT_TEXT)}]"
-    return text
-
-
-def value_text(snapshot: Any, length_max: int) -> str:
-    """Return a snapshot much as `repr` would show its value, without secrets, and cut after `length_max` characters."""
-    if type(snapshot) is int and snapshot.bit_length() < SHORT_TEXT:
-        return str(snapshot)
-    text = ""
-    for piece in _pieces(snapshot):
-        text += piece
-        if len(text) > length_max:
-            return f"{text[:length_max]}..."
-    return text
-
-
-def _pieces(snapshot: Any) -> Iterator[str]:
-    kind = snapshot.kind if type(snapshot) is ObjectCopy else type(snapshot)
-    fields = {} if kind is _SetPart else fields_of(snapshot)
-    items = fields.get(ITEMS, snapshot)
-    if kind is AliasMark:
-        yield f"<the same as {path_text(snapshot.path)}>"
-    elif kind is ArrayCopy:
-        yield " ".join(repr(snapshot.array).split())
-    elif type(items) is dict:
-        values = map(value_in, items.values()) if kind is Table else items.values()
-        yield from _listed(
-            "{}", ((f"{value_text(key, SHORT_TEXT)}: ", each) for key, each in zip(items, values, strict=True))
-        )
-    elif type(items) is list:
-        closing = ",)" if len(items) == 1 else ")"
-        yield from _listed(("(", closing) if issubclass(kind, tuple) else "[]", zip(repeat(""), items))
-    elif isinstance(items, set):
-        members = sorted(value_text(each, SHORT_TEXT) for each in islice(items, VALUES_MAX))
-        members = ["...", *members] if kind is _SetPart else members
-        yield f"{{{', '.join(members)}}}" if members else "set()"
-    elif fields or type(snapshot) is ObjectCopy:
-        yield kind.__name__
-        yield from _listed("()", ((f"{name}=", each) for name, each in fields.items() if name[:2] != "__"))
-    elif kind is int:
-        yield str(snapshot) if snapshot.bit_length() < 10_000 else hex(snapshot)  # Python refuses to print more digits
-    else:
-        yield repr(hidden_in_bytes(bytes(snapshot)) if isinstance(snapshot, bytes | bytearray) else hidden(snapshot))
-
-
-def _listed(brackets: Sequence[str], items: Iterable[tuple[str, Any]]) -> Iterator[str]:
-    yield brackets[0]
-    for index, (label, each) in enumerate(items):
-        yield f", {label}" if index else label
-        yield from _pieces(each)
-    yield brackets[1]

@@ -36,7 +36,7 @@ class RecordedSurroundings:
         self._story = story
         self._comparison = comparison
         self._answers: dict[str, deque[Any]] = {}  # by tag: the recorded immediate results of this turn's calls
-        self.turn: Turn | None = None
+        self._turn: Turn | None = None
         self.failures = Failures()
         self.unraised: Differs | None = None
         """A difference that could not be raised where it was found."""
@@ -46,7 +46,7 @@ class RecordedSurroundings:
     # --- the inputs that answer a call at once
     def begin_turn(self, turn: Turn) -> list[TurnInput]:
         """Keep the inputs of a turn that answer the actor's calls, and return the other inputs."""
-        self.turn = turn
+        self._turn = turn
         self._answers = {tag: deque() for tag in ANSWERS}
         others = []
         for each in turn.inputs:
@@ -68,7 +68,7 @@ class RecordedSurroundings:
 
     def end_if_cut(self) -> None:
         """End the replay without a difference if the process was killed in this turn, before all was recorded."""
-        if self._story.is_cut and self.turn is self._story.turns[-1]:
+        if self._story.is_cut and self._turn is self._story.turns[-1]:
             raise RecordingEnds
 
     def _refusal(self, tag: str, mail: Mail) -> Any:
@@ -90,7 +90,7 @@ class RecordedSurroundings:
         """Compare a message, and repeat a recorded refusal."""
         cell: Cell = mail.sender
         kernel = cell.kernel
-        self._compare(cell, self._comparison.message, target, mail, self.turn, kernel.current.id)
+        self._compare(cell, self._comparison.message, target, mail, self._turn, kernel.current.id)
         if (routed := self._story.routed.get(mail.id)) is not None:
             # The real router has used up ids and tokens for its attempts. No router runs here.
             kernel.sequence = routed.sequence
@@ -122,7 +122,7 @@ class RecordedSurroundings:
         cell: Cell = mail.sender
         known = self._story.sent.get(mail.id)
         target: Ref[Any] = Ref("its subscribers" if known is None else known.to)
-        self._compare(cell, self._comparison.message, target, mail, self.turn, cell.kernel.current.id)
+        self._compare(cell, self._comparison.message, target, mail, self._turn, cell.kernel.current.id)
 
     def take_out(self, _receiver: Cell, _ask_id: int, _process: str) -> bool:
         """Remove nothing: the outcome of the ask is an input."""

@@ -13,8 +13,9 @@ from typing import Any, Literal, TypeAlias
 import msgspec
 
 from zactor.debug.attributes import StopCondition, attributes_of, nearest_paths, values_at
-from zactor.debug.changes import Change, ChangeFinder, path_text
+from zactor.debug.changes import Change, ChangeFinder
 from zactor.debug.outcome import Stopped
+from zactor.debug.snapshot_texts import path_text
 from zactor.debug.snapshots import ValuePath
 
 InputSort: TypeAlias = Literal[

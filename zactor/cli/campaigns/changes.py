@@ -107,10 +107,8 @@ def _follow(folder: Path, actor: str, until_ns: int | None, on_change: Callable[
 def is_of_invariant(topology: Topology, result: SeedResult) -> bool:
     """Return whether a seed has failed by an invariant, and not by a judge, an exception or a bad answer."""
     trial = runner.trial_of(topology)
-    return result.verdict == "violation" and result.rule in (
-        *runner.invariants_of(topology, trial.judges),
-        *trial.settles,
-    )
+    invariants = [*runner.invariants_of(topology, trial.judges), *trial.settles]
+    return result.verdict == "violation" and result.rule in invariants
 
 
 def print_last_changes(result: SeedResult, folder: Path) -> None:
