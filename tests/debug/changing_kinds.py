@@ -6,6 +6,7 @@ import json
 import threading
 
 from zactor import Actor, Later, Message, Ref, Secret, on
+from zactor.debug.replay import Replay
 
 
 class Pay(Message[int]):
@@ -114,3 +115,7 @@ class Adder(Actor):
     @on
     def score(self, message: Score) -> None:
         self.sum += message.points
+        if message.points > 100:
+            self.tell(self.ref, Score(points=-1))
+            if isinstance(self._cell.kernel.tap, Replay):
+                breakpoint()

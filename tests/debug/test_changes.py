@@ -20,12 +20,13 @@ import numpy as np
 import pydantic
 import pytest
 
-from zactor import Ref, Secret, Table, UserError
+from zactor import Later, Ref, Secret, Table, UserError
 from zactor.debug import changes
 from zactor.debug.attributes import StopCondition, nearest_paths, parse_path, value_at
 from zactor.debug.changes import ChangeFinder
 from zactor.debug.snapshot_texts import path_text, value_text
 from zactor.debug.snapshots import MISSING, Restorer
+from zactor.kernel.cell import Mail
 from zactor.recording.objects import Placeholder
 from zactor.recording.values import ElidedBytes
 from zactor.table import is_touched, table_of
@@ -64,6 +65,11 @@ class Slotted:
 
     def __init__(self, count):
         self.count = count
+
+
+@dataclass
+class Counted:
+    count: int
 
 
 class Room:
@@ -135,6 +141,12 @@ def stored(**rows):
         (Slotted(1), "x.count = 2; x.unset = 0", ["x.count: 1 -> 2", "x.unset: nothing -> 0"]),
         (SimpleNamespace(a=1), "del x.a", ["x.a: 1 -> nothing"]),
         (Room("a"), "x = Room('a')", []),
+        ([SimpleNamespace(count=1)], "x[0] = Counted(1)", ["x[0]: SimpleNamespace(count=1) -> Counted(count=1)"]),
+        (
+            [Later(None, Mail(None, 1, 0, 0, 0, None))],
+            "x[0].mail.id = 2",
+            ["x[0]: <Later of 0.0.1> -> <Later of 0.0.2>"],
+        ),
         (Room("a"), "x = Entry(1)", ["x: Room(name='a', guests=[]) -> Entry(term=1, tags=[])"]),
         (
             stored(ada=[1], bob=[2]),

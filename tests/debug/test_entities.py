@@ -498,3 +498,13 @@ def test_the_changes_of_a_run_are_those_of_its_status(shop, replay):
     found = changes_of(replay(shop, f"checkouts:{KEY}", changes=True, attributes=["status", "result"]))
 
     assert found[-1] == ("message", "status: 'running' -> 'done'", "result: None -> 'paid 6'")
+
+
+def test_an_entity_that_stores_nothing_shows_only_its_first_start(open_shop, replay):
+    shop = open_shop()
+    for _ in range(2):
+        with pytest.raises(ActorFailed):
+            shop.ask(ADA, Add(item="poison"))
+    shop.end()
+
+    assert [row["input"] for row in replay(shop, ADA, changes=True)] == ["start"]

@@ -6,6 +6,7 @@ import inspect
 import io
 import json
 import pdb
+import sys
 from functools import partialmethod
 
 import pytest
@@ -14,9 +15,11 @@ from tests.debug import changing_kinds as kinds
 from tests.debug.changing_kinds import Fetch, Hold, Login, Pay, Score
 from tests.debug.recorded_actor import Recorded
 from zactor import Actor, Secret, Table, on
-from zactor.cli.change_texts import message_text
+from zactor.cli.change_texts import change_texts, message_text
 from zactor.cli.main import run
+from zactor.debug.changes import Change
 from zactor.debug.replay import Replay
+from zactor.debug.snapshots import MISSING
 from zactor.debug.watch import ChangeWatch
 from zactor.plugins import registry
 from zactor.recording.file import read
@@ -24,6 +27,18 @@ from zactor.recording.file import read
 pytestmark = pytest.mark.costly
 
 CLIENT = "outside-0"
+
+STORE = """\
+name: store
+nodes:
+  kv: {kind: raft.peer, replicas: 3, links: {peers: kv}, settings: {machine: kv.store}}
+  fenced: {kind: kv.fenced}
+sim: {workload: kv.workload, clients: 1, settings: {rest_ms: 200}, for: 2s}
+nemesis:
+  - {at: 0.1s, do: drift, node: kv/0, ppm: 200}
+  - {at: 0.1s, do: drift, node: kv/1, ppm: 200}
+  - {at: 0.1s, do: drift, node: kv/2, ppm: 200}
+"""
 
 
 @pytest.fixture(scope="module")
@@ -239,6 +254,42 @@ def test_a_ring_says_from_when_it_knows(tmp_path, replay):
     assert first == ("checkpoint", f"sum: None -> {200 - len(others)}")
     assert 0 < len(others) < 200
     assert "older inputs are not in it" in printed.err
+
+
+def test_a_message_to_itself_is_no_timer_and_a_breakpoint_is_passed(tmp_path, replay, monkeypatch):
+    adder = Recorded(tmp_path, kinds.Adder)
+    adder.send(Score(points=101))
+    adder.end()
+    monkeypatch.setattr(sys, "breakpointhook", pytest.fail)
+
+    assert rows(replay(adder, "--changes", "--json"))[1:] == [
+        ("message", "sum: 0 -> 101"),
+        ("message", "sum: 101 -> 100"),
+    ]
+
+
+def test_a_large_attribute_hides_no_other_in_a_line():
+    changes = [*(Change(("answers", key), key, MISSING) for key in range(50)), Change(("vote",), "a", "")]
+
+    assert change_texts(changes)[5:] == ["answers[5]: 5 -> nothing", "44 more in answers", "vote: 'a' -> ''"]
+
+
+def test_the_core_of_a_raft_peer_is_followed_in_the_true_time_of_a_simulation(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "store.yaml").write_text(STORE)
+    run(["sim", "store.yaml", "--seed", "1", "--record", "full"])
+    folder = tmp_path / ".zactor/store/sim/seed-1"
+    events = map(json.loads, (folder / "sim.jsonl").read_text().splitlines())
+    *_, elected = (each for each in events if each["event"] == "became_leader")
+    capsys.readouterr()
+
+    holds = f"self.role == 'leader' and self.term == {elected['term']} and self.commit_index <= self.log.last_index"
+    assert run(["replay", elected["node"], "-r", str(folder), "--json", "--stop-when", holds]) == 0
+
+    found = json.loads(capsys.readouterr().out)
+    assert {"path": "role", "old": "'candidate'", "new": "'leader'"} in found["changes"]
+    assert "leader" in [each["path"] for each in found["changes"]]
+    assert abs(found["at_ns"] - elected["true_ns"]) < 10
 
 
 def test_an_error_of_the_watch_is_no_failure_of_the_actor(tmp_path):
