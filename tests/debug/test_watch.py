@@ -274,6 +274,7 @@ def test_a_large_attribute_hides_no_other_in_a_line():
     assert change_texts(changes)[5:] == ["answers[5]: 5 -> nothing", "44 more in answers", "vote: 'a' -> ''"]
 
 
+@pytest.mark.extra
 def test_the_core_of_a_raft_peer_is_followed_in_the_true_time_of_a_simulation(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "store.yaml").write_text(STORE)
