@@ -105,7 +105,8 @@ def message_text(message: Any, length_max: int) -> str:
     try:
         text = text_of(message)
         is_whole = len(text) <= min(length_max, TEXT_LENGTH_MAX - 1)
-        if is_whole or type(message).__repr__ is not Message.__repr__ or message.wire.startswith(BUILT_IN):
+        shows: object = type(message).__repr__  # a user's own one may hide a field
+        if is_whole or shows is not Message.__repr__ or message.wire.startswith(BUILT_IN):
             return cut_after(text, length_max)
         fields = msgspec.structs.asdict(message).items()
         texts = (f"{name}={cut_after(repr(value), length_max // 3)}" for name, value in fields)
