@@ -134,7 +134,7 @@ class SimDoor:
     def inspect(self, process: str) -> Awaitable[dict[str, Any]]:
         self._inspected += 1
         target: Ref[Any] = Ref(process)
-        target.peer = self._kernel.peers.links[process]
+        target.peer = self._kernel.peers.link_with(process)
         wait = self._kernel.ask(self._cell, target, Inspect(), int(PATIENCE_S * SECOND_NS))
         return Awaited(Answer(self._simulated, wait))
 

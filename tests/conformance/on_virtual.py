@@ -119,7 +119,7 @@ class VirtualDoor:
     def inspect(self, process: str) -> Awaitable[dict[str, Any]]:
         self._inspected += 1
         target: Ref[Any] = Ref(process)
-        target.peer = self._kernel.peers.links[process]
+        target.peer = self._kernel.peers.link_with(process)
         return self._ask(target, Inspect(), PATIENCE_S)
 
     def _ask(self, target: Ref[Any], message: Message[A], timeout_s: float) -> Awaitable[A]:

@@ -88,6 +88,6 @@ def test_a_bundle_is_refused_without_the_platform():
     world.start()
     letter = Letter(0, 0, 0, 1, 0, 1, 0, body=b"\xc0", answers=[])
 
-    kernel.incoming._take_letter(kernel.peers.links["b"], ["$answers"], letter, 0, ())
+    kernel.incoming._take_letter(kernel.peers.link_with("b"), ["$answers"], letter, 0, ())
 
     assert kernel.peers.rejections == {"bad letter": 1}

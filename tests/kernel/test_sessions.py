@@ -100,7 +100,7 @@ def received(kernel: Kernel, name: str = "far") -> list[int]:
 
 
 def peer(kernel: Kernel) -> Any:
-    return kernel.peers.links["back" if kernel.process == "front" else "front"]
+    return kernel.peers.link_with("back" if kernel.process == "front" else "front")
 
 
 def lose(kernel: Kernel, because: str = "its connection has ended") -> None:

@@ -114,7 +114,7 @@ def test_a_hello_that_comes_before_the_first_book_is_answered_when_the_book_come
     async def main() -> int:
         pair = Pair(runtime, transport, 7)
         pair.begin(pair.a)
-        greeting = pair.a.kernel.peers.links["b"]
+        greeting = pair.a.kernel.peers.link_with("b")
         await eventually_in_loop(lambda: pair.b.kernel.peers.greetings._early)
         assert greeting.ours == "greeting"
         pair.begin(pair.b)

@@ -15,7 +15,7 @@ MUTANTS = (
         "zactor/kernel/actors/life.py",
         _GREETING,
         _GREETING
-        + '        if any(peer.ours != "open" for peer in map(peers.links.get, linked) if peer is not None):\n'
+        + '        if any(peer.ours != "open" for peer in map(peers.link_with, linked) if peer is not None):\n'
         "            later_ns = self._kernel.world.now_ns() + 50_000_000\n"
         "            self._kernel.waits.at(later_ns, lambda: self.start_node(cell))\n"
         "            return\n",

@@ -107,8 +107,8 @@ at = datetime(2026, 3, 2, tzinfo=ZoneInfo("Asia/Tokyo"))
     virtual.start()
     outside, message = virtual.outside("new"), made.Put(at=made.at, anything=(made.Money(5), made.Colour.RED))
     virtual.result(outside.ask(outside.to("taker"), message))
-    assert kernel.peers.links["old"].reads_objects
-    kernel.peers.links["old"].reads_objects = False
+    assert kernel.peers.link_with("old").reads_objects
+    kernel.peers.link_with("old").reads_objects = False
     virtual.result(outside.ask(outside.to("taker"), message))
 
     assert made.Taker.seen == [message, made.Put(at=made.at, anything=({"units": 5}, "red"))]

@@ -24,7 +24,7 @@ from zactor.world import Driven, World
 
 if TYPE_CHECKING:
     from collections import Counter, deque
-    from collections.abc import Callable, Collection, Mapping
+    from collections.abc import Callable, Collection, Mapping, Sequence
 
     from zactor.actor import Actor
     from zactor.errors import ActorFailed
@@ -201,7 +201,11 @@ class PeersInterface(Protocol):
 
     # For the world.
     def on_book(
-        self, nodes: dict[str, str], entries: dict[str, ProcessEntry], links: FollowedLinks | None = None
+        self,
+        nodes: dict[str, str],
+        entries: dict[str, ProcessEntry],
+        links: FollowedLinks | None = None,
+        changed: Sequence[str] | None = None,
     ) -> None: ...
     def note_rejection(self, source: str, reason: str, detail: str) -> None: ...
     def mend(self, process: str, because: str) -> None: ...

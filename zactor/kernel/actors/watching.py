@@ -60,7 +60,7 @@ class Watching:
             self.notice(cell.name, Down(ref=Ref(name), reason=reason, final=True))
             return
         self._far.setdefault(name, set()).add(cell.name)
-        link = peers.links.get(process)
+        link = peers.link_with(process)
         gone = peers.gone(process)
         if link is not None and link.is_open:
             kernel.mailroom.post_control(link, "$watch", name, cell.name, None)
@@ -125,6 +125,10 @@ class Watching:
     def looks_at(self, process: str) -> bool:
         """Return whether any actor of `process` is watched from here."""
         return any(self._kernel.peers.process_of(name) == process for name in self._far)
+
+    def processes(self) -> list[str]:
+        """Return the processes of the actors that are watched from here."""
+        return [self._kernel.peers.process_of(name) for name in self._far]
 
     def opened(self, link: PeerLink) -> None:
         """Register all watches with a process, at the start of a session."""

@@ -66,11 +66,11 @@ class Greetings:
         if (
             kind == BOOK
             and route is not None
-            and route.process not in self._peers.links
+            and self._peers.link_with(route.process) is None
             and self._kernel.hooks.tell_book(source)
         ):
             return True
-        link = None if route is None else self._peers.links.get(route.process)
+        link = None if route is None else self._peers.link_with(route.process)
         if kind == BUSY and route is not None and link is not None and self._kernel.hooks.rights_of(source) is None:
             return self._on_busy(source, link, route, letter)
         events = None
@@ -101,7 +101,7 @@ class Greetings:
             self._peers.note_rejection(source, "false name", f"calls itself {process!r} {incarnation}")
             return False
         us = self._peers.us
-        link = self._peers.links.get(process)
+        link = self._peers.link_with(process)
         rights = self._kernel.hooks.rights_of(source)
         if rights is not None and (process[:1] != "@" or (link is not None and link.rights != rights)):
             self._peers.note_rejection(source, "false name", f"client key {rights.name} calls itself {process!r}")
@@ -167,8 +167,7 @@ class Greetings:
     ) -> PeerLink | None:
         """Return a link for a client that greets. If there are too many clients, refuse the HELLO and return None."""
         because = self._kernel.hooks.crowded()
-        clients = len(self._peers.links) - len(self._peers.entries) + 1  # the book also has this process
-        if not because and clients >= CLIENTS_MAX:
+        if not because and len(self._peers.clients()) >= CLIENTS_MAX:
             because = f"it has {CLIENTS_MAX:,} clients"
         if because:
             self._peers.note_rejection(source, "no room for a client", because)
@@ -176,7 +175,7 @@ class Greetings:
             return None
         self._lives += 1
         link = PeerLink(self._peers.us, process, incarnation, frame.session, self._lives, rights)
-        self._peers.links[process] = link
+        self._peers.add_client(link)
         return link
 
     def _refuse(self, source: str, hello: Frame, because: str, *, superseded: bool = False) -> None:

@@ -10,12 +10,15 @@ Clients, whose names begin with `@`, are in no book: a client is known from its 
 
 A `PeerLink` (`connections/link.py`) makes the decisions for one process. This file carries the decisions out, with the
 world and the actors. Begin with `flush` and `receive`.
+
+A link takes 11 KB, and most pairs of a large topology never talk. So a link is made at its first use (`link_with`).
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -44,6 +47,7 @@ from zactor.kernel.delivery.busy import BusyPeers
 from zactor.kernel.delivery.greetings import Greetings
 from zactor.kernel.delivery.ledger import reason_of_unsent, sent_again
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES
+from zactor.kernel.formats.reports import LinkReport
 from zactor.kernel.formats.wire import (
     BULK,
     CONTROL,
@@ -93,7 +97,9 @@ class Peers:
         self.us = us
         self.nodes: dict[str, str] = {}  # the process of each node
         self.entries: dict[str, ProcessEntry] = {}
-        self.links: dict[str, PeerLink] = {}
+        self.links: dict[str, PeerLink] = {}  # only those that were used
+        self._latecomers: dict[str, None] = {}  # clients, and processes that the first book lacked, as they came
+        self._has_new_links = False  # see `links_in_order`
         self.sources: dict[str, tuple[PeerLink, Lane]] = {}  # the connections from which frames are accepted
         self.due: dict[PeerLink, None] = {}  # links with something to send at the end of this pass
         self.leaving = False  # this process is saying goodbye
@@ -109,53 +115,77 @@ class Peers:
 
     # --- the book
     def on_book(
-        self, nodes: dict[str, str], entries: dict[str, ProcessEntry], links: FollowedLinks | None = None
+        self,
+        nodes: dict[str, str],
+        entries: dict[str, ProcessEntry],
+        links: FollowedLinks | None = None,
+        changed: Sequence[str] | None = None,
     ) -> None:
-        """Use a new address book: the process of each node, the state of each process, and the links that follow."""
-        for process in [name for name in self.links if name not in entries and not name.startswith("@")]:
-            self.lose(self.links[process], f"{process} is no part of the topology any more", final=True)
-            self.links.pop(process).has_moved = True  # refs may keep the link, and the process may come back
+        """Use a new address book: the process of each node, the state of each process, and the links that follow.
+
+        `changed` has the processes whose entries have come, gone or changed, if the world knows them.
+        """
         before = self.entries
-        self.entries = entries
-        for name, process in self.nodes.items():
-            if nodes.get(name) != process and process in self.links:
-                self.links[process].has_moved = True
+        if changed is None:
+            changed = list(before | entries)
+        for process in filterfalse(entries.__contains__, changed):
+            if (link := self.link_with(process)) is not None:
+                self.lose(link, f"{process} is no part of the topology any more", final=True)
+                self.links.pop(process).has_moved = True  # refs may keep the link, and the process may come back
+                self._latecomers.pop(process, None)
+        if before:
+            self._latecomers |= dict.fromkeys(filterfalse(before.__contains__, changed))
+        if nodes is not self.nodes:
+            for name, process in self.nodes.items():
+                if nodes.get(name) != process and process in self.links:
+                    self.links[process].has_moved = True
         self.nodes = nodes
+        self._link_for_news(entries, filter(entries.__contains__, changed))
+        self.entries = entries
         self.heartbeats.begin()
-        for process, entry in entries.items():
-            if process != self.us.process:
-                self._read_entry(process, entry, before.get(process))
-            elif entry.incarnation > self.us.incarnation:
-                because = f"incarnation {entry.incarnation} of {process} runs; this is {self.us.incarnation}"
-                self._kernel.life.end(None, because)
+        own = entries.get(self.us.process)
+        if own is not None and own.incarnation > self.us.incarnation:
+            because = f"incarnation {own.incarnation} of {self.us.process} runs; this is {self.us.incarnation}"
+            self._kernel.life.end(None, because)
+        for link in self.links_in_order():
+            if link.process in entries:
+                self._read_entry(link, entries[link.process], before.get(link.process))
         self._kernel.publishing.on_book()
         self._kernel.subscribing.renew()
         self._kernel.watching.on_book()
         self._report_change()
         if links:
             self._kernel.following.on_book(links)
-        self.greetings.on_book()  # the waiting HELLOs need the links that `_read_entry` has made
+        self.greetings.on_book()
+
+    def _link_for_news(self, entries: dict[str, ProcessEntry], changed: Iterable[str]) -> None:
+        """Make the links that have to see a new book, although they are unused: with watched and with gone processes.
+
+        A client makes all links, since it may ask any process about itself.
+        """
+        if not self.us.process.startswith("@"):
+            changed = [process for process in changed if entries[process].gone is not None]
+        for process in (*changed, *self._kernel.watching.processes()):
+            if process in entries and process != self.us.process and process not in self.links:
+                self._add_link(process, self.entries.get(process) or entries[process])
 
     def _report_change(self) -> None:
         for function in list(self._kernel.routing.on_change.values()):
             function()
 
-    def _read_entry(self, process: str, entry: ProcessEntry, was: ProcessEntry | None) -> None:
+    def _read_entry(self, link: PeerLink, entry: ProcessEntry, was: ProcessEntry | None) -> None:
         """Bring the link with a process in line with the new book. `was` is the entry of the book before."""
-        link = self.links.get(process)
-        if link is None:
-            link = PeerLink(self.us, process, entry.incarnation)
-            self.links[process] = link
-        elif link.incarnation != entry.incarnation:
+        process = link.process
+        if link.incarnation != entry.incarnation:
             if link.has_greeted or was is None or was.reachable:
                 self.lose(link, f"{process} was replaced", again=False)
             link.replace(entry.incarnation)
-        elif not entry.reachable:
-            final = entry.gone is not None and (was is None or was.gone is None)
-            if final or was is None or was.reachable:
+        elif was is not None and not entry.reachable:
+            final = entry.gone is not None and was.gone is None
+            if final or was.reachable:
                 self.lose(link, entry.gone or f"{process} has ended", final=final, again=False)
         link.read_book(entry.gone, is_reachable=entry.reachable)
-        if self._kernel.watching.looks_at(process) or not all(lane.empty() for lane in link.lanes):
+        if link.ours == CLOSED and (self._kernel.watching.looks_at(process) or link.has_letters):
             self.greet(process)
 
     def process_of(self, name: str) -> str:
@@ -189,7 +219,49 @@ class Peers:
 
     def link_to(self, name: str) -> PeerLink | None:
         """Return the link with the process in which an actor runs."""
-        return self.links.get(self.process_of(name))
+        process = self.process_of(name)
+        return self.links.get(process) or self.link_with(process)
+
+    def link_with(self, process: str) -> PeerLink | None:
+        """Return the link with a client that has greeted, or with another process of the book."""
+        link = self.links.get(process)
+        if link is None and process in self.entries and process != self.us.process:
+            return self._add_link(process, self.entries[process])
+        return link
+
+    def _add_link(self, process: str, entry: ProcessEntry) -> PeerLink:
+        link = self._unused_link(process, entry)
+        self.links[process] = link
+        self._has_new_links = True
+        return link
+
+    def _unused_link(self, process: str, entry: ProcessEntry) -> PeerLink:
+        link = PeerLink(self.us, process, entry.incarnation)
+        link.read_book(entry.gone, is_reachable=entry.reachable)
+        return link
+
+    def add_client(self, link: PeerLink) -> None:
+        """Keep the link with a client that has greeted."""
+        self.links[link.process] = link
+        self._latecomers[link.process] = None
+
+    def links_in_order(self) -> list[PeerLink]:
+        """Return the links in the order in which their processes became known, whichever link was used first."""
+        if self._has_new_links:
+            self._has_new_links = False
+            for process in [*filter(self.links.__contains__, (*self.entries, *self._latecomers))]:
+                self.links[process] = self.links.pop(process)  # a latecomer of the book moves twice
+        return list(self.links.values())
+
+    def clients(self) -> list[str]:
+        """Return the clients that have greeted."""
+        return list(filterfalse(self.entries.__contains__, self.links))
+
+    def reports(self, now_ns: int) -> list[LinkReport]:
+        """Return the state of the link with each other process and each client, also of a link that was never used."""
+        others = [(process, entry) for process, entry in self.entries.items() if process != self.us.process]
+        links = [self.links.get(process) or self._unused_link(process, entry) for process, entry in others]
+        return [link.about(now_ns) for link in (*links, *map(self.links.__getitem__, self.clients()))]
 
     # --- frames in
     def receive(self, source: str, data: bytes, blobs: Sequence[bytes] = ()) -> bool:
@@ -331,7 +403,7 @@ class Peers:
     def relieved(self) -> None:
         """Send the acknowledgements that were held back while this process had too many waiting bytes."""
         arrivals = self._kernel.arrivals
-        for link in self.links.values():
+        for link in self.links_in_order():
             if link.grant(with_bulk=link not in arrivals.held_back):
                 self.touch(link)
         arrivals.look_soon()
@@ -350,7 +422,7 @@ class Peers:
     # --- the start of a session
     def greet(self, process: str) -> None:
         """Send a HELLO if none was sent yet, and the process can be reached."""
-        link = self.links.get(process)
+        link = self.link_with(process)
         hello = None if link is None else link.greet(self._kernel.world.now_ns())
         if hello is not None:
             self.send_greeting(process, hello)
@@ -363,7 +435,8 @@ class Peers:
             elif isinstance(event, SessionLost):
                 self._lost(link, event, again=again)
             else:
-                self.links[link.process] = link  # a lost client is back
+                if link.is_client:
+                    self.add_client(link)  # a lost client is back
                 self._introduce(source, link, CONTROL)
                 if event.is_open:
                     self._opened(link)
@@ -501,6 +574,7 @@ class Peers:
         """
         if link.is_client:
             self.links.pop(link.process, None)
+            self._latecomers.pop(link.process, None)
         for source in lost.sources:
             self.sources.pop(source, None)
         self._kernel.backlogs.forget(link)
@@ -559,7 +633,7 @@ class Peers:
         """Begin the goodbye of this process: each link sends the last messages, and then BYE. See `left`."""
         self.leaving = True
         self._kernel.publishing.tell_of_losses(is_last=True)
-        for link in list(self.links.values()):
+        for link in self.links_in_order():
             link.hold()
             if link.is_open:
                 self.touch(link)
@@ -568,7 +642,7 @@ class Peers:
 
     def give_up(self) -> None:
         """Stop waiting for processes that answer no HELLO, or take no large message. Their mail is dead letters."""
-        for link in list(self.links.values()):
+        for link in self.links_in_order():
             if not link.is_open or link.lanes[BULK].has_large():
                 self._let_go(link, f"{self.us.process} stops")
 
@@ -647,7 +721,7 @@ class FailureDetector:
         if self._late_ns > self._timeout_ns // 2:
             self._blame_threads()
         self._busy_ns = kernel.busy_ns
-        for link in list(self._peers.links.values()):
+        for link in self._peers.links_in_order():
             if self._late_ns > self._interval_ns:
                 link.heard_ns = now_ns  # this process was late itself: frames from the others are still to be read
             hello = link.beat(self._late_ns, kernel.hlc)

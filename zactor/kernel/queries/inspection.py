@@ -73,7 +73,7 @@ def inspect(kernel: Kernel) -> ProcessInspection:
         "bytes_received": kernel.bytes_received,
         "late_ms": kernel.peers.heartbeats.late_ns() / 1e6,
         **busy_peers,
-        "peers": [peer.about(kernel.world.now_ns()) for peer in kernel.peers.links.values()],
+        "peers": kernel.peers.reports(kernel.world.now_ns()),
         "actors": [_about(cell) for cell in cells[:INSPECTED_MAX]],
         "actors_in_all": len(cells),
     }

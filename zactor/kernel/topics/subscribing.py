@@ -131,7 +131,7 @@ class Subscribing:
         if process == kernel.process:
             kernel.publishing.subscribe(publisher, name, process, interests, after)
             return True
-        link = kernel.peers.links.get(process)
+        link = kernel.peers.link_with(process)
         if link is None or link.is_over or link.has_said_bye or not link.is_reachable:
             return False
         # On the mail lane, so that a later message to the publisher cannot overtake the subscription.
