@@ -42,11 +42,13 @@ DURATION_NS = {
     "µs": 10**3,
     "ns": 1,
 }
+BITS_PER_S = {"Gbit/s": 10**9, "Mbit/s": 10**6, "kbit/s": 10**3, "bit/s": 1}
 
 QUANTITY_MAX = (1 << 63) - 1
 """The largest size or duration: the limit of a signed integer of 64 bits, or 292 years in nanoseconds."""
 
 SIZE_FORMS = "a size such as 512B, 64MiB, 2GiB or 10MB, or a whole number of bytes"
+BANDWIDTH_FORMS = "a bandwidth above 0, such as 512kbit/s, 2Mbit/s or 1Gbit/s"
 DURATION_FORMS = "a duration such as 100ms, 1.5s, 5s, 10m or 1h"
 
 ADDRESS_FORMS = "an address of this machine, such as tcp://127.0.0.1:5555 (* chooses a port) or ipc:///tmp/name"
@@ -59,7 +61,7 @@ _UDP = re.compile(r"udp://([0-9]{1,3}(?:\.[0-9]{1,3}){3})(?:%([^\s/:%]{1,15}))?:
 _LOCAL = re.compile(r"tcp://(127(\.[0-9]{1,3}){3}|localhost|\[::1\]):([0-9]{1,5}|\*)")
 
 # At most 19 digits on either side: more cannot fit, and int() is quadratic in the length of its text.
-_QUANTITY = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,19})?) ?([A-Za-zµ]+)")
+_QUANTITY = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,19})?) ?([A-Za-zµ/]+)")
 
 
 class Nanoseconds(int):
@@ -197,6 +199,14 @@ def parse_duration(written: object) -> int:
     raise UserError(f"expected {DURATION_FORMS}, found {written!r}")
 
 
+def parse_bandwidth(written: object) -> int:
+    """Return the bits a second for `2Mbit/s`. Raises `UserError`."""
+    bits_per_s = _parse(written, BITS_PER_S, BANDWIDTH_FORMS) if isinstance(written, str) else 0
+    if not bits_per_s:
+        raise UserError(f"expected {BANDWIDTH_FORMS}, found {written!r}")
+    return bits_per_s
+
+
 def parse_address(written: object) -> str:
     """Return a ZeroMQ address as a text. Raises `UserError` unless it is a loopback address or a socket file."""
     text = str(written)
@@ -261,6 +271,11 @@ def format_size(size_bytes: int) -> str:
 def format_duration(duration_ns: int) -> str:
     """Return a duration for people, rounded to four digits: `100ms`, `1.5s`, `2h`."""
     return _format(duration_ns, {unit: DURATION_NS[unit] for unit in ("d", "h", "m", "s", "ms", "us")}, "ns")
+
+
+def format_bandwidth(bits_per_s: int) -> str:
+    """Return a bandwidth for people, rounded to four digits: `2Mbit/s`."""
+    return _format(bits_per_s, BITS_PER_S, "bit/s")
 
 
 def write_size(size_bytes: int) -> str:

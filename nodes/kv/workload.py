@@ -8,6 +8,7 @@ describes the operations that the history records.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
 from zactor.actor import on
@@ -16,6 +17,7 @@ from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
 from zactor.replication.client import OutcomeUnknown
 from zactor.replication.messages import EndSession, Level, OpenSession, Query, Renew, Submit, Watch
+from zactor.units import ByteSize
 
 from . import operations as op
 from .client import HeldLease, KvClient, LeaseLost
@@ -72,7 +74,7 @@ class KvWorkload(Workload):
 
     `bound_ms` is the bound of its `bounded` reads. `fenced` is the resource that the lock protects; without that link
     the lock is not used. With `has_rival`, the lock's holder asks for the lock again with the same lease, as a second
-    task would.
+    task would. With `ballast`, each put is followed by one of a private key, with up to so many bytes.
     """
 
     store: Refs[Submit | Query | OpenSession | Renew | EndSession | Watch]
@@ -81,6 +83,7 @@ class KvWorkload(Workload):
     rest_ms: int = 60
     bound_ms: int = 300
     has_rival: bool = False
+    ballast: ByteSize = 0
 
     model = "kv.items"
     beside_group = ("guard",)
@@ -110,6 +113,7 @@ class KvWorkload(Workload):
         name, other = NAMES if self.rng.getrandbits(1) else NAMES[::-1]
         if dice < 60:
             await self._put(group, name)
+            await self._put_ballast()
         elif dice < 80:
             await self._delete(group, name)
         elif dice < 110:
@@ -155,6 +159,13 @@ class KvWorkload(Workload):
             lambda: self._kv.put(_key(group, name), value.encode()), _revision, "put", name, value, key=group
         )
         return written
+
+    async def _put_ballast(self) -> None:
+        """Write bytes that no judge looks at, so that log and snapshots are large enough to fill a narrow path."""
+        if self.ballast:
+            key = b"ballast/%d/%d" % (self.number, self.rng.getrandbits(4))
+            with suppress(Failure):
+                await self._kv.put(key, bytes(self.rng.getrandbits(16) * self.ballast >> 16))
 
     async def _delete(self, group: str, name: str) -> None:
         await self._do(

@@ -172,7 +172,15 @@ KEYS: dict[str, dict[str, Key]] = {
             "How many actors may lose synced data, of all or of each node. `unbounded` is no limit.",
         ),
         "away": Key("away: store", "One replica of this node may stop for good. The clients must go on without it."),
-        "also": Key("also: [stall_disk]", "Which of `busy`, `stall_disk` and `wrong_clock` the seed draws, too."),
+        "also": Key(
+            "also: [stall_disk]",
+            "Which of `busy`, `far`, `narrow`, `stall_disk` and `wrong_clock` the seed draws, too.",
+        ),
+        "paths": Key(
+            'paths: [{between: [store/0, "*"], delay: 75ms, bandwidth: 2Mbit/s}]',
+            "[Long and narrow links](simulation.md#long-and-narrow-paths), which stay for the whole run.",
+            "-",
+        ),
         "without": Key("without: [slow_disk]", "Faults that the seed does not draw."),
         "spare": Key(
             "spare: greeter", "Nodes whose computers get no faults. Other nodes can still be cut off from them."
@@ -259,6 +267,7 @@ WORDS = {
     "between": 'between: [store/0, "*"]',
     "for": "for: 2s",
     "by": "by: 20ms",
+    "bandwidth": "bandwidth: 2Mbit/s",
     "rate": "rate: 10%",
     "times": "times: 3",
     "ppm": "ppm: 200",
@@ -279,6 +288,8 @@ FAULT_EFFECTS = {
     "refuse": "Ends the connection when it carries one of these messages.",
     "cut": "Ends the connections.",
     "slow": "Delays all messages.",
+    "far": "Delays all messages, and the handshakes of new connections.",
+    "narrow": "Lets all connections between the two sides share this bandwidth, in each direction.",
     "lose": "Loses frames, which ZeroMQ never does.",
     "double": "Delivers frames twice, which ZeroMQ never does.",
     "reorder": "Delivers frames out of order, which ZeroMQ never does.",

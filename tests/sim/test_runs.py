@@ -214,6 +214,8 @@ ACTS = {
     "double": "{between: ['*', register], for: 5s, rate: 30%}",
     "reorder": "{between: ['*', register], for: 5s, rate: 30%}",
     "slow": "{between: ['*', register], for: 5s, by: 50ms}",
+    "far": "{between: ['*', register], for: 5s, by: 50ms}",
+    "narrow": "{between: ['*', register], for: 5s, bandwidth: 100kbit/s}",
     "slow_disk": "{node: register, for: 5s}",
     "stall_disk": "{node: register, for: 2s}",
     "full_disk": "{node: register, for: 2s}",

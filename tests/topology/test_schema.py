@@ -105,6 +105,7 @@ def test_what_check_accepts_is_not_marked(validator: Any, text: str) -> None:
 def test_every_fault_is_there(validator: Any) -> None:
     for name, kind in FAULTS.items():
         words = {"for": "2s", "by": "-5ms", "rate": "10%", "times": "3", "ppm": "-20", "messages": "[Greet]"}
+        words["bandwidth"] = "2Mbit/s"
         more = "".join(f", {word}: {words[word]}" for word in kind.needs)
         aim = "a" if kind.aim == "node" else "[a, '*']"
         fault = f"{{at: 5s, do: {name}, {kind.aim}: {aim}{more}}}"

@@ -17,7 +17,7 @@ from zactor.kernel.actors.stopping import OWN_ENDS
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.scheduler import Kernel
 from zactor.sim.heap import MILLISECOND_NS, IntegerRng
-from zactor.sim.world import ProcessWorld, Simulation
+from zactor.sim.world import MANY_PROCESSES, ProcessWorld, SimBook, Simulation
 from zactor.storage.statefolder import PLAIN_FORMAT, StateNote
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.hosts import at_place
@@ -29,6 +29,10 @@ STOPPED = "it was stopped"
 
 CLIENT_LOOK_NS = 100 * MILLISECOND_NS
 """How often a client reads the book."""
+
+BOOK_DELAY_NS = 200 * MILLISECOND_NS
+"""With more than `MANY_PROCESSES`, the changes of this time share one book. A book for each end and each start would
+let a power failure cost the square of the processes."""
 
 FREE_SPACE_NS = 1000 * MILLISECOND_NS
 """Time between two checks of a full disk, for a process that failed too often because of it."""
@@ -82,6 +86,8 @@ class SimLauncher:
         self._retired: dict[str, SimulatedProcess] = {}  # processes that the topology no longer has
         self._links: FollowedLinks | None = None  # after a change
         self._pushed_ns: dict[str, int] = {}
+        self._book: SimBook | None = None  # the last one
+        self._is_book_due = False
         sim.observe = self._observed
 
     def start(self) -> None:
@@ -271,18 +277,27 @@ class SimLauncher:
 
     def publish(self) -> None:
         """Send the address book to all processes and clients. Each gets the book after a random delay."""
+        if len(self.members) <= MANY_PROCESSES:
+            self._send_book()
+        elif not self._is_book_due:
+            self._is_book_due = True
+            self._sim.push(self._sim.now_ns + BOOK_DELAY_NS, self._send_book)
+
+    def _send_book(self) -> None:
+        self._is_book_due = False
         nodes = {each.name: name for name, member in self.members.items() for each in member.process.instances}
         entries = {
             name: ProcessEntry(member.incarnation, member.world is not None, member.gone)
             for name, member in self.members.items()
             if member.incarnation
         }
+        self._book = book = SimBook(nodes, entries, self._links, self._book)
         for process, world in self._sim.processes.items():
             if world.up:
                 most_ns = CLIENT_LOOK_NS if process[:1] == "@" else MILLISECOND_NS
                 at_ns = self._sim.now_ns + self._rng.between(1, most_ns)
                 self._pushed_ns[process] = at_ns = max(at_ns, self._pushed_ns.get(process, 0))
-                self._sim.push(at_ns, world.use_book, nodes, entries, self._links)
+                self._sim.push(at_ns, world.use_book, book)
 
 
 def _fixed_links(process: Process) -> dict[str, dict[str, tuple[str, ...]]]:

@@ -10,11 +10,13 @@ from collections import Counter
 from collections.abc import Callable, Container, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
+from itertools import filterfalse
 
 from zactor.sim.clock import SimClock
 from zactor.sim.disk import Machine
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.network import NetworkPath
+from zactor.sim.paths import Bottleneck, SteadyPaths
 from zactor.sim.trace import FAULT
 from zactor.sim.world import ProcessWorld, Simulation
 from zactor.topology.trials import DAMAGE, FAULTS, Fault
@@ -52,6 +54,9 @@ class Nemesis:
         self.did: Callable[[Fault, str], None] = lambda _fault, _what: None
         self.struck: Callable[[Fault], None] = lambda _fault: None
         """Called when a fault that has waited for a write ends its processes."""
+        trial = launcher.topology.sim if launcher.topology else None
+        if trial is not None and trial.paths:
+            sim.network.shape = SteadyPaths(sim, trial.paths, self.processes).shape
 
     def schedule(self, faults: Sequence[Fault], since_ns: int | None = None) -> None:
         """Plan each fault for its time `at_ns`, counted from `since_ns`, or else from now."""
@@ -135,6 +140,8 @@ class Nemesis:
                 found[name] = None
             elif _is_place(name):
                 found |= dict.fromkeys(self._launcher.at_place(name))
+            elif "/" in name and name in homes:  # a replica: a fault of many would else search all nodes for each
+                found[homes[name]] = None
             else:
                 meant = (home for node, home in homes.items() if node == name or node.startswith(f"{name}/"))
                 found |= dict.fromkeys(meant)
@@ -177,8 +184,8 @@ class Nemesis:
     def _pairs(self, fault: Fault, names: list[str]) -> list[tuple[str, str]]:
         others = self.processes(fault.others)
         if "*" in fault.nodes:  # all processes except the other side
-            names = [name for name in names if name not in others]
-        others = [name for name in others if name not in names]
+            names = list(filterfalse({*others}.__contains__, names))
+        others = list(filterfalse({*names}.__contains__, others))
         pairs = [(name, other) for name in names for other in others]
         return pairs if fault.one_way else pairs + [(other, name) for name, other in pairs]
 
@@ -315,6 +322,9 @@ class Nemesis:
             pairs = [pair for pair in pairs if network.cut(*pair)]
             self._sim.acted["cut"] += len(pairs)
             return pairs
+        if fault.do == "narrow":
+            self._narrow(fault, pairs)
+            return pairs
         for source, target in pairs:
             way = network.way(source, target)
             match fault.do:
@@ -332,6 +342,9 @@ class Nemesis:
                 case "slow":
                     way.extra_ns = fault.by_ns
                     self._later(fault, self._restore, way, "extra_ns", 0)
+                case "far":
+                    way.lengthen(fault.by_ns)
+                    self._later(fault, way.lengthen, -fault.by_ns)
                 case "lose" | "double" | "reorder":
                     name = f"{fault.do}s"
                     setattr(way, name, fault.rate)
@@ -341,6 +354,18 @@ class Nemesis:
                         self._later(fault, self._restore, way, name, 0)
             way.judge()
         return pairs
+
+    def _narrow(self, fault: Fault, pairs: list[tuple[str, str]]) -> None:
+        """Lead all these paths through one bottleneck for each direction."""
+        first_side = {source for source, _ in (pairs if fault.one_way else pairs[: len(pairs) // 2])}
+        forth = Bottleneck(self._sim, fault.bits_per_s, fault.do)
+        back = Bottleneck(self._sim, fault.bits_per_s, fault.do)
+        for source, target in pairs:
+            way = self._sim.network.way(source, target)
+            bottleneck = forth if source in first_side else back
+            way.bottlenecks += (bottleneck,)
+            way.judge()
+            self._later(fault, way.widen, bottleneck)
 
     def _restore(self, way: NetworkPath, name: str, value: object) -> None:
         setattr(way, name, value)

@@ -7,6 +7,9 @@ end, but the opener is not: the opener continues on a new connection with the sa
 after `disconnect`. Frames that are sent into a partition wait, as in TCP's buffers, until ZeroMQ's heartbeats end
 the connection.
 
+A path may also be long, or pass bottlenecks (`paths.py`). A frame passes the bottlenecks first, and then meets the
+other faults. On a long path, a new connection takes the round trips of its handshakes.
+
 Adversarial paths lose, duplicate and reorder frames, as ZeroMQ never does. The kernel must detect that by the
 frames' numbers. When a path that has lost frames is repaired, its connection ends. Otherwise nobody would notice the
 loss of the very last frame.
@@ -23,6 +26,7 @@ from zactor.errors import Refused, UserError
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import CONTROL, LANES, ConnectionRoute, decode_frame, unbundled
 from zactor.sim.heap import IntegerRng
+from zactor.sim.paths import Bottleneck, QueuedFrame
 from zactor.units import split_udp_address
 from zactor.world import Hear, Listen, Say
 
@@ -31,6 +35,9 @@ if TYPE_CHECKING:
 
 END_NOTICE_NS = 1_000_000
 """The time until an operating system reports that the other end of a connection is gone."""
+
+HANDSHAKE_TRIPS = 4
+"""The round trips before the first frame of a connection: one of TCP, one of ZeroMQ's greeting, and two of CURVE."""
 
 
 class _HeldFrame(NamedTuple):
@@ -47,8 +54,11 @@ class NetworkPath:
 
     __slots__ = (
         "base_ns",
+        "bottlenecks",
+        "distance_ns",
         "doubles",
         "extra_ns",
+        "far_ns",
         "has_lost",
         "held",
         "jitter_ns",
@@ -56,6 +66,7 @@ class NetworkPath:
         "loses",
         "plain",
         "refused",
+        "reordered_ns",
         "reorders",
         "shut",
         "since_ns",
@@ -69,6 +80,10 @@ class NetworkPath:
         self.shut = 0  # how many partitions close the path now
         self.held: list[_HeldFrame] = []
         self.extra_ns = 0
+        self.distance_ns = 0  # the delay of steady paths, and of the faults `far`
+        self.far_ns = 0  # the part of these faults
+        self.bottlenecks: tuple[Bottleneck, ...] = ()  # in the order in which a frame passes them
+        self.reordered_ns = 0  # the last arrival of a frame that is out of order
         self.loses = self.doubles = self.reorders = 0  # percent of the frames
         self.has_lost = False
         self.since_ns = 0  # when the path was closed
@@ -77,7 +92,26 @@ class NetworkPath:
     def judge(self) -> None:
         """Recompute `plain`, which says that the path has no fault. Call this after each change of a fault."""
         faults = (self.shut, self.extra_ns, self.loses, self.doubles, self.reorders, self.refused, self.held)
-        self.plain = not any(faults)
+        self.plain = not (any(faults) or self.distance_ns or self.bottlenecks)
+
+    @property
+    def delay_ns(self) -> int:
+        """The least time that a frame takes, without its time in bottlenecks."""
+        return self.base_ns + self.extra_ns + self.distance_ns
+
+    def lengthen(self, by_ns: int) -> None:
+        """Add the delay of a fault `far`, or with a negative time take it away."""
+        by_ns = max(by_ns, -self.far_ns)  # `heal` may have ended the fault already
+        self.far_ns += by_ns
+        self.distance_ns += by_ns
+        self.judge()
+
+    def widen(self, bottleneck: Bottleneck) -> None:
+        """Take the bottleneck of a fault `narrow` out of the path."""
+        if bottleneck in self.bottlenecks:
+            bottleneck.let_through(self)
+            self.bottlenecks = tuple(each for each in self.bottlenecks if each is not bottleneck)
+            self.judge()
 
 
 class Direction:
@@ -123,12 +157,16 @@ class Network:
         self._tokens = 0
         self.on_sent: Callable[[str, str, bytes, int], None] | None = None
         """Called for a frame that is on its way, with its two processes and the time at which it will arrive."""
+        self.shape: Callable[[str, str, NetworkPath], None] | None = None
+        """Called for each new path, with its two processes."""
 
     def way(self, source: str, target: str) -> NetworkPath:
         """Return the path from the process `source` to the process `target`, and create the path at its first use."""
         way = self._ways.get((source, target))
         if way is None:
             way = self._ways[source, target] = NetworkPath(self._base_ns, self._jitter_ns)
+            if self.shape is not None:
+                self.shape(source, target, way)
         return way
 
     # --- operations of kernels
@@ -148,12 +186,13 @@ class Network:
         if lane not in direction.lanes:
             if direction.connection.opener is world:
                 direction.lanes.add(lane)
+                self._shake_hands(direction, lane)
             elif "#" not in to:
                 return False  # a client is answered only on lanes that the client has opened
         way = direction.way
         sim = self._sim
         if not way.plain:
-            self._send_badly(direction, lane, frame, blobs)
+            self.go_on(QueuedFrame(direction, lane, frame, blobs), None)
             return True
         # This is `_pass` without faults, written out. Keep the two formulas for the latency equal.
         at_ns = sim.now_ns + way.base_ns + (self._bits(16) * way.jitter_ns >> 16)
@@ -165,6 +204,22 @@ class Network:
         if self.on_sent is not None:
             self.on_sent(world.process, direction.target.process, frame, at_ns)
         return True
+
+    def _shake_hands(self, direction: Direction, lane: int) -> None:
+        """Let the first frame of a lane wait for its connection. Only the distance of a path counts for that."""
+        way = direction.way
+        trip_ns = way.distance_ns + direction.connection.back.way.distance_ns
+        if trip_ns:
+            way.last_ns[lane] = max(way.last_ns[lane], self._sim.now_ns + HANDSHAKE_TRIPS * trip_ns + way.delay_ns)
+
+    def go_on(self, queued: QueuedFrame, passed: Bottleneck | None) -> None:
+        """Bring a frame to the next bottleneck of its path after `passed`, or else send it on its way."""
+        bottlenecks = queued.direction.way.bottlenecks
+        index = 0 if passed is None else bottlenecks.index(passed) + 1
+        if index < len(bottlenecks):
+            bottlenecks[index].put(queued)
+        else:
+            self._send_badly(queued.direction, queued.lane, queued.frame, queued.blobs)
 
     def _find(self, world: ProcessWorld, to: str) -> Direction | None:
         """Return the direction for frames to `to`. Open a connection to a process; answer a client on its
@@ -204,12 +259,18 @@ class Network:
     def _end(self, direction: Direction) -> None:
         """Plan the notice to the receiver of a simulated connection that it has ended. A partition holds it back."""
         way = direction.way
+        self._drop_queued(direction.connection.forth)
+        self._drop_queued(direction.connection.back)
         if way.shut:
             way.held = [each for each in way.held if each.direction is not direction]  # these frames were never sent
             way.held.append(_HeldFrame(direction, None))
             return
-        at_ns = max(self._sim.now_ns + way.base_ns + END_NOTICE_NS, *way.last_ns)
+        at_ns = max(self._sim.now_ns + way.base_ns + way.distance_ns + END_NOTICE_NS, *way.last_ns)
         self._sim.push(at_ns, self._ended, direction)
+
+    def _drop_queued(self, direction: Direction) -> None:
+        for bottleneck in direction.way.bottlenecks:
+            bottleneck.drop(direction)
 
     def _ended(self, direction: Direction) -> None:
         target = direction.target
@@ -249,8 +310,10 @@ class Network:
         return True
 
     def _lose(self, direction: Direction) -> None:
-        # The first value of a planned arrival is its source, which names the connection and the lane.
-        self._sim.forget(lambda event, values: event == direction.take and values[0] in direction.sources)
+        self._drop_queued(direction)
+        if max(direction.way.reordered_ns, *direction.way.last_ns) >= self._sim.now_ns:
+            # The first value of a planned arrival is its source, which names the connection and the lane.
+            self._sim.forget(lambda event, values: event == direction.take and values[0] in direction.sources)
         direction.way.held = [each for each in direction.way.held if each.direction is not direction]
         direction.way.judge()
 
@@ -325,6 +388,10 @@ class Network:
             self.lose_no_more(source, target)
             way.extra_ns = way.doubles = way.reorders = 0
             way.refused = ()
+            way.lengthen(-way.far_ns)
+            for bottleneck in way.bottlenecks:
+                if bottleneck.fault:
+                    way.widen(bottleneck)
             while way.shut:
                 self.open(source, target)
             way.judge()
@@ -356,10 +423,13 @@ class Network:
         way = direction.way
         if way.extra_ns:
             self._acted["slow"] += 1
-        at_ns = self._sim.now_ns + way.base_ns + way.extra_ns + (self._bits(16) * way.jitter_ns >> 16)
+        if way.far_ns:
+            self._acted["far"] += 1
+        at_ns = self._sim.now_ns + way.delay_ns + (self._bits(16) * way.jitter_ns >> 16)
         if way.reorders and self._rng.percent(way.reorders):
             self._acted["reorder"] += 1
             at_ns += self._rng.below(4 * (way.base_ns + way.jitter_ns) + 1)
+            way.reordered_ns = max(way.reordered_ns, at_ns)
         else:
             at_ns = max(at_ns, way.last_ns[lane])
             way.last_ns[lane] = at_ns
@@ -373,7 +443,7 @@ def _kinds_in(frame: bytes) -> set[bytes]:
     return {decoded.names[letter.kind].partition(MARK)[0].encode() for letter in unbundled(decoded.letters)}
 
 
-# --- UDP between processes. Datagrams have the network's latency and faults, and a partition loses them
+# --- UDP between processes. Datagrams have a path's delay and faults, but no bottleneck; a partition loses them
 FIRST_PORT = 40_000
 WAITING_MAX = 1_000
 
@@ -468,7 +538,7 @@ class Datagrams:
             sim.acted["slow"] += 1
         copies = 2 if way.doubles and rng.percent(way.doubles) else 1
         for _ in range(copies):
-            delay_ns = way.base_ns + way.extra_ns + rng.below(way.jitter_ns + 1)
+            delay_ns = way.delay_ns + rng.below(way.jitter_ns + 1)
             sim.push(sim.now_ns + delay_ns, self._arrive, source.source(address), target, content)
 
     def _arrive(self, source: bytes, port: SimUdpPort, content: bytes) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, IntegerRng
-from zactor.sim.world import Knobs
+from zactor.sim.world import MANY_PROCESSES, Knobs
 from zactor.topology.trials import FAULTS, Fault, Trial
 
 FIRST_NS = 500 * MILLISECOND_NS
@@ -25,6 +25,20 @@ FAULTS_MAX = 400
 OPERATION_NS = 5 * SECOND_NS
 """The usual time between two procedures of the operator. A procedure takes 2 to 4 seconds, with its repair."""
 
+SIDE_MAX = 8
+"""The most nodes on the smaller side of a fault, among more than `MANY_PROCESSES`. Each pair across has a path."""
+
+LASTING = ("far", "narrow")
+"""The faults that describe where a computer stands. They come seldom, and last long."""
+
+WHOLE_RUN_NS = 86_400 * SECOND_NS
+"""The duration of a fault that lasts until the healing."""
+
+BANDWIDTHS = (1_000_000, 2_000_000, 10_000_000)
+DELAYS_NS = {
+    "slow": tuple(span * MILLISECOND_NS for span in (5, 50, 400)),
+    "far": tuple(span * MILLISECOND_NS for span in (20, 75, 150)),
+}
 GAPS_NS = tuple(span * MILLISECOND_NS for span in (250, 600, 1500, 3000))
 LATENCIES_NS = (50_000, 200_000, 1_000_000, 5_000_000, 15_000_000)
 SYNCS_NS = (200_000, 1_000_000, 5_000_000, 20_000_000)
@@ -105,17 +119,35 @@ def draw_faults(
     tested.
     """
     rng = IntegerRng(stream)
+    lasting = [kind for kind in LASTING if kind in kinds]
+    kinds = [kind for kind in kinds if kind not in LASTING]
     count = rng.between(min(CLASSES_MIN, len(kinds)), len(kinds))
     chosen = rng.some(sorted(kinds), count)
     gap_ns = max(rng.pick(GAPS_NS), 2 * span_ns // FAULTS_MAX)  # a long span has faults up to its end
     faults: list[Fault] = []
     at_ns = FIRST_NS
-    while len(faults) < FAULTS_MAX:
+    while chosen and len(faults) < FAULTS_MAX:
         at_ns += rng.waiting(gap_ns if at_ns < span_ns else max(GAPS_NS))
         if at_ns >= span_ns + more_ns:
             break
         faults.append(draw_fault(rng, rng.pick(chosen), at_ns, nodes, clients, clocks or Clocks(nodes)))
-    return tuple(faults)
+    for kind in lasting:
+        faults += _draw_lasting(rng, kind, nodes, span_ns)
+    return tuple(sorted(faults, key=lambda fault: fault.at_ns))
+
+
+def _draw_lasting(rng: IntegerRng, kind: str, nodes: list[str], span_ns: int) -> list[Fault]:
+    """Put one node behind a narrow or a long path: never, for the whole run, or once or twice for a while."""
+    count = rng.below(4)
+    if count == 3:
+        spans = [(0, WHOLE_RUN_NS)]
+    else:
+        part_ns = span_ns // max(1, count)
+        spans = [
+            (index * part_ns + rng.below(part_ns // 4 + 1), rng.between(part_ns // 4, 3 * part_ns // 4))
+            for index in range(count)
+        ]
+    return [_between(rng, kind, at_ns, for_ns, [rng.pick(nodes)], []) for at_ns, for_ns in spans]
 
 
 def draw_stop(stream: random.Random, nodes: list[str], span_ns: int) -> tuple[Fault, ...]:
@@ -168,7 +200,8 @@ def draw_fault(rng: IntegerRng, kind: str, at_ns: int, nodes: list[str], clients
 
 
 def _between(rng: IntegerRng, kind: str, at_ns: int, for_ns: int, nodes: list[str], clients: list[str]) -> Fault:
-    side = rng.some(nodes, rng.between(1, max(1, len(nodes) // 2)))
+    side_max = SIDE_MAX if len(nodes) > MANY_PROCESSES else max(1, len(nodes) // 2)
+    side = rng.some(nodes, rng.between(1, side_max))
     rest = [name for name in nodes + clients if name not in side]
     other = "*" if rng.bits(1) else rng.pick(rest or ["*"])
     return Fault(
@@ -178,6 +211,7 @@ def _between(rng: IntegerRng, kind: str, at_ns: int, for_ns: int, nodes: list[st
         others=(other,),
         for_ns=for_ns,
         one_way="one_way" in FAULTS[kind].takes and rng.percent(40),
-        by_ns=rng.pick((5, 50, 400)) * MILLISECOND_NS if kind == "slow" else 0,
+        by_ns=rng.pick(DELAYS_NS[kind]) if kind in DELAYS_NS else 0,
+        bits_per_s=rng.pick(BANDWIDTHS) if kind == "narrow" else 0,
         rate=rng.pick((2, 10, 30)) if "rate" in FAULTS[kind].needs else 0,
     )

@@ -26,6 +26,11 @@ UNHASHED = frozenset({"handler_unfinished"})
 """The warnings that earlier versions do not log. With these in the hash, their failure files would seem changed."""
 
 
+def traced(value: Any) -> bytes:
+    """Return the bytes by which `Trace.value` hashes a value, for an event that many processes have alike."""
+    return _encode(value)
+
+
 class Trace:
     """Hashes the events of a simulated run, each with its time and the number of its process.
 

@@ -34,12 +34,15 @@ from zactor.sim.heap import Heap, IntegerRng
 from zactor.sim.network import Datagrams, Network, SimUdpPort
 from zactor.sim.seen import repeatable
 from zactor.sim.stand_ins import AsyncStep, timed_stand_in
-from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace
+from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace, traced
 from zactor.storage.statefolder import StateNote, carry_out, noting
 from zactor.world import Append, Call, InThread, Listen, Operation, PortOperation, Read, Say, Sync, SyncFolder, Write
 
 MESSAGE_NS = 400
 """The least time that a message takes. Without it, a flood of messages would take no simulated time."""
+
+MANY_PROCESSES = 200
+"""A simulation with more processes avoids all work that grows with their square: see `launcher.py` and `swarm.py`."""
 
 BLOCKED = "its loop is blocked by the fault `busy`"
 
@@ -58,6 +61,30 @@ class Knobs(msgspec.Struct, frozen=True, kw_only=True):
     disk_ns: int = 20_000
     sync_ns: int = 500_000
     boot_ns: int = 200_000_000
+
+
+class SimBook:
+    """An address book, with all that each process would else compute from it again, at the square of the cost.
+
+    `number` counts the books, and `changed` has the processes whose entries differ from those of the book before.
+    """
+
+    def __init__(
+        self,
+        nodes: dict[str, str],
+        entries: dict[str, ProcessEntry],
+        links: FollowedLinks | None,
+        before: SimBook | None,
+    ) -> None:
+        is_alike = before is not None and list(before.nodes.items()) == list(nodes.items())
+        self.nodes: dict[str, str] = before.nodes if before and is_alike else nodes  # a kernel compares by identity
+        self.entries = entries
+        self.links = links
+        self.number: int = before.number + 1 if before else 1
+        former = before.entries if before else {}
+        self.changed = [process for process in former | entries if former.get(process) != entries.get(process)]
+        self.incarnations = {process: entry.incarnation for process, entry in entries.items() if entry.reachable}
+        self.traced = traced(self.incarnations)
 
 
 class Simulation(Heap):
@@ -137,10 +164,14 @@ class Simulation(Heap):
         self.network.died(world)
 
     def run_until(self, end_ns: int, enough: Callable[[], bool] | None = None) -> None:
-        """Run all events up to `end_ns`, or until `enough` returns True. `enough` is asked after every 64 events."""
+        """Run all events up to `end_ns`, or until `enough` returns True.
+
+        `enough` is asked after every 64 events for each 100 processes, since it may look at all processes.
+        """
         heap = self.heap
         pop = heapq.heappop
         count = 0
+        every = 64 * max(1, len(self.processes) // 100)
         while heap:
             entry = pop(heap)
             at_ns, _, event, values = entry
@@ -153,7 +184,7 @@ class Simulation(Heap):
             count += 1
             if not count & 63:
                 self.trace.digest()
-                if enough is not None and enough():
+                if enough is not None and not count % every and enough():
                     end_ns = self.now_ns
                     break
         self.now_ns = max(self.now_ns, end_ns)
@@ -198,6 +229,7 @@ class ProcessWorld:
         self.udp_ports: dict[str, SimUdpPort] = {}  # by the folder of their owner
         self.incarnations: dict[str, int] = {}  # the reachable incarnation of each process, by the address book
         self.started = False
+        self._book_number = 0
         self._clock = sim.clocks[process]
         self._trace = sim.trace
         self._add = sim.trace.add
@@ -262,7 +294,7 @@ class ProcessWorld:
         for process, frame in self.kernel.peers.busy.frames(BLOCKED, sim.now_ns - since_ns).items():
             way = sim.network.way(self.process, process)
             if not way.shut:
-                sim.push(sim.now_ns + way.base_ns + way.extra_ns, sim.processes[process].take, source, frame, ())
+                sim.push(sim.now_ns + way.delay_ns, sim.processes[process].take, source, frame, ())
         sim.push(sim.now_ns + SIGN_EVERY_NS, self._send_signs, since_ns)
 
     def resume(self) -> None:
@@ -307,19 +339,18 @@ class ProcessWorld:
         if not self.defer_if_away(self.lost_source, source):
             self.kernel.disconnected(source, "its connection has ended")
 
-    def use_book(
-        self, nodes: dict[str, str], entries: dict[str, ProcessEntry], links: FollowedLinks | None = None
-    ) -> None:
+    def use_book(self, book: SimBook) -> None:
         """Take an address book, and disconnect from incarnations that are gone. The first book starts the nodes."""
-        if self.defer_if_away(self.use_book, nodes, entries, links):
+        if self.defer_if_away(self.use_book, book):
             return
-        known = {process: entry.incarnation for process, entry in entries.items() if entry.reachable}
-        self._trace.value(self.sim.now_ns, self.number, BOOK, known)
+        self._add((self.sim.now_ns, self.number, BOOK, 0, book.traced))
         for process in [*self.directions]:
-            if process[:1] != "@" and known.get(process) != self.incarnations.get(process):
+            if process[:1] != "@" and book.incarnations.get(process) != self.incarnations.get(process):
                 self.sim.network.disconnect(self, process)
-        self.incarnations = known
-        self.kernel.peers.on_book(nodes, entries, links)
+        self.incarnations = book.incarnations
+        changed = book.changed if book.number == self._book_number + 1 else None
+        self._book_number = book.number
+        self.kernel.peers.on_book(book.nodes, book.entries, book.links, changed)
         if not self.started:
             self.started = True
             self.kernel.life.start()

@@ -30,7 +30,7 @@ from zactor.topology.model import (
 )
 from zactor.topology.sharding import ACTIVE_MAX, COPIES_MAX
 from zactor.topology.trials import FAULTS, OPERATIONS, PLACES
-from zactor.units import DURATION_FORMS, Unit
+from zactor.units import BANDWIDTH_FORMS, DURATION_FORMS, Unit
 from zactor.values.hints import type_hints
 from zactor.values.secret import is_secret
 from zactor.values.shapes import is_model
@@ -201,6 +201,7 @@ def _written(annotation: Any) -> Any:
 
 def _sim() -> Schema:
     drawn = {"anyOf": [_COUNT, {"type": "array", "items": _COUNT}]}
+    path = {"between": {"type": "array"}, "delay": _DURATION, "bandwidth": _WORDS["bandwidth"]}
     keys = {
         "workload": _TEXT,
         "judges": _TEXTS,
@@ -220,6 +221,7 @@ def _sim() -> Schema:
         "ppm": {"type": "integer", "minimum": 1},
         "operators_every": _DURATION,
         "sharding": {"type": "object", "additionalProperties": _object({"copies": drawn, "shards": drawn})},
+        "paths": {"type": "array", "items": _object(path, ["between"])},
         "settings": {"type": "object"},
         "operators": {"type": "object", "additionalProperties": {"type": "array", "items": {"enum": list(OPERATIONS)}}},
     }
@@ -241,6 +243,7 @@ _COUNT: Schema = {"type": "integer", "minimum": 0}
 _WORDS: dict[str, Schema] = {
     "for": _DURATION,
     "by": _TEXT,
+    "bandwidth": {"type": "string", "description": BANDWIDTH_FORMS},
     "rate": {"type": "string", "pattern": r"^\d{1,3}%$"},
     "times": {"type": "integer", "minimum": 1},
     "ppm": {"type": "integer"},

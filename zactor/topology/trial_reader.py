@@ -20,9 +20,9 @@ from zactor.topology.hosts import zone_of
 from zactor.topology.links import complaint
 from zactor.topology.model import REPLICA_COUNT_MAX, Host, NodeSpec
 from zactor.topology.source import SourceTree
-from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, Fault, FaultType, Trial
+from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, Fault, FaultType, SteadyPath, Trial
 from zactor.topology.values import Values
-from zactor.units import parse_duration
+from zactor.units import parse_bandwidth, parse_duration
 from zactor.values.words import floats
 
 CLIENTS_MAX = 64
@@ -73,6 +73,7 @@ class TrialReader:
             "operators": ("operators", self._operators),
             "operators_every": ("operators_every_ns", self._duration),
             "sharding": ("sharding", self._sharding),
+            "paths": ("paths", self._paths),
             "ppm": ("ppm", lambda each, path: self._number(each, path, 1, PPM_MAX)),
             "settings": ("settings", self._settings),
         }
@@ -136,6 +137,27 @@ class TrialReader:
                 found.setdefault(name, {})[key] = tuple(drawn)
         return found
 
+    def _paths(self, tree: SourceTree, path: str) -> tuple[SteadyPath, ...]:
+        if not isinstance(tree.value, list):
+            form = 'a list such as [{between: [store/2, "*"], delay: 75ms, bandwidth: 2Mbit/s}]'
+            self._expected(tree.at, path, form, tree.value)
+            return ()
+        readers: dict[str, tuple[str, Reader]] = {
+            "delay": ("delay_ns", self._duration),
+            "bandwidth": ("bits_per_s", self._bandwidth),
+        }
+        found = []
+        for index, each in enumerate(tree.value):
+            where = join(path, index)
+            entries = self._values.mapping(each, where, ["between", *readers], ["between"])
+            if "between" not in entries:
+                continue
+            if entries.keys().isdisjoint(readers):
+                self._report.add(each.at, where, "expected a delay, a bandwidth or both, found neither")
+            nodes, others = self._aim(entries["between"], join(where, "between"), two=True)
+            found.append(SteadyPath(nodes=nodes, others=others, **_read_fields(entries, where, readers)))
+        return tuple(found)
+
     def _links(self, tree: SourceTree, path: str) -> dict[str, tuple[str, ...]]:
         entries = self._values.mapping(tree, path)
         return {role: self._names(entry, join(path, role)) for role, entry in entries.items()}
@@ -189,7 +211,8 @@ class TrialReader:
             return None
         readers: dict[str, tuple[str, Reader]] = {
             "for": ("for_ns", self._duration),
-            "by": ("by_ns", self._signed_duration),
+            "by": ("by_ns", self._duration if do.value == "far" else self._signed_duration),
+            "bandwidth": ("bits_per_s", self._bandwidth),
             "rate": ("rate", self._percent),
             "times": ("times", lambda each, where: self._number(each, where, 1, TIMES_MAX)),
             "ppm": ("ppm", lambda each, where: self._number(each, where, -PPM_MAX, PPM_MAX)),
@@ -288,6 +311,13 @@ class TrialReader:
     def _duration(self, tree: SourceTree, path: str) -> int:
         try:
             return parse_duration(tree.value)
+        except UserError as error:
+            self._report.add(tree.at, path, str(error))
+            return 1
+
+    def _bandwidth(self, tree: SourceTree, path: str) -> int:
+        try:
+            return parse_bandwidth(tree.value)
         except UserError as error:
             self._report.add(tree.at, path, str(error))
             return 1

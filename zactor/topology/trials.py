@@ -10,6 +10,7 @@ from typing import Any, Literal
 import msgspec
 
 from zactor.supervision import SECOND_NS
+from zactor.units import format_bandwidth
 
 Aim = Literal["node", "between"]
 
@@ -41,6 +42,8 @@ FAULTS: dict[str, FaultType] = {
     "refuse": FaultType("between", ("for", "messages"), ("one_way",)),
     "cut": FaultType("between"),
     "slow": FaultType("between", ("for", "by"), ("one_way",)),
+    "far": FaultType("between", ("for", "by"), ("one_way",)),
+    "narrow": FaultType("between", ("for", "bandwidth"), ("one_way",)),
     "lose": FaultType("between", ("for", "rate"), ("one_way",)),
     "double": FaultType("between", ("for", "rate"), ("one_way",)),
     "reorder": FaultType("between", ("for", "rate"), ("one_way",)),
@@ -59,9 +62,9 @@ FAULTS: dict[str, FaultType] = {
 """The faults by name. `partition` delays messages, `cut` breaks connections, and `refuse` breaks them at some kinds of
 messages. `lose`, `double` and `reorder` do to frames what ZeroMQ never does. With `writing` a process ends during its
 next sync. `blink` is `power` for all at once. `stop` ends a process until a time is over, or until the clients have
-succeeded without it."""
+succeeded without it. `far` is a delay that handshakes have, too, and `narrow` a bandwidth that all its paths share."""
 
-ON_REQUEST = frozenset({"busy", "stall_disk", "wrong_clock"})
+ON_REQUEST = frozenset({"busy", "far", "narrow", "stall_disk", "wrong_clock"})
 """Faults that are drawn only where a trial or a test names them, so that the seeds of other trials keep their runs."""
 
 OPERATIONS: dict[str, FaultType] = {
@@ -94,7 +97,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     processes at once. `rate` is in percent; `by_ns` may be negative for a clock. `to` is a number of replicas; with 0
     the number is drawn.
 
-    Only the simulator's search sets the last three fields. With `in_flight`, a partition also holds the frames that are
+    Only the simulator's search sets these three fields: With `in_flight`, a partition also holds the frames that are
     on their way, and with `then_cut` it ends with a `cut`, which loses all that it has held. With `at_once`, an ended
     process starts again without a pause, as after `zactor restart`.
     """
@@ -115,6 +118,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     in_flight: bool = False
     then_cut: bool = False
     at_once: bool = False
+    bits_per_s: int = 0
 
     def __str__(self) -> str:
         words = [f"{self.at_ns / SECOND_NS:.3f} s", self.do, " ".join(self.nodes)]
@@ -132,6 +136,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             words.append(f"by {self.by_ns / SECOND_NS:.3f} s")
         if self.rate:
             words.append(f"{self.rate} %")
+        if self.bits_per_s:
+            words.append(f"to {format_bandwidth(self.bits_per_s)}")
         if self.ppm:
             words.append(f"{self.ppm} ppm")
         if self.to:
@@ -139,6 +145,15 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.times > 1:
             words.append(f"{self.times} times")
         return " ".join([*words, *self.messages])
+
+
+class SteadyPath(msgspec.Struct, frozen=True, kw_only=True):
+    """A link between two sides, named as in a `Fault`, with a delay and a bandwidth for each direction. 0 is none."""
+
+    nodes: tuple[str, ...]
+    others: tuple[str, ...]
+    delay_ns: int = 0
+    bits_per_s: int = 0
 
 
 class Trial(msgspec.Struct, frozen=True, kw_only=True):
@@ -158,6 +173,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     - `away`: nodes of which one instance may stay away. Clients must succeed without that instance.
     - `operators`: the `OPERATIONS` that are drawn for a node, one in each `operators_every_ns`.
     - `sharding`: the lists from which a node's `copies` and `shards` are drawn.
+    - `paths`: long and narrow links. They are no faults, and so stay after the healing.
     """
 
     workload: str
@@ -180,3 +196,4 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     operators: dict[str, tuple[str, ...]] = {}
     operators_every_ns: int = 5 * SECOND_NS
     sharding: dict[str, dict[str, tuple[int, ...]]] = {}
+    paths: tuple[SteadyPath, ...] = ()
