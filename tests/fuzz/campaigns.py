@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
@@ -15,6 +16,7 @@ from tests.support.mutants import ROOT, Mutant
 from zactor.plugins import registry
 from zactor.sim import runner
 from zactor.sim.runner import SeedResult
+from zactor.sim.search.seed import search
 from zactor.topology.read import load
 
 EXPLORED_STATES = (10_000, 100_000, 2_000_000)
@@ -102,12 +104,10 @@ class Trial(Campaign):
     def run(self, order: Order, mutant: Mutant | None = None) -> SeedResult:
         topology = load(ROOT / self.source, overrides=self.calm if order.is_calm else ())
         plan = runner.plan_of(topology, order.seed)
-        if order.is_calm:
-            plan = msgspec.structs.replace(plan, faults=())
-        if self.patch is None:
-            return runner.run(topology, plan)
-        with self.patch.applied():
-            return runner.run(topology, plan)
+        with nullcontext() if self.patch is None else self.patch.applied():
+            if order.is_calm:
+                return runner.run(topology, msgspec.structs.replace(plan, faults=()))
+            return search(topology, plan, runner.run(topology, plan)).result
 
 
 class Simulation(Campaign):

@@ -34,6 +34,16 @@ MISTAKES = frozenset(
 ) | {"DirectAwait"}  # fmt: skip
 
 
+def is_uncaught_failure(rule: str, because: str) -> bool:
+    """Return whether a violation only says that a client has not caught an error such as that of a failed ask."""
+    return rule == "mistake" and because[:1] == "@" and " (in " in because and _class_in(because) not in MISTAKES
+
+
+def _class_in(error: str) -> str:
+    """Return the name of the exception's class in a text such as `store: KeyError: 7`."""
+    return error.partition(": ")[2].partition(":")[0].partition(" ")[0]
+
+
 def _place(traceback: str) -> str:
     """Return the place in the code of actors where an error was raised."""
     places = places_in(traceback)
@@ -107,8 +117,7 @@ class ClientHistory:
 
     def _failed(self, node: str, fields: Mapping[str, Any]) -> None:
         """Accuse a failed handler of a bug, if the actor is a client or the exception is among the `MISTAKES`."""
-        kind = fields["error"].partition(": ")[2].partition(":")[0]
-        if node[:1] == "@" or kind in MISTAKES:
+        if node[:1] == "@" or _class_in(fields["error"]) in MISTAKES:
             handling = f" {fields['message']}" if fields["where"] == "handler" else ""
             place = _place(fields.get("traceback", ""))
             self._accuse(f"{fields['error']} (in {fields['where']}{handling}{place})", "mistake")

@@ -4,8 +4,9 @@ Faults and clients are removed by delta debugging (Zeller and Hildebrandt 2002, 
 Failure-Inducing Input"). The remaining faults are moved to earlier times and shortened, the end is cut, and clients
 leave after fewer operations. Each change alters all later timing, so each is tried in a run.
 
-Two failures count as the same when they violate the same rule. Invariant: an accepted run is never longer than the
-run before it. Else a run without faults, in which the bug shows by chance after minutes, would count as smaller.
+Two failures count as the same when they violate the same rule. Invariant: an accepted run takes no more time than
+the run before it, and has no more events or operations than the first. Else a run without faults, in which the bug
+shows by chance after minutes, would count as smaller.
 """
 
 from __future__ import annotations
@@ -80,6 +81,7 @@ class _Shrinker:
         self._runs_max = runs_max
         self._on_run = on_run
         self._tried = {msgspec.json.encode(first.plan)}
+        self._first = first.result
         self.best = first
 
     @property
@@ -100,7 +102,8 @@ class _Shrinker:
         before = self.best.result
         found = run(self._topology, plan, limit_s=before.simulated_s)
         is_same = (found.verdict, found.rule) == (before.verdict, before.rule)
-        is_accepted = is_same and found.simulated_s <= before.simulated_s
+        is_small = found.events <= self._first.events and found.operations <= self._first.operations
+        is_accepted = is_same and is_small and found.simulated_s <= before.simulated_s
         runs = self.best.runs + 1
         self.best = Shrunk(plan, found, runs) if is_accepted else replace(self.best, runs=runs)
         self._on_run(self.best)
@@ -148,7 +151,10 @@ class _Shrinker:
             replace(each, at_ns=each.at_ns - by_ns) if each.at_ns >= since_ns else each for each in self.plan.faults
         ]
         for_ns = self.plan.for_ns - by_ns if self.plan.for_ns >= since_ns else self.plan.for_ns
-        return self._accepts(faults=tuple(faults), for_ns=for_ns)
+        joins_ns = {
+            client: at_ns - by_ns if at_ns >= since_ns else at_ns for client, at_ns in self.plan.joins_ns.items()
+        }
+        return self._accepts(faults=tuple(faults), for_ns=for_ns, joins_ns=joins_ns)
 
     def shorten_faults(self) -> None:
         """Let each passing fault, such as a partition, end earlier."""

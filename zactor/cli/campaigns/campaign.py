@@ -45,6 +45,7 @@ class Campaign:
         self._smaller = smaller
         self._record = record
         self._recorded = 0
+        self._has_warned = False
         self._as_json = as_json
         self._shows_changes = not as_json  # only for the first failure, since that replays several actors
         self.summary = CampaignSummary()
@@ -55,7 +56,11 @@ class Campaign:
         self.summary.add(result)
         self.summary.tally.merge(report.tally)
         self.summary.coverage.merge(report.coverage)
+        self.summary.novelty.add(report.reached)
         print_result(result, as_json=self._as_json)
+        if report.warning and not self._has_warned:
+            self._has_warned = True
+            say(report.warning)
         if result.verdict in FAILURES:
             self._keep(report.plan, result)
         elif self._record == "full":

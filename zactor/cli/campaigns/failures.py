@@ -25,6 +25,7 @@ from zactor.cli.sim_log import printing_log
 from zactor.home.folders import command_name, make_folder
 from zactor.sim import runner
 from zactor.sim.bundle import Bundle
+from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.shrink import Shrunk, shrink
 from zactor.topology.model import Topology
@@ -118,6 +119,9 @@ def print_shrunk(plan: SeedPlan, result: SeedResult, found: Shrunk) -> None:
     sys.stdout.write(f"  shrunk from {faults} and from {clients} in {found.runs} runs:\n")
     for fault in found.plan.faults:
         sys.stdout.write(f"    {fault}\n")
+    for client, at_ns in found.plan.joins_ns.items():
+        if client in found.plan.clients:
+            sys.stdout.write(f"    {min(at_ns, found.plan.for_ns) / SECOND_NS:.3f} s @client-{client} joins\n")
     sys.stdout.write(f"  the run went from {operations} and from {seconds}\n{reason_of(found.result)}\n")
 
 

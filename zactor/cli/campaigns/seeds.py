@@ -22,7 +22,10 @@ from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
+from zactor.sim.heap import START_NS
 from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.sim.search.seed import search
+from zactor.sim.search.storm import CuePair
 from zactor.sim.tally import Tally
 from zactor.sim.world import Log
 from zactor.system.own_process import die_with_parent
@@ -35,21 +38,33 @@ from zactor.trials.recorded_sim import run_recorded
 SEEDS_AHEAD = 2
 """So many seeds for each worker are begun or finished, and wait to be reported."""
 
+DEEPER = 4
+"""By this factor a late seed of a timed campaign has more short runs. Long runs find most in the first seeds."""
+
 
 class SeedOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The flags that concern each seed. With `kept`, each seed is recorded in a folder below that."""
+    """The flags that concern each seed.
+
+    With `kept`, each seed is recorded in a folder below that. Seeds from `deeper_from` on have more short runs.
+    """
 
     kept: Path | None = None
     has_lines: bool = False
+    deeper_from: int | None = None
 
 
 class SeedReport(msgspec.Struct, frozen=True):
-    """The outcome of a seed. `plan` is that of the run which has failed, if any. The sums are of all its runs."""
+    """The outcome of a seed. `plan` is that of the run which has failed, if any.
+
+    `tally` is of the long run, `reached` of the short runs, and `coverage` of all.
+    """
 
     plan: SeedPlan
     result: SeedResult
     tally: Tally = msgspec.field(default_factory=Tally)
     coverage: CodeCoverage = msgspec.field(default_factory=CodeCoverage)
+    reached: frozenset[CuePair] = frozenset()
+    warning: str = ""
 
 
 def name_of(seed: int) -> str:
@@ -61,15 +76,26 @@ def name_of(seed: int) -> str:
 def run_seed(
     topology: Topology, number: int, options: SeedOptions, listen: Callable[[Log], None] | None = None
 ) -> SeedReport:
-    """Run a seed, and find the place of its violation, if any."""
-    plan = runner.plan_of(topology, number)
-    tally = Tally()
-    with covering(topology, has_lines=options.has_lines) as coverage:
+    """Run a seed, and find the place of its violation, if any.
+
+    `listen` and the recording get the long run, and then the short run that has failed, if one has.
+    """
+
+    def run_shown(plan: SeedPlan, tally: Tally | None = None) -> SeedResult:
         if options.kept is None:
-            result = runner.run(topology, plan, listen, tally=tally)
-        else:
-            result = run_recorded(topology, plan, options.kept / name_of(number), listen, tally=tally)
-    return SeedReport(plan, located(topology, plan, result), tally, coverage)
+            return runner.run(topology, plan, listen, tally=tally)
+        return run_recorded(topology, plan, options.kept / name_of(number), listen, tally=tally)
+
+    long_plan = runner.plan_of(topology, number)
+    tally = Tally()
+    depth = DEEPER if options.deeper_from is not None and number >= options.deeper_from else 1
+    with covering(topology, has_lines=options.has_lines) as coverage:
+        plan, result, reached, warning = search(topology, long_plan, run_shown(long_plan, tally), depth)
+    if plan.short_run and (listen or options.kept):
+        if listen:
+            listen((START_NS, "info", "search", "short_run", {"number": plan.short_run}))
+        run_shown(plan)
+    return SeedReport(plan, located(topology, plan, result), tally, coverage, reached, warning)
 
 
 def in_this_process(

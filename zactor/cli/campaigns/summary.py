@@ -11,9 +11,11 @@ from zactor.sim import runner
 from zactor.sim.failure import FailurePlace
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import SeedResult
+from zactor.sim.search.novelty import Novelty
 from zactor.sim.tally import DigitHistogram, Tally
 from zactor.trials.coverage import CodeCoverage
 from zactor.units import format_duration
+from zactor.values.phrases import counted
 from zactor.values.text import one_line
 
 
@@ -22,6 +24,10 @@ def line_of(result: SeedResult) -> str:
     head = f"seed {result.seed:<4} {result.verdict:<9} {result.trace[:8]}  {result.events:>6} events"
     kinds = len(runner.classes(result.acted))
     head += f"  {result.operations:>5} operations  {sum(result.faults.values()):>3} faults, {kinds} classes acted"
+    if result.short_run:
+        head += f", in short run {result.short_run}"
+    elif result.short_runs:
+        head += f"; {counted(result.short_runs, 'short run')}"
     return f"{head}\n{reason_of(result)}" if result.because else head
 
 
@@ -42,6 +48,8 @@ class CampaignSummary:
         self.verdicts: Counter[str] = Counter()
         self.tally = Tally()
         self.coverage = CodeCoverage()
+        self.novelty = Novelty()
+        self._short_runs = 0
         self._operations = DigitHistogram()
         self._in_flight = DigitHistogram()
         self._spans_s = DigitHistogram()
@@ -59,6 +67,7 @@ class CampaignSummary:
     def add(self, result: SeedResult) -> None:
         """Count the result of a seed."""
         self.verdicts[result.verdict] += 1
+        self._short_runs += result.short_runs
         self._operations.add(result.operations)
         self._in_flight.add(result.in_flight)
         self._spans_s.add(round(result.simulated_s))
@@ -85,6 +94,8 @@ class CampaignSummary:
         if self.tally.unnoticed:
             yield f"of these, no actor could notice: {_listed(self.tally.unnoticed)}"
         yield from _cost_lines(self.tally)
+        if self._short_runs:
+            yield f"short runs: {self._short_runs}, {_novelty_text(self.novelty)}"
         yield from coverage_lines(self.coverage)
         if self._marks:
             yield f"sometimes: {_listed(self._marks)}"
@@ -94,6 +105,15 @@ class CampaignSummary:
 
 def _listed(counts: Counter[str]) -> str:
     return ", ".join(f"{name} {count}" for name, count in sorted(counts.items()))
+
+
+def _novelty_text(novelty: Novelty) -> str:
+    reached = f"which reached {novelty.count:,} orders of two messages"
+    if novelty.is_full:
+        return f"{reached}; more are not counted"
+    seeds, new = novelty.lately()
+    last = "the last seed" if seeds == 1 else f"the last {seeds} seeds"
+    return f"{reached}; {last} added {new:,}, so more seeds may find more" if new else f"{reached}; {last} added none"
 
 
 def _cost_lines(tally: Tally) -> Iterator[str]:

@@ -47,6 +47,9 @@ RECORDS = ("full", "off")
 
 DEFAULT_SEEDS = "1..20"
 
+USUAL_SEEDS = 10
+"""With `--for`, the seeds after so many search deeper."""
+
 _RANGE = re.compile(r"([0-9]+)(?:\.\.([0-9]+))?")
 
 
@@ -60,7 +63,10 @@ def sim(
     ] = None,
     jobs: Annotated[int, typer.Option("-j", metavar="N", min=1, help="Run N seeds in parallel processes.")] = 1,
     budget: Annotated[
-        str, typer.Option("--for", metavar="DURATION", help="Start no seed after this time, such as 60s.")
+        str,
+        typer.Option(
+            "--for", metavar="DURATION", help="Start no seed after this time, such as 60s. Later seeds search deeper."
+        ),
     ] = "",
     smaller: Annotated[
         bool, typer.Option("--shrink", help="Reduce the first failure to few faults, clients and operations.")
@@ -113,7 +119,11 @@ def sim(
     _prepare(topology)
     campaign = Campaign(topology, folder, smaller=smaller, record=record, as_json=as_json)
     limit_s = seconds(budget) if budget else None
-    options = SeedOptions(kept=campaign.bundles if record == "full" else None, has_lines=lines and not as_json)
+    options = SeedOptions(
+        kept=campaign.bundles if record == "full" else None,
+        has_lines=lines and not as_json,
+        deeper_from=numbers.start + USUAL_SEEDS if budget else None,
+    )
     in_time = _in_time(numbers, None if story else limit_s)
     if jobs > 1 and not story:
         reports = in_workers(given, in_time, options, jobs)

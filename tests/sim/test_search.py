@@ -1,0 +1,264 @@
+"""The short runs of a seed: what they find, what they leave alone, and that a failure repeats without its storm."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from tests.protocols.bugs import CORRECT, Case
+from zactor.cli.main import run as zactor
+from zactor.errors import UserError
+from zactor.sim import runner
+from zactor.sim.search.novelty import Novelty
+from zactor.sim.search.seed import run_short, search
+from zactor.topology.read import load
+
+pytestmark = pytest.mark.costly
+
+SOURCE = """
+from zactor import Actor, Failure, Message, Ref, Workload, on
+from zactor.judges import Verdict
+
+
+class Add(Message[int]):
+    amount: int
+
+
+class Reset(Message[None]):
+    pass
+
+
+class Total(Actor):
+    total: int = 0
+
+    @on
+    def add(self, message: Add) -> int:
+        self.total += message.amount
+        return self.total
+
+    @on
+    def reset(self, message: Reset) -> None:
+        self.total = 0
+
+
+class Idle(Actor):
+    pass
+
+
+class Adder(Workload):
+    model = "counter"
+    total: Ref[Add | Reset]
+
+    async def run(self) -> None:
+        while True:
+            await self.add()
+            await self.sleep(0.1)
+
+    async def add(self) -> bool:
+        operation = self.invoke("add", 1)
+        try:
+            self.answered(operation, await self.ask(self.total, Add(amount=1), timeout_s=0.5))
+        except Failure as failure:
+            self.unknown(operation, failure)
+            return False
+        return True
+
+
+class Resetter(Adder):
+    async def run(self) -> None:
+        await self.ask(self.total, Reset())
+        await self.sleep(0.3)
+        await super().run()
+
+
+class Careless(Adder):
+    async def run(self) -> None:
+        operation = self.invoke("add", 1)
+        self.answered(operation, await self.ask(self.total, Add(amount=1), timeout_s=0.2))
+        await super().run()
+
+
+class Once(Adder):
+    async def run(self) -> None:
+        while not await self.add():
+            await self.sleep(0.1)
+
+
+class GivesUp(Adder):
+    async def run(self) -> None:
+        self.unknown(self.invoke("add", 1), "it has not even tried")
+
+
+def many(operations) -> Verdict | None:
+    return None if len(operations) >= 200 else Verdict("violation", "too few operations")
+
+
+def fragile(operations) -> Verdict | None:
+    assert len(operations) >= 200
+"""
+
+NO_CRASHES = "without: [kill, power, blink]"
+
+
+@pytest.fixture(scope="module")
+def trial(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("totals")
+    (folder / "totals.py").write_text(SOURCE)
+
+    def make(workload="Adder", judges="linearizable", sim=NO_CRASHES, more=""):
+        file = folder / "totals.yaml"
+        file.write_text(
+            "name: totals\nnodes:\n  total: {kind: ./totals.py:Total}\n  other: {kind: ./totals.py:Idle}\n"
+            f"sim: {{workload: ./totals.py:{workload}, judges: [{judges}], {sim}}}\n{more}"
+        )
+        return load(file)
+
+    return make
+
+
+def outcome_of(topology, seed=1, depth=1):
+    plan = runner.plan_of(topology, seed)
+    return search(topology, plan, runner.run(topology, plan), depth)
+
+
+def short_runs(topology, count):
+    return [run_short(topology, 1, number, 10_000) for number in range(1, count + 1)]
+
+
+def test_the_faults_of_a_storm_give_the_same_run_without_the_storm(tmp_path):
+    topology = load(Case("raft", "none").write(tmp_path))
+    runs = short_runs(topology, 10)
+
+    for short in runs:
+        again = runner.run(topology, short.plan)
+        assert (again.events, again.operations, again.acted) == (
+            short.result.events,
+            short.result.operations,
+            short.result.acted,
+        )
+    faults = [fault for short in runs for fault in short.plan.faults]
+    assert all(any(getattr(fault, mark) for fault in faults) for mark in ("in_flight", "then_cut", "at_once"))
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        Case("paxos", "counts_old_promise"),
+        *(
+            pytest.param(Case(*names), marks=pytest.mark.extra)
+            for names in (("raft", "commits_old_term"), ("raft", "forgets_vote"), ("paxos", "forgets_promise"))
+        ),
+    ],
+    ids=str,
+)
+def test_short_runs_find_a_bug_that_needs_aimed_faults(case, tmp_path):
+    topology = load(case.write(tmp_path))
+
+    assert any(run_short(topology, 1, number, 10_000).result.verdict == "violation" for number in range(1, 3000))
+
+
+@pytest.mark.parametrize("case", CORRECT, ids=str)
+def test_short_runs_find_nothing_in_a_correct_protocol(case, tmp_path):
+    assert {short.result.verdict for short in short_runs(load(case.write(tmp_path)), 4)} == {"idle"}
+
+
+def test_a_seed_keeps_the_result_of_its_long_run_and_to_its_budget(trial):
+    topology = trial()
+    long_run = runner.run(topology, runner.plan_of(topology, 1))
+
+    usual = outcome_of(topology).result
+    spent = sum(short.cost for short in short_runs(topology, usual.short_runs - 1))
+
+    assert replace(usual, short_runs=0) == long_run
+    assert 0 < spent < long_run.events
+    assert outcome_of(topology, depth=3).result.short_runs > usual.short_runs
+
+
+def test_a_nemesis_is_all_that_its_topology_gets(trial):
+    assert outcome_of(trial(more="nemesis: [{at: 1s, do: pause, node: total, for: 1s}]")).result.short_runs == 0
+
+
+def test_a_storm_causes_no_fault_that_the_trial_leaves_out(trial):
+    runs = short_runs(trial(sim="without: [power, cut, slow]"), 60)
+    faults = [fault for short in runs for fault in short.plan.faults]
+
+    assert {"partition", "kill"} <= {fault.do for fault in faults}
+    assert [fault for fault in faults if fault.do in ("power", "cut", "slow", "rot") or fault.then_cut] == []
+
+
+def test_a_node_that_asks_for_a_pause_before_its_restart_gets_it(tmp_path):
+    file = Case("abd", "none").write(tmp_path)
+    file.write_text(file.read_text() + "nodes: {replica: {restart: {backoff: 1s..2s}}}\n")
+
+    faults = [fault for short in short_runs(load(file), 6) for fault in short.plan.faults]
+
+    assert {fault.at_once for fault in faults if fault.do in ("kill", "power")} == {False}
+
+
+def test_no_fault_of_any_run_is_aimed_at_a_spared_node(trial):
+    topology = trial(sim="spare: total")  # a crash would lose its sum
+    plans = [*(runner.plan_of(topology, seed) for seed in range(20)), *(each.plan for each in short_runs(topology, 20))]
+
+    aimed = Counter(name for plan in plans for fault in plan.faults for name in fault.nodes)
+
+    assert (aimed["total"], aimed["other"] > 0) == (0, True)
+    assert outcome_of(topology).result.verdict == "ok"
+
+
+def test_a_trial_that_spares_every_node_is_refused(trial):
+    with pytest.raises(UserError, match=r"sim\.spare: no node is left for the faults"):
+        runner.check(trial(sim="spare: [total, other]"))
+
+
+@pytest.mark.parametrize(
+    "written", [{"workload": "Resetter"}, {"workload": "Careless"}, {"judges": "./totals.py:many"}], ids=str
+)
+def test_a_workload_or_judge_that_counts_on_a_long_run_raises_no_alarm(trial, written):
+    topology = trial(**written)
+
+    result = outcome_of(topology, depth=4).result
+
+    assert result.verdict == "ok"
+    assert "violation" in {short.result.verdict for short in short_runs(topology, result.short_runs)}
+
+
+def test_a_judge_that_raises_in_a_short_run_gets_a_warning(trial):
+    outcome = outcome_of(trial(judges="./totals.py:fragile"), depth=4)
+
+    assert outcome.result.verdict == "ok"
+    assert "seed 1 has no further short runs, since in short run" in outcome.warning
+
+
+def test_a_protocol_that_decides_once_counts_by_all_its_runs(trial):
+    result = outcome_of(trial("Once")).result
+
+    assert (result.verdict, result.operations < 10, result.short_runs > 30) == ("ok", True, True)
+
+
+def test_a_client_that_gives_up_is_stuck(trial):
+    assert outcome_of(trial("GivesUp")).result.verdict == "stuck"
+
+
+def test_the_bundle_of_a_short_run_repeats_it(trial, tmp_path, capsys):
+    topology = trial("Once", sim="")  # a crash loses the sum, and the long run has none before the clients are done
+    words = ["--json", "--dir", str(tmp_path / "home")]
+
+    code = zactor(["sim", topology.file, "--seed", "1", *words])
+    found = json.loads(capsys.readouterr().out)
+    zactor(["sim", str(next((tmp_path / "home").rglob("seed-1.json"))), *words])
+    again = json.loads(capsys.readouterr().out)
+
+    assert (code, found["verdict"], found["short_run"] > 0) == (3, "violation", True)
+    assert again == found | {"short_runs": 0}
+
+
+def test_novelty_counts_what_the_last_quarter_of_the_seeds_has_added():
+    first, second, third = ((("", name), ("", name)) for name in "abc")
+    novelty = Novelty()
+    for reached in [[first]] * 5 + [[second], [first, third], [second]]:
+        novelty.add(reached)
+
+    assert (novelty.count, novelty.lately()) == (3, (2, 1))
