@@ -79,6 +79,11 @@ class KeyHome(Home):
         """Return a stand-in `LockFile` with the pid 0. Only the processes can show whether the topology runs."""
         return LockFile(0, "", self.name, str(self._path))
 
+    @property
+    def only_reads(self) -> bool:
+        """Whether the key has the right `read`, and so no other. This is known once a client has connected."""
+        return self._book is not None and self._book.rights is not None and self._book.rights.may_read
+
     def books(self) -> ReceivedBooks:
         """Return a source of the address books that the topology's processes send."""
         return ReceivedBooks(self._path, self._key, self._keep)

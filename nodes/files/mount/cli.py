@@ -40,6 +40,7 @@ def mount(
 
     A written file is stored when it is closed or synced.
     """
+    from zactor.home.keyfile import KeyHome
     from zactor.live.net.openfiles import raise_limit
     from zactor.live.process import calm_allocator
 
@@ -81,7 +82,7 @@ def mount(
                 point,
                 drafts,
                 name=home.name,
-                options=MountOptions(cache_s, allow_other, local_locks),
+                options=MountOptions(cache_s, allow_other, local_locks, isinstance(home, KeyHome) and home.only_reads),
                 on_mounted=lambda: typer.echo(f"{home.name}: mounted on {point.folder}"),
                 stopping=stopping,
             )

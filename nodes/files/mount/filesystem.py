@@ -62,6 +62,7 @@ class MountOptions(NamedTuple):
     cache_s: float = 0.0
     allows_others: bool = False
     has_local_locks: bool = False
+    is_read_only: bool = False  # its key has only the right `read`
 
 
 class _Retry:

@@ -90,10 +90,12 @@ class MountPoint:
         if names:
             raise UserError(f"{self.folder} is not empty, and a mount would hide its files; give an empty folder")
 
-    def mount(self, name: str, *, allows_others: bool) -> int:
+    def mount(self, name: str, *, allows_others: bool, is_read_only: bool = False) -> int:
         """Mount the folder, and return the descriptor on which the kernel sends its requests. Raises `UserError`."""
         source = re.sub(r"[,\\]", "_", name)
         options = f"nosuid,nodev,fsname={source},subtype={SUBTYPE}"
+        if is_read_only:  # else a write would fail only at `close`, whose error a shell ignores
+            options += ",ro"
         if allows_others:
             options += ",allow_other,default_permissions"
         sys.path[:] = [each for each in sys.path if not Path(each).resolve().is_relative_to(self.folder)]

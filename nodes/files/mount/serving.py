@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from zactor.errors import UserError
@@ -32,9 +33,11 @@ async def serve(
         await remote.metadata.check_ids()
     except NotUpgraded as error:
         raise UserError(str(error)) from None
-    await clean_up(remote, folder)
+    if not options.is_read_only:
+        await clean_up(remote, folder)
     files = MountedFiles(remote, folder, point.still_writes, options)
-    channel = KernelChannel(await asyncio.to_thread(point.mount, name, allows_others=options.allows_others))
+    mounting = partial(point.mount, name, allows_others=options.allows_others, is_read_only=options.is_read_only)
+    channel = KernelChannel(await asyncio.to_thread(mounting))
     calls = FuseCalls(channel, files, remote.say)
     try:
         channel.listen(calls.receive)

@@ -23,10 +23,11 @@ before=$(zactor fs ls / --json)
 mount_on a -t reader.key
 cmp large a/large
 [ "$(cat a/small)" = small ]
-refused='Permission denied\|Read-only file system'
+refused='Read-only file system'
 for change in 'touch a/new' 'mkdir a/new' 'rm -f a/small' 'mv a/small a/new' 'chmod 600 a/small' 'cp large a/small'; do
     fails "$refused" $change
 done
+fails "$refused" bash -c 'echo more >> a/small'
 fails "$refused" dd if=large of=a/small count=1 oflag=append conv=notrunc
 cmp large a/large
 [ "$(cat a/small)" = small ]
