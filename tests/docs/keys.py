@@ -127,6 +127,7 @@ KEYS: dict[str, dict[str, Key]] = {
     },
     "hosts": {
         "address": Key("address: 10.0.0.2", "The address at which the other hosts reach it.", REQUIRED),
+        "listen": Key("listen: 172.31.0.5", "The address that it has itself, if it is behind NAT.", "its address"),
         "ssh": Key("ssh: me@b.example.org", "Where ssh reaches it.", "its address"),
         "ports": Key("ports: 5000..5099", "The ports for its processes, two for each.", "any free port"),
         "zone": Key(

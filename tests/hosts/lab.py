@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
-NEEDED = ("unshare", "nsenter", "ip", "nft", "sshd", "ssh-keygen", "ssh")
+NEEDED = ("unshare", "nsenter", "ip", "tc", "nft", "sshd", "ssh-keygen", "ssh")
 
 PATIENCE_S = 60.0
 
@@ -39,7 +39,7 @@ ip link set lo up
 read -r address
 ip address add "$address/24" dev eth0
 ip link set eth0 up
-exec "$SSHD" -D -e -f /dev/null -o ListenAddress="$address" -o HostKey="$LAB/hostkey" -o StrictModes=no \\
+exec "$SSHD" -D -e -f /dev/null -o ListenAddress=0.0.0.0 -o HostKey="$LAB/hostkey" -o StrictModes=no \\
     -o PermitRootLogin=prohibit-password -o PasswordAuthentication=no -o PidFile=none -o UsePAM=no \\
     -o Subsystem="sftp internal-sftp" \\
     -o SetEnv="TMPDIR=$HOME/tmp PATH=$PATH"
@@ -73,8 +73,7 @@ class Lab:
             )
         shutil.copy(self._folder / "key.pub", self._folder / "authorized_keys")
         host_key = (self._folder / "hostkey.pub").read_text()
-        known = "".join(f"{address} {host_key}" for address in self._addresses.values())
-        (self._folder / "known_hosts").write_text(known)
+        (self._folder / "known_hosts").write_text(f"10.0.0.* {host_key}")
         named = "".join(f"Host {name}\n  HostName {address}\n" for name, address in self._addresses.items())
         (self._folder / "config").write_text(f"{named}Host *\n  IdentityFile ~/.ssh/key\n")
 
@@ -134,6 +133,49 @@ class Lab:
         """Take back what `cut` did."""
         self.run(name, "nft", "delete", "table", "inet", "cut")
 
+    def renumber(self, name: str, address: str, inside: str = "") -> None:
+        """Give a host another address. With `inside`, in 192.168.7.0/24, the host has only that address.
+
+        The switch then translates between the two, one to one, and not for the host itself. One host can be behind it.
+        """
+        self._addresses[name] = address
+        if name not in self._holders:  # it is off, and starts with this address
+            return
+        self.run(name, "ip", "-4", "address", "flush", "dev", "eth0")
+        self.run(name, "ip", "address", "add", f"{inside or address}/24", "dev", "eth0")
+        for each in self._holders:
+            self.run(each, "ip", "neighbour", "flush", "all")
+        if not inside:
+            return
+        self.run(name, "ip", "route", "add", "default", "via", "192.168.7.1")
+        self._in_switch("link", "set", f"v-{name}", "nomaster")
+        self._in_switch("-4", "address", "flush", "dev", "br0")
+        self._in_switch("address", "add", f"{address}/24", "dev", "br0")
+        self._in_switch("address", "replace", "192.168.7.1/24", "dev", f"v-{name}")
+        self._on_switch("sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
+        rules = f"""flush ruleset
+            add table ip nat
+            add chain ip nat in {{ type nat hook prerouting priority -100; }}
+            add chain ip nat out {{ type nat hook postrouting priority 100; }}
+            add rule ip nat in iifname br0 ip daddr {address} dnat to {inside}
+            add rule ip nat out oifname br0 ip saddr {inside} snat to {address}
+        """
+        self._on_switch("nft", "-f", "-", text=rules)
+
+    def narrow(self, name: str, rate: str) -> None:
+        """Let a host's wire carry only this rate, such as `2mbit`, in each direction."""
+        queue = ["root", "tbf", "rate", rate, "burst", "16kb", "latency", "300ms"]
+        self.run(name, "tc", "qdisc", "add", "dev", "eth0", *queue)
+        self._on_switch("tc", "qdisc", "add", "dev", f"v-{name}", *queue)
+
+    def only_ssh(self, name: str, source: str) -> None:
+        """Let a host take no connection from another host but by ssh, until `heal`."""
+        rules = f"""add table inet cut
+            add chain inet cut in {{ type filter hook input priority 0; }}
+            add rule inet cut in ip saddr {self._addresses[source]} tcp dport != 22 tcp flags & (syn | ack) == syn drop
+        """
+        self.run(name, "nft", "-f", "-", text=rules)
+
     # --- what happens there
     def run(
         self, name: str, *words: str, check: bool = True, text: str | None = None
@@ -158,7 +200,11 @@ class Lab:
         return ["nsenter", "--target", inner, "--all", f"--wdns={home}", *clean]
 
     def _in_switch(self, *words: str) -> None:
-        subprocess.run(["nsenter", "--target", str(self._switch.pid), "--net", "ip", *words], check=True)
+        self._on_switch("ip", *words)
+
+    def _on_switch(self, *words: str, text: str | None = None) -> None:
+        command = ["nsenter", "--target", str(self._switch.pid), "--net", *words]
+        subprocess.run(command, check=True, input=text, text=True)
 
     def close(self) -> None:
         """End everything."""

@@ -99,10 +99,10 @@ def test_a_crash_on_another_host_is_reported_without_being_asked_for(three: Lab)
 
 def test_who_cannot_reach_whom_is_said(hosts: Lab) -> None:
     hosts.cut("c", "b")
-    hosts.zactor("a", "up", "-d", "three.yaml")
 
-    wanted = "c (10.0.0.3) cannot reach kv/1 at 10.0.0.2:50"
-    eventually(lambda: wanted in (hosts.home("a") / ".zactor/three/up.out").read_text(), PATIENCE_S)
+    said = hosts.zactor("a", "up", "-d", "three.yaml").stdout
+
+    assert "c (10.0.0.3) cannot reach kv/1 at 10.0.0.2:50" in said
     hosts.heal("c")
     hosts.zactor("a", "down")
 

@@ -36,7 +36,7 @@ def assigned(folder: Path, node: Instance) -> Assignment:
 class Remote(AgentConnection):
     """A way to another computer, whose agent answers at once."""
 
-    def __init__(self, name: str, _words: Any, _greet: Any, hear: Any, _changed: Any) -> None:
+    def __init__(self, name: str, _words: Any, _greet: Any, hear: Any, *_more: Any) -> None:
         self.name, self.has_sources, self.code = name, False, set()
         self.orders: list[AgentCommand] = []
         self.broken = ""  # why nothing can be started there
@@ -110,11 +110,13 @@ def test_sources_are_sent_again_when_a_host_could_not_start_anything(
 class Short:
     """A connection to an agent that ends as soon as that was greeted."""
 
-    def __init__(self, hand: str) -> None:
+    def __init__(self, hand: str, launchers: dict[str, str]) -> None:
+        self.launchers = launchers
         self._hand = hand
 
-    async def greet(self, _greet: AgentHello) -> AgentWelcome:
-        return msgspec.structs.replace(MET, hand=self._hand, code=("old",))
+    async def greet(self, greet: AgentHello) -> AgentWelcome:
+        launcher = self.launchers[self._hand] = greet.launcher or self.launchers.get(self._hand, "")
+        return msgspec.structs.replace(MET, hand=self._hand, launcher=launcher, code=("old",))
 
     async def line(self, _within_s: float) -> bytes:
         raise UserError("the connection has ended")
@@ -156,6 +158,10 @@ def test_a_launcher_need_not_wait_for_a_hand_that_cannot_write(tmp_path: Path) -
 def test_a_hand_that_is_new_has_none_of_the_sources_that_were_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     """With the same hand, a connection that breaks is no reason to send them again: what was said is repeated."""
     known: list[set[str]] = []
+    launchers: dict[str, str] = {}
+
+    async def objection(*_about: object) -> str:
+        return ""
 
     def changed(found: AgentConnection) -> None:
         if not found.away:
@@ -165,10 +171,10 @@ def test_a_hand_that_is_new_has_none_of_the_sources_that_were_sent(monkeypatch: 
                 found.close()
 
     async def connect(_name: str, _words: list[str]) -> Short:
-        return Short("112"[len(known)])
+        return Short("112"[len(known)], launchers)
 
     async def main() -> None:
-        found = AgentConnection("x", [connection.SSH], GREET, lambda _way, _word: None, changed)
+        found = AgentConnection("x", [connection.SSH], GREET, lambda _way, _word: None, changed, objection)
         await asyncio.wait((found._task,))
 
     monkeypatch.setattr(connection.Stream, "open", connect)
@@ -181,7 +187,8 @@ def test_a_hand_that_is_new_has_none_of_the_sources_that_were_sent(monkeypatch: 
 def test_who_starts_a_process_has_it_before_he_hears_that_its_host_was_off() -> None:
     async def main() -> None:
         heard: list[int] = []
-        guest = RemoteProcess(None, None, "a", lambda _report: None, heard.append)  # type: ignore[arg-type]
+        task = assigned(Path(), instance("a"))
+        guest = RemoteProcess(None, None, task, lambda _report: None, heard.append)  # type: ignore[arg-type]
         guest.hear(AgentEvent("a", pid=7))
         guest.lose()
         assert heard == []

@@ -364,7 +364,7 @@ def test_a_node_is_stopped_that_waits_to_be_started_on_a_host_that_is_away(tmp_p
 
         outcome = await story.run.stop_nodes(["a"], "enough", FULL_S)
 
-        assert (outcome.done, outcome.late) == ({"a": "stopped"}, False)
+        assert (outcome.done, outcome.late) == ({"a": "stops when its host answers again"}, False)
 
     asyncio.run(main())
 

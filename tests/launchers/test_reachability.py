@@ -8,7 +8,7 @@ import threading
 import pytest
 import zmq
 
-from zactor.launchers.remote import agent
+from zactor.launchers.remote import paths
 from zactor.live.net.curve import HANDLER, KeyPair, secure
 
 pytestmark = pytest.mark.costly
@@ -22,7 +22,7 @@ def test_a_process_that_is_busy_at_first_is_reached():
         secure(process, KeyPair.of(SECRET), is_bound=True)
         port = process.bind_to_random_port("tcp://127.0.0.1")
         found = []
-        trying = threading.Thread(target=lambda: found.append(agent.unreachable(f"tcp://127.0.0.1:{port}", SECRET)))
+        trying = threading.Thread(target=lambda: found.append(paths.unreachable(f"tcp://127.0.0.1:{port}", SECRET)))
         trying.start()
         unanswered = 1
         while trying.is_alive():
@@ -35,8 +35,8 @@ def test_a_process_that_is_busy_at_first_is_reached():
 
 
 def test_another_program_and_a_closed_port_are_named(monkeypatch):
-    monkeypatch.setattr(agent, "accepts_key", lambda *_: False)
+    monkeypatch.setattr(paths, "accepts_key", lambda *_: False)
     with socket.create_server(("127.0.0.1", 0)) as other:
         address = f"tcp://127.0.0.1:{other.getsockname()[1]}"
-        assert "something listens there" in agent.unreachable(address, SECRET)
-    assert agent.unreachable(address, SECRET) == "Connection refused"
+        assert "something listens there" in paths.unreachable(address, SECRET)
+    assert paths.unreachable(address, SECRET) == "Connection refused"

@@ -14,7 +14,7 @@ import pytest
 from tests.launchers.story import Started
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome
-from zactor.launchers.remote import agent
+from zactor.launchers.remote import agent, paths
 from zactor.launchers.remote.connection import Stream
 from zactor.live.process import Command
 from zactor.topology.model import Host
@@ -65,7 +65,7 @@ class Computer:
                 child.has_ended = True
                 on_exit(code)
 
-        child = Child(assignment, lambda report: on_report(_with_port(report)), end, 100 + len(self.children))
+        child = Child(assignment, lambda report: on_report(_bound(report, assignment)), end, 100 + len(self.children))
         self.children.append(child)
         for step in (child.bind, child.ready):
             asyncio.get_running_loop().call_soon(step)
@@ -86,7 +86,11 @@ class Computer:
         if self.is_cut:
             raise UserError("no route")
         here, there = socket.socketpair()
-        incoming, writer = await asyncio.open_unix_connection(sock=there)
+        try:
+            incoming, writer = await asyncio.open_unix_connection(sock=there)
+        except asyncio.CancelledError:
+            here.close()
+            raise
         self._writers.append(writer)
         self.agent._on_connection(incoming, writer)
         reader = asyncio.StreamReader()
@@ -106,8 +110,9 @@ class _NoFiles:
     def close(self) -> None: ...
 
 
-def _with_port(report: Any) -> Any:
-    return type(report)("bound", endpoint="tcp://127.0.0.1:7000") if report.event == "bound" else report
+def _bound(report: Any, assignment: Any) -> Any:
+    endpoint = f"tcp://{assignment.address}:7000"
+    return type(report)("bound", endpoint=endpoint) if report.event == "bound" else report
 
 
 @contextlib.asynccontextmanager
@@ -119,6 +124,7 @@ async def computers(folder: Path, names: str) -> AsyncIterator[dict[str, Compute
         patch.chdir(folder)
         patch.setattr(agent, "RunFiles", _NoFiles)
         patch.setattr("zactor.launchers.remote.connection.BEAT_S", 2.0)  # fewer lines, and still within SILENT_S
+        patch.setattr(paths, "unreachable", lambda _address, _curve: "")
         found = {name: Computer(folder / name) for name in names}
         patch.setattr(Stream, "open", lambda name, _route: found[name].connect(name))
         try:

@@ -163,6 +163,15 @@ def test_what_is_no_address_of_one_computer_is_refused(folder: Path, address: st
     assert refusal(folder, text) == [f"t.yaml:2:22: hosts.a.address: {says}"]
 
 
+@pytest.mark.parametrize("listen", ["0.0.0.0", "127.0.0.1", "10.0.0.5:5000"])
+def test_a_host_listens_at_one_address_to_which_nat_can_lead(folder: Path, listen: str) -> None:
+    text = f"hosts: {{a: {{listen: '{listen}', address: 203.0.113.7}}}}\nnodes: {{g: {{kind: hello.greeter}}}}"
+    expected = "expected the address that `ip address` shows on this host, such as 10.0.0.2"
+
+    assert refusal(folder, text) == [f"t.yaml:2:21: hosts.a.listen: {expected}, found '{listen}'"]
+    assert load(folder, text.replace(listen, "172.31.0.5")).hosts["a"].listen == "172.31.0.5"
+
+
 @pytest.mark.parametrize(
     ("entry", "says"),
     [

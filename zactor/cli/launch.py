@@ -177,6 +177,7 @@ async def _announce_ready(topology: Topology, run: Run, started_s: float) -> Non
     """Print each node with its pid, the time of the start, and the commands under the topology's `try`."""
     pids = run.pids()
     degraded = await run.degraded()
+    unreached = await run.test_paths()  # the launcher has printed each as a warning
     held = run.held_nodes()
     rows = [(each.name, each.kind, process.name) for process in topology.processes for each in process.instances]
     name_width = max(len(name) for name, _, _ in rows)
@@ -193,6 +194,8 @@ async def _announce_ready(topology: Topology, run: Run, started_s: float) -> Non
     others = f"; {len(degraded)} degraded" if degraded else ""
     if away:
         others += f"; {away} away"
+    if unreached:
+        others += f"; {len(unreached)} {plural(len(unreached), 'path')} to a host cannot be used, see above"
     announce(f"ready: {count} {plural(count, 'node')} in {time.monotonic() - started_s:.2f} s{others}")
     for name, because in degraded.items():
         announce(f"{name} is degraded: {because}")

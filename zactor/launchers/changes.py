@@ -219,7 +219,7 @@ def _of_host(before: Process, after: Process, running: Topology, wanted: Topolog
     if before.host != after.host:
         yield f"host {before.host} -> {after.host}"
     elif after.host:
-        for name in ("address", "ports", "python", "folder"):
+        for name in ("address", "listen", "ports", "python", "folder"):
             old = getattr(running.hosts[before.host], name) or "default"
             new = getattr(wanted.hosts[after.host], name) or "default"
             if old != new:

@@ -169,7 +169,7 @@ class ChangePlan(msgspec.Struct, frozen=True, tag="plan"):
 
     `following` has the changes with the sign `=`, which an older command does not know. `keeps_state` is False from an
     older launcher, which neither asks kinds nor moves state. `knows_shards` is False from a launcher that would start a
-    node with keys or copies as a plain node.
+    node with keys or copies as a plain node, and `knows_listen` from one that would ignore the `listen` of a host.
     """
 
     changes: tuple[NodeChange, ...]
@@ -177,6 +177,7 @@ class ChangePlan(msgspec.Struct, frozen=True, tag="plan"):
     notes: tuple[str, ...] = ()
     keeps_state: bool = False
     knows_shards: bool = False
+    knows_listen: bool = False
 
 
 class SnapshotNumber(msgspec.Struct, frozen=True, tag="taken"):
@@ -326,7 +327,9 @@ class Control:
             if not writer.is_closing():
                 others = tuple(each for each in changes if each.sign != "=")
                 following = tuple(each for each in changes if each.sign == "=")
-                plan = ChangePlan(others, following, tuple(notes), keeps_state=True, knows_shards=True)
+                plan = ChangePlan(
+                    others, following, tuple(notes), keeps_state=True, knows_shards=True, knows_listen=True
+                )
                 writer.write(encode_line(plan))
 
         with _showing_life(writer, request.timeout_s):

@@ -35,6 +35,9 @@ from zactor.topology.resizes import placed
 ANNOUNCE_S = 60.0
 """Seconds between two renewals of the launcher's note, since systems remove old files from temporary folders."""
 
+SUCCESSOR_S = 2.0
+"""Seconds between two looks for a later launcher, while a launcher waits for a host that has missed `down`."""
+
 
 @contextlib.contextmanager
 def occupied(home: Home, topology: Topology, *, is_program: bool = False, run: str = "") -> Iterator[str]:
@@ -113,7 +116,10 @@ class Launcher:
 
     async def _start_on(self, hosts: Hosts, startup_s: float) -> None:
         """Start the processes on the hosts, or take over the processes that already run there."""
-        found = await hosts.open(self._home.cluster, self._alone_s, take=self._take)
+        specs = self.run.topology.hosts
+        used = {(record.place.name, record.place.key) for record in self._custodian.memory.records.values()}
+        with_state = [name for name, host in specs.items() if (name, StatePlace(name, host).key) in used]
+        found = await hosts.open(self._home.cluster, self._alone_s, take=self._take, with_state=with_state)
         if not found.met:  # this launcher would have no epoch that the hosts accept
             raise UserError("\n".join(found.away.values()))
         for warning in found.warnings:
@@ -123,7 +129,6 @@ class Launcher:
         if newest is None or newest.book is None:
             self.run.curve = self._home.curve()
             self.run.programs = client_keys.read(self._home)
-            specs = self.run.topology.hosts
             away = {StatePlace(name, specs[name]).key: why for name, why in found.away.items()}
             await self._launch(startup_s, away)
         else:
@@ -232,9 +237,23 @@ class Launcher:
         return "" if self._hosts is None else self._hosts.over
 
     async def owe(self) -> None:
-        """After `stop`, wait until the hosts that were away have received the order to end."""
-        if self._hosts is not None and not self.replaced:
-            await self._hosts.owe()
+        """After `stop`, wait until the hosts that were away have received the order to end.
+
+        A later launcher with these hosts ends the wait, since a host may have left its address for ever.
+        """
+        if self._hosts is None or self.replaced:
+            return
+        owing = asyncio.create_task(self._hosts.owe())
+        while not owing.done() and not self._has_successor(set(self._hosts.away())):
+            await asyncio.wait((owing,), timeout=SUCCESSOR_S)
+        owing.cancel()
+        self._hosts.close()
+
+    def _has_successor(self, hosts: set[str]) -> bool:
+        """Return whether a later run from this folder has all these hosts."""
+        lock = self._home.running()
+        later = None if lock is None or lock.run == self.run.id else self._home.topology_of(lock)
+        return later is not None and hosts <= later.hosts.keys()
 
     async def stop(self) -> None:
         """Stop all processes in order, and kill late processes. A launcher that was replaced leaves them running."""

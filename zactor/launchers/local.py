@@ -161,6 +161,21 @@ class Engine:
         """Return the hosts that do not answer, and why."""
         return {}
 
+    def here(self) -> str:
+        """Return the host with `listen` that is this computer, or ""."""
+        return ""
+
+    def use_book(self, book: Book) -> None:
+        """Take note of a new address book. The base class does nothing; `Hosts` tests the paths to new processes."""
+
+    def unreached(self) -> tuple[str, ...]:
+        """Return a sentence for each host that cannot reach another host."""
+        return ()
+
+    async def test_paths(self) -> list[str]:
+        """Wait for the tests that are due. Return a sentence for each computer that cannot reach a host."""
+        return []
+
     async def heard(self) -> None:
         """Wait until each host that answers has received its orders."""
 

@@ -28,6 +28,9 @@ STOP_S = 1.5
 STOPPED_FILE = "stopped.json"
 """A file in a run's folder, for `down`. It holds a `RequestOutcome` if the stop of any node was cut short."""
 
+ABANDONED_FILE = "abandoned.json"
+"""The file in a run's folder with the hosts that did not answer when the run went down."""
+
 
 class RequestOutcome(msgspec.Struct):
     """The outcome of a request, by node: `done` has a word such as `stopped`, and `failed` the reason of a failure.

@@ -32,8 +32,8 @@ from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.faults import RunFaults
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.launchers.local import HOST_LOST, Engine
+from zactor.launchers.process_state import ABANDONED_FILE, STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome, how
 from zactor.launchers.process_state import STOP_S as STOP_S
-from zactor.launchers.process_state import STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome, how
 from zactor.launchers.releases.running import RunningCode
 from zactor.launchers.run_log import LAUNCHER as LAUNCHER
 from zactor.launchers.run_log import LOG as LOG
@@ -41,6 +41,8 @@ from zactor.launchers.run_log import RunLog
 from zactor.launchers.run_log import Tell as Tell
 from zactor.launchers.stops import Stops
 from zactor.live.book import Book, BookEntry
+from zactor.live.net import addresses
+from zactor.live.net.sockets import BESIDE
 from zactor.live.process import Assignment, ProcessReport
 from zactor.live.stamps import Expected
 from zactor.supervision import Restarts
@@ -104,6 +106,7 @@ class Processes:
         self.killed: dict[str, str] = {}
         """The nodes that had to be killed when the topology went down, and why."""
         self._away: dict[str, str] = {}
+        self._unreached: tuple[str, ...] = ()
         self._dead_letters: Counter[str] = Counter()  # of incarnations that have ended
         self._lost: Counter[str] = Counter()
         self._stopping = False
@@ -210,17 +213,23 @@ class Processes:
         return member.process.host in self._away
 
     def look_at_hosts(self) -> None:
-        """Report the hosts that have gone away or come back, and publish that in a new book."""
+        """Report the hosts that have gone away or come back, and publish that and the failed paths in a new book."""
         before = self._away
+        unreached = self._unreached
+        self._unreached = self._engine.unreached()
         self._away = self._engine.away()
-        for host in self._away.keys() - before.keys():
-            self.say("host", host, "away", self._away[host])
+        for host, because in self._away.items() - before.items():
+            self.say("host", host, "away", because)
         for host in before.keys() - self._away.keys():
             if host in self._topology.hosts:  # else the host was removed from the topology
                 self.say("host", host, "back", "it answers again")
-        if self._version and before.keys() != self._away.keys():
+        if self._version and (before != self._away or unreached != self._unreached):
             self._publish()
         self._changed.set()
+
+    async def test_paths(self) -> list[str]:
+        """Return a sentence for each computer that cannot reach the ports of a host, once that has been tested."""
+        return await self._engine.test_paths()
 
     async def use_programs(self, programs: Programs) -> None:
         """Admit only these client keys from now on. Wait up to `HEARD_S` until the hosts know the new list."""
@@ -269,7 +278,9 @@ class Processes:
         if outcome.cut_short:
             self._files.write(STOPPED_FILE, outcome)
         await self._engine.end()
-        if not self._engine.away():
+        if away := self._engine.away():
+            self._files.write(ABANDONED_FILE, away)
+        else:
             self._engine.close()
         await self._reporter.close()
         self._files.close()
@@ -402,6 +413,8 @@ class Processes:
                 linked = {each for target in node.instance.targets for each in self._topology.behind(target)}
                 links = sorted(linked - ready - {name})
                 why = f"its links {', '.join(links)}" if links else "its on_start"
+                if self._is_away(member):
+                    why = f"host {member.process.host}, which does not answer"
                 missing[name] = f"{name} waits for {why} ({member.because or node.state})"
         return missing
 
@@ -651,6 +664,19 @@ class Processes:
             if member.handle is not None:
                 member.handle.push(book)
         self._files.write("book.json", book)
+        self._engine.use_book(book)
+
+    def _entry_of(self, member: LaunchedProcess) -> BookEntry:
+        """Return a process's entry for the book. A process behind NAT has bound another address than others reach."""
+        process = member.process
+        pid = None if member.handle is None else member.handle.pid
+        entry = BookEntry(process.number, member.incarnation, member.endpoint, member.gone, pid, process.host)
+        host = self._topology.hosts.get(process.host)
+        if host is None or not host.listen or member.endpoint is None:
+            return entry
+        ports = (addresses.split(each)[1] for each in member.endpoint.split(BESIDE))
+        outside = BESIDE.join(addresses.join(host.address, port) for port in ports)
+        return msgspec.structs.replace(entry, endpoint=outside, inside=member.endpoint)
 
     def _next_book(self) -> Book:
         entries: dict[str, BookEntry] = {}
@@ -659,9 +685,7 @@ class Processes:
         for name, member in self._members.items():
             if not member.incarnation:
                 continue  # a new process, which is about to be started
-            pid = None if member.handle is None else member.handle.pid
-            place = (member.endpoint, member.gone, pid, member.process.host)
-            entries[name] = member.found or BookEntry(member.process.number, member.incarnation, *place)
+            entries[name] = member.found or self._entry_of(member)
             nodes |= dict.fromkeys(member.nodes, name)
             stopped |= member.stopped()
         return Book(
@@ -685,6 +709,8 @@ class Processes:
             has_metrics=self.has_metrics,
             is_on_hold=self.is_on_hold,
             gateway_curve=(self.curve or self._home.curve()) if self.programs else "",
+            here=self._engine.here(),
+            unreached=self._unreached,
         )
 
     def _report_crash(self) -> None:

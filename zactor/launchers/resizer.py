@@ -24,6 +24,9 @@ from zactor.topology.resizes import Resize
 ANSWER_NS = 2_000_000_000
 """The time for one answer. An actor that needs longer counts as `pass` in that round."""
 
+CONNECT_NS = 5_000_000_000
+"""The further time for the first answer of an actor on a host. A connection takes about ten round trips."""
+
 PROGRESS_S = 1.0
 """The least seconds between two lines of progress."""
 
@@ -59,6 +62,7 @@ class Resizer:
         self._patience_s = patience_s
         self._forced = forced
         self._unwilling: set[str] = set()  # nodes whose refusal was overridden
+        self._asked: set[str] = set()
         self._world: LiveWorld | None = None
         self._name = f"@{secrets.token_hex(6)}"
 
@@ -210,7 +214,12 @@ class Resizer:
         """Ask one actor, and return the finished ask with its value or its error."""
         kernel = self._joined().kernel
         answered = asyncio.Event()
-        wait: Wait = kernel.ask(kernel.cells[self._name], Ref(name), message, ANSWER_NS)
+        book = self._book()
+        entry = book.processes.get(book.nodes.get(name, ""))
+        is_far = entry is not None and entry.host and name not in self._asked
+        self._asked.add(name)
+        timeout_ns = ANSWER_NS + (CONNECT_NS if is_far else 0)
+        wait: Wait = kernel.ask(kernel.cells[self._name], Ref(name), message, timeout_ns)
         if not wait.done:
             wait.notify = lambda _wait: answered.set()
             await answered.wait()

@@ -105,7 +105,9 @@ class Run(Processes):
         """Stop nodes in order. The nodes stay stopped until a command starts them."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
             stopped = await self._stop(dict.fromkeys(names, because), (), deadline_s)
-            return stopped.with_words(dict.fromkeys(names, "stopped"))
+            later = "stops when its host answers again"
+            homes = self._homes(names)
+            return stopped.with_words({name: later if self._is_away(homes[name]) else "stopped" for name in names})
 
     async def restart_nodes(
         self,
@@ -209,7 +211,11 @@ class Run(Processes):
                     await self._until(lambda: all(member.handle is not killed[member] for member in killed))
             except TimeoutError:
                 outcome.late = True
-                outcome.failed |= dict.fromkeys(words, "it was killed, and has not ended yet")
+                away = "its host does not answer, and kills it when it is back"
+                for name in words:
+                    outcome.failed[name] = (
+                        away if self._is_away(homes[name]) else "it was killed, and has not ended yet"
+                    )
             return outcome.with_words(words)
 
     async def begin_fault(
@@ -289,7 +295,11 @@ class Run(Processes):
             changed = {each.node for each in step.changes}
             if held := [name for name in self.held_nodes() if name in changed]:
                 noted(f"not started yet: {', '.join(held)}, since {ON_HOLD}")
-            return outcome if step.changes else outcome.and_then(await self._await_starts(timeout_s))
+            if not step.changes:
+                outcome = outcome.and_then(await self._await_starts(timeout_s))
+            for text in await self.test_paths():
+                note(f"warning: {text}")  # the log has it already
+            return outcome
 
     async def _await_starts(self, timeout_s: float) -> RequestOutcome:
         """Wait for the nodes that are being started, since the run matches its file only when they are ready."""
@@ -482,19 +492,29 @@ class Run(Processes):
     async def _stop(self, reasons: Mapping[str, str], returning: Collection[str], deadline_s: float) -> RequestOutcome:
         """Stop nodes, each for its reason. To other nodes a `returning` node looks crashed, since it will come back."""
         homes = self._homes(reasons)
+        members = {
+            member: {name: reasons[name] for name in member.nodes if name in reasons}
+            for member in dict.fromkeys(homes.values())
+        }
         running = [name for name, member in homes.items() if member.nodes[name].state != "stopped"]
         outcome = RequestOutcome()
         try:
             async with asyncio.timeout_at(deadline_s):
-                for member in filter(self._is_away, homes.values()):
+                await self._until(lambda: all(each.launching is None or self._is_away(each) for each in members))
+                for member in filter(self._is_away, members):
                     await self._give_up(member)
-                await self._until(lambda: all(member.launching is None for member in homes.values()))
                 for name, member in homes.items():
                     member.nodes[name].wanted = False  # for all nodes before `_end`, which looks at who still runs
                     member.nodes[name].because = reasons[name]
-                for member in dict.fromkeys(homes.values()):
-                    self._end(member, {name: reasons[name] for name in member.nodes if name in reasons}, returning)
-                await self._until(lambda: all(member.has_stopped(name) for name, member in homes.items()))
+                for member, own in members.items():
+                    self._end(member, own, returning)
+                await self._until(
+                    lambda: all(member.has_stopped(name) or self._is_away(member) for name, member in homes.items())
+                )
+                for member, own in members.items():  # a host may have gone just before the command
+                    if not all(map(member.has_stopped, own)):
+                        await self._give_up(member)
+                        self._end(member, own, returning)
         except TimeoutError:
             outcome.late = True
             late = {name: member for name, member in homes.items() if not member.has_stopped(name)}

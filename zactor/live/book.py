@@ -21,6 +21,8 @@ class BookEntry(msgspec.Struct, frozen=True):
     gone: str | None = None
     pid: int | None = None
     host: str = ""
+    inside: str = ""
+    """For a host with `listen`: the endpoint as it was bound. NAT need not lead a host back to its own address."""
 
 
 class Book(msgspec.Struct, frozen=True):
@@ -64,6 +66,14 @@ class Book(msgspec.Struct, frozen=True):
     """Whether the launcher serves metrics, so that processes measure their handlers."""
     is_on_hold: bool = False
     """Whether the topology is held. A launcher that takes over keeps the hold."""
+    here: str = ""
+    """The host for whose processes and clients this copy of the book is, if that is known."""
+    unreached: tuple[str, ...] = ()
+    """A sentence for each host that cannot reach another host, by the launcher's last test."""
+
+    def endpoint_of(self, entry: BookEntry) -> str | None:
+        """Return the endpoint at which a reader of this book reaches a process, or None if that does not run."""
+        return entry.inside if entry.inside and entry.host == self.here else entry.endpoint
 
 
 class BookServer:
@@ -128,6 +138,8 @@ def excerpt(book: Book, rights: Rights) -> Book:
         sharded={node: is_keyed for node, is_keyed in book.sharded.items() if node in groups},
         dead_letters={},
         lost={},
+        here="",
+        unreached=(),
         links={},  # only processes follow links, which may name any node
         key="",
         curve="",

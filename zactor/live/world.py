@@ -194,10 +194,10 @@ class LiveWorld:
         for process, entry in book.processes.items():
             if process == self.kernel.process:
                 continue
-            if entry.endpoint is None:
+            if (endpoint := book.endpoint_of(entry)) is None:
                 self.sockets.forget(process)
             else:
-                self.sockets.connect(process, entry.incarnation, entry.endpoint)
+                self.sockets.connect(process, entry.incarnation, endpoint)
         entries = {
             process: ProcessEntry(entry.incarnation, entry.endpoint is not None, entry.gone)
             for process, entry in book.processes.items()

@@ -184,7 +184,7 @@ MOVED = {
     "zactor.launchers.way": "zactor.launchers.remote.connection",
     "zactor.launchers.session": "zactor.launchers.remote.stream",
     "zactor.launchers.sources": "zactor.launchers.remote.sources",
-    **_rows("zactor.launchers", "zactor.launchers.remote", "reach=agent remote.reachability=agent"),
+    **_rows("zactor.launchers", "zactor.launchers.remote", "reach=paths remote.reachability=paths"),
     **_rows(
         "zactor.cli", "zactor.cli", "deploys.changing=deploys.deploying checks=deploys.plan backups.hosts=takeover"
     ),

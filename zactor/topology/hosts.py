@@ -21,7 +21,7 @@ from zactor.topology.values import Values
 from zactor.units import is_loopback
 from zactor.values.urls import is_url, masked
 
-HOST_KEYS = ("address", "ssh", "ports", "zone", "python", "folder")
+HOST_KEYS = ("address", "listen", "ssh", "ports", "zone", "python", "folder")
 
 PORTS_EACH = 2
 """Each process takes two ports: for small messages and for bulk."""
@@ -66,6 +66,8 @@ class HostReader:
         ssh = texts.get("ssh", "")
         if address and (wrong := _wrong_address(address)):
             self._report.add(entries["address"].at, join(path, "address"), wrong)
+        if (listen := texts.get("listen", "")) and (wrong := _wrong_listen(listen, address)):
+            self._report.add(entries["listen"].at, join(path, "listen"), wrong)
         if ssh[:1] == "-" or not ssh.isprintable() or " " in ssh:  # it becomes an argument of a command
             text = f"expected what ssh takes, such as me@b, found {word(ssh)}"
             self._report.add(entries["ssh"].at, join(path, "ssh"), text)
@@ -241,6 +243,13 @@ def _plain(address: str) -> str:
         return str(ipaddress.ip_address(address))
     except ValueError:
         return address.lower()
+
+
+def _wrong_listen(text: str, address: str) -> str:
+    """Return why a host that is reached at `address` cannot listen at this address, or ""."""
+    if _wrong_address(text) or (is_loopback(text) and not is_loopback(address)):
+        return f"expected the address that `ip address` shows on this host, such as 10.0.0.2, found {word(text)}"
+    return ""
 
 
 def _wrong_address(text: str) -> str:

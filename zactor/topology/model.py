@@ -274,6 +274,8 @@ class Host(msgspec.Struct, frozen=True):
     folder: str = ""
     pod: str = ""
     """The name of the pod, if this host is a pod, whose agent calls the launcher. No file has this key."""
+    listen: str = ""
+    """The address that its processes bind, if that is not `address`: NAT leads from `address` to it, port by port."""
 
 
 class Reload(msgspec.Struct, frozen=True):

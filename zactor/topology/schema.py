@@ -270,6 +270,7 @@ _PROCESS = _object({"nodes": _TEXTS, "transport": {"enum": list(TRANSPORTS)}, "h
 _HOST = _object(
     {
         "address": _TEXT | {"description": f"Where other hosts reach this host: {ADDRESS_FORMS}."},
+        "listen": _TEXT | {"description": "The address that this host has itself, if it is behind NAT."},
         "ssh": _TEXT | {"description": "Where ssh reaches this host. The default is its address."},
         "ports": {
             "anyOf": [{"type": "string", "pattern": r"^\d{1,5}\.\.\d{1,5}$"}, _VARIABLE],

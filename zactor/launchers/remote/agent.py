@@ -27,13 +27,20 @@ from zactor.home.folders import AgentHome, file_of
 from zactor.home.runfiles import RunFiles
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST, Child, Local
-from zactor.launchers.remote.protocol import LINE_BYTES_MAX, NEW_S, AgentCommand, AgentEvent, AgentHello, AgentState
+from zactor.launchers.remote import paths
+from zactor.launchers.remote.protocol import (
+    HOST_FILE,
+    LINE_BYTES_MAX,
+    NEW_S,
+    AgentCommand,
+    AgentEvent,
+    AgentHello,
+    AgentState,
+)
 from zactor.launchers.remote.sources import checksum
-from zactor.launchers.remote.stream import Garbled
+from zactor.launchers.remote.stream import GARBLED, Garbled
 from zactor.live.assignment import CodePlace, Command
 from zactor.live.book import Book
-from zactor.live.net.addresses import split
-from zactor.live.net.curve import accepts_key
 from zactor.live.process import Assignment, ProcessReport
 from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.storage.atomic import make_folders, write_whole
@@ -52,14 +59,14 @@ SOCKET = "hand"
 TAKE = "hand.take"
 """The file with the last epoch, which must survive a restart of the host."""
 
+QUIET_S = 1.0
+"""Seconds without a whole line from the launcher, after which the agent shows by itself that it lives.
+
+On a slow link, the launcher's heartbeats wait behind a long line with sources.
+"""
+
 _decode_hello = msgspec.json.Decoder(AgentHello).decode
 _decode_command = msgspec.json.Decoder(AgentCommand).decode
-
-REACH_S = 0.8
-"""Seconds for a connection, and for the first try of the handshake."""
-
-BUSY_S = 4.0
-"""Seconds for the handshake with a process that listens. A process admits nobody while a handler runs."""
 
 
 class Agent:
@@ -83,6 +90,8 @@ class Agent:
         self.state = AgentState(
             secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, time.monotonic(), first_s
         )
+        with contextlib.suppress(FileNotFoundError):
+            self.state.host = (home.folder / HOST_FILE).read_text()
         self.processes = self.state.processes
         self._local = Local(prepared)
         self._children: dict[str, Child] = {}
@@ -93,6 +102,7 @@ class Agent:
         self._is_forgotten = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._launcher: asyncio.StreamWriter | None = None
+        self._confirmed_s = 0.0
         self._files: RunFiles | None = None
         self._file = ""
 
@@ -103,6 +113,8 @@ class Agent:
         try:
             while self.state.is_wanted and not self._leaving and not self.state.is_alone(time.monotonic()):
                 await self._news(LOOK_S)
+                if time.monotonic() - self._confirmed_s > QUIET_S:
+                    self._confirm()
             await self._stop()
             if self._is_forgotten and not self._children:
                 await asyncio.to_thread(shutil.rmtree, self._home.state)
@@ -162,9 +174,11 @@ class Agent:
     async def _attached(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             async for line in reader:
+                if not line.endswith(b"\n"):  # the connection has ended within a line, which will be repeated
+                    break
                 if writer is self._launcher:
                     body = self.state.session.hear(line)
-                    writer.write(self.state.session.confirm())
+                    self._confirm()
                     if body is not None:
                         self._carry_out(_decode_command(body))
                 else:
@@ -173,18 +187,28 @@ class Agent:
             pass
         except (Garbled, msgspec.MsgspecError, ValueError, OSError) as problem:
             sys.stderr.write(f"{time.strftime('%H:%M:%S')} a connection was ended: {problem}\n")
+            if writer is self._launcher and isinstance(problem, Garbled | msgspec.MsgspecError):
+                writer.write(GARBLED)
         if writer is self._launcher:
             self._launcher = None
             self.state.left(time.monotonic())
         writer.close()
 
+    def _confirm(self) -> None:
+        self._confirmed_s = time.monotonic()
+        if self._launcher is not None:
+            self._launcher.write(self.state.session.confirm())
+
     def _meet(self, greet: AgentHello, writer: asyncio.StreamWriter) -> None:
         """Answer a greeting. A launcher that takes over replaces the present one, after its epoch is on disk."""
         before = self.state.take
+        host = self.state.host
         session = self.state.session
         met = self.state.greet(greet, time.time_ns())
         if not met.refused and met.take != before:
             write_whole(self._home.folder / TAKE, str(met.take).encode())
+        if met.host != host:
+            write_whole(self._home.folder / HOST_FILE, met.host.encode())
         writer.write(encode(met) + b"\n")
         if greet.take and not met.refused:
             if self._launcher is not None:
@@ -293,14 +317,14 @@ class Agent:
 
     def _placed(self, assignment: Assignment, order: AgentCommand) -> Assignment:
         """Return a process's `Assignment` with this host's paths, and create the folder for its code if needed."""
-        paths = {each: str(self._home.folder / getattr(assignment, each)) for each in ("state", "log", "recording")}
+        own = {each: str(self._home.folder / getattr(assignment, each)) for each in ("state", "log", "recording")}
         instances = assignment.instances
         if order.code:
             folder = self._code(order.code) / order.within
             make_folders(folder)
             instances = tuple(msgspec.structs.replace(each, folder=str(folder)) for each in instances)
-            paths["directory"] = assignment.directory and str(folder)
-        return msgspec.structs.replace(assignment, instances=instances, **paths)
+            own["directory"] = assignment.directory and str(folder)
+        return msgspec.structs.replace(assignment, instances=instances, **own)
 
     # --- files for clients on this host
     def _use_book(self, book: Book, readers: tuple[str, ...]) -> None:
@@ -352,10 +376,7 @@ class Agent:
         if self.state.book is None:  # this agent has come late, and has no key to try with
             self._say(AgentEvent(reached={}))
             return
-        curve = self.state.book.curve
-        answers = await asyncio.gather(*(asyncio.to_thread(unreachable, address, curve) for address in addresses))
-        wrong = {address: because for address, because in zip(addresses, answers, strict=True) if because}
-        self._say(AgentEvent(reached=wrong))
+        self._say(AgentEvent(reached=await paths.failures(addresses, self.state.book.curve)))
 
 
 def seconds_to_stop(instances: tuple[Instance, ...]) -> float:
@@ -371,19 +392,3 @@ def _check_fixed(fixed: Mapping[str, str]) -> None:
             raise UserError(
                 f"its host has {found} {name}; name it by a path relative to the topology, to have it shipped"
             )
-
-
-def unreachable(address: str, curve: str) -> str:
-    """Return why a peer on this host cannot reach a tcp address with the run's key `curve`, or "". Blocks."""
-    if accepts_key(address, curve, REACH_S):
-        return ""
-    host, port = split(address)
-    try:
-        socket.create_connection((host, int(port)), REACH_S).close()
-    except TimeoutError:
-        return f"no answer within {REACH_S:g} s: a firewall, or no route to it"
-    except OSError as problem:
-        return problem.strerror or str(problem)
-    if accepts_key(address, curve, BUSY_S):
-        return ""
-    return f"something listens there, but has not accepted the key of this run within {BUSY_S:g} s"

@@ -2,6 +2,10 @@
 
 The launcher reconnects when the connection breaks. Meanwhile the host is **away**: the state of its processes is
 unknown, so no process counts as crashed, and commands for the processes wait.
+
+An address is no identity: after a renumbering it may lead to the agent of another host. So each connection first only
+asks who is there, and takes over afterwards. A session goes on only if the agent is still in that session. Otherwise,
+and after a garbled line, both sides begin a new session, and the engine reads from the agent's answer what it missed.
 """
 
 from __future__ import annotations
@@ -9,11 +13,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
+import itertools
 import socket
 import sys
 import time
 import weakref
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 import msgspec
@@ -63,6 +68,9 @@ TURN_S = 3.0
 
 _logins: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = weakref.WeakKeyDictionary()
 
+_session_numbers = itertools.count(1)
+
+_decode_command = msgspec.json.Decoder(AgentCommand).decode
 _decode_welcome = msgspec.json.Decoder(AgentWelcome).decode
 _decode_event = msgspec.json.Decoder(AgentEvent).decode
 
@@ -88,7 +96,7 @@ def is_here(address: str) -> bool:
 
 def is_this_computer(host: Host) -> bool:
     """Return whether a host is reached without ssh. A host with the key `ssh` may be another user or a container."""
-    return not host.ssh and not host.pod and is_here(host.address)
+    return not host.ssh and not host.pod and is_here(host.listen or host.address)
 
 
 def socket_of(home: Path, pod: str, purpose: str = "") -> Path:
@@ -281,6 +289,7 @@ class AgentConnection:
     """A connection to one host's agent that renews itself, and delivers orders once and in order.
 
     `hear` gets the agent's events. `changed` is called when the host answers for the first time, goes away or is back.
+    `objection` returns why the agent that answers is not this host's, or "".
     """
 
     def __init__(
@@ -290,9 +299,9 @@ class AgentConnection:
         greet: AgentHello,
         hear: Callable[[AgentConnection, AgentEvent], None],
         changed: Callable[[AgentConnection], None],
+        objection: Callable[[AgentConnection, AgentWelcome], Awaitable[str]],
     ) -> None:
         self.name = name
-        self.has_sources = isinstance(words, Path) or words[0] != SSH  # a pod, or this computer: no file is sent
         self.met: AgentWelcome | None = None
         self.away = ""
         """Why the host does not answer; "" while the host answers."""
@@ -300,29 +309,51 @@ class AgentConnection:
         """Why the agent no longer obeys this launcher, or ""."""
         self.code: set[str] = set()
         """The names of the sets of sources that the agent has, or was sent."""
-        self._socket = words if isinstance(words, Path) else None
-        self._tries = Tries([str(words)] if isinstance(words, Path) else words)
+        self.is_new = True
+        """Whether no agent has answered by the present route yet."""
         self._hurried = asyncio.Event()
-        self._is_closed = self._has_ended = False
+        self._is_closed = self._is_ending = self._has_ended = False
         self._greet = greet
         self._receive = hear
         self._changed = changed
+        self._objection = objection
         self._session = ReliableStream()
+        self._session_name = ""
+        self._must_renew = True
         self._stream: Stream | None = None
         self._news = asyncio.Event()
-        self._task = asyncio.get_running_loop().create_task(self._keep())
+        self._connect(words)
+
+    def _connect(self, words: Route) -> None:
+        self.route = words
+        self.has_sources = isinstance(words, Path) or words[0] != SSH  # a pod, or this computer: no file is sent
+        self._has_tried = False
+        self._task = asyncio.get_running_loop().create_task(self._keep(words))
+
+    def move(self, words: Route) -> None:
+        """Reach the host by another route from now on, in a new session. The same agent may answer, or another."""
+        self._task.cancel()
+        self._stream = None
+        self.is_new = self._must_renew = True
+        self._connect(words)
 
     def say(self, order: AgentCommand) -> None:
         """Send an order to the agent, now or when the host answers again."""
+        self._is_ending |= order.end
         line = self._session.say(encode(order))
         if self._stream is not None:
             self._stream.write(line)
 
+    async def tried(self) -> None:
+        """Wait until the host has answered by the present route, or has failed to."""
+        while not self._has_tried:
+            await self._next_news()
+
     async def there(self) -> AgentWelcome:
         """Wait until the host answers. Raises `UserError` when the agent obeys another launcher."""
-        while self.met is None or self.away:
-            if self.refused:
-                raise UserError(f"host {self.name}: {self.refused}")
+        while self.met is None or self.away or self.is_new:
+            if self.refused or self._is_closed:
+                raise UserError(f"host {self.name}: {self.refused or 'its connection was closed'}")
             await self._next_news()
         return self.met
 
@@ -331,9 +362,14 @@ class AgentConnection:
         """Whether the agent has received all orders, or has ended."""
         return self._has_ended or not self._session.is_waiting
 
+    @property
+    def is_closed(self) -> bool:
+        """Whether the connection was closed, or its agent has ended."""
+        return self._is_closed
+
     async def heard(self) -> None:
         """Wait until the agent has received all orders, or does not answer."""
-        while not self.has_heard and not self.away:
+        while not self.has_heard and not self.away and not self._is_closed:
             await self._next_news()
 
     async def ended(self) -> None:
@@ -355,34 +391,69 @@ class AgentConnection:
         """Disconnect. The agent goes on."""
         self._is_closed = True  # a timeout that ends at the same moment swallows the cancellation
         self._task.cancel()
+        self._has_tried = True
+        self._news.set()
 
     async def left(self) -> None:
         """Disconnect, and wait until the connection has ended."""
         self.close()
         await asyncio.wait((self._task,))
 
-    async def _keep(self) -> None:
+    async def _keep(self, words: Route) -> None:
         is_first = True
-        while not self.refused and not self._is_closed:
+        is_pod = isinstance(words, Path)
+        tries = Tries([str(words)] if isinstance(words, Path) else words)
+        who_is_there = AgentHello(self._greet.protocol, self._greet.topology)
+        # A timeout that ends at the moment of a cancellation swallows it, so the loop looks for itself.
+        while not self.refused and not self._is_closed and self._task is asyncio.current_task():
             pause_s = None
-            greet = msgspec.structs.replace(self._greet, heard=self._session.heard)
             try:
-                async with _greeted(self.name, self._socket or self._tries.words, greet) as (stream, met):
-                    self._tries.worked()
+                async with _greeted(self.name, words if is_pod else tries.words, who_is_there) as (stream, seen):
+                    tries.worked()
                     is_first = False
                     try:
-                        await self._use(stream, met)
+                        await self._use(stream, await self._take_over(stream, seen))
                     finally:
-                        self._stream = None
-            except (UserError, Garbled, msgspec.MsgspecError) as problem:
-                pause_s = self._tries.failed(problem) if isinstance(problem, NoAnswer) else None
+                        if self._stream is stream:
+                            self._stream = None
+            except (Garbled, msgspec.MsgspecError) as problem:
+                self._must_renew = True
+                self._note(f"its session was garbled, and begins again: {problem}")
+            except UserError as problem:
+                pause_s = tries.failed(problem) if isinstance(problem, NoAnswer) else None
                 # A busy sshd may turn away the first login. That does not make the host away.
                 if not (is_first and pause_s and pause_s < ssh.REFUSED_S):
                     self._note(str(problem))
             self._hurried.clear()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_s or (POD_AGAIN_S if self._socket else AGAIN_S)):
+                async with asyncio.timeout(pause_s or (POD_AGAIN_S if is_pod else AGAIN_S)):
                     await self._hurried.wait()
+
+    async def _take_over(self, stream: Stream, seen: AgentWelcome) -> AgentWelcome:
+        """Become the launcher of the agent that has answered `seen`. Raises `UserError` if it is another host's."""
+        # An agent with a later epoch refuses this launcher, which must learn of that.
+        if seen.take <= self._greet.take and (objection := await self._objection(self, seen)):
+            if objection != self.away:  # unlike the next error of ssh, this is news about a host that is away
+                self.away = objection
+                self._changed(self)
+            raise UserError(objection)
+        if self._must_renew or seen.launcher != self._session_name:
+            self._renew(seen)
+        host = seen.host if self._is_ending else self.name  # any agent is told to end, whoever's it is
+        own = {"launcher": self._session_name, "heard": self._session.heard, "host": host}
+        return await stream.greet(msgspec.structs.replace(self._greet, **own))
+
+    def _renew(self, seen: AgentWelcome) -> None:
+        """Begin a new session, with the orders that the same agent has missed. The engine repeats starts by itself."""
+        is_same = self.met is None or self.met.hand == seen.hand
+        missed = self._session.unheard(seen.heard if seen.launcher == self._session_name else 0) if is_same else []
+        self._session = ReliableStream()
+        self._session_name = f"{self._greet.launcher}.{next(_session_numbers):012d}"  # a later name sorts last
+        self._must_renew = False
+        self.code.clear()
+        for body in missed:
+            if _decode_command(body).start is None:
+                self._session.say(body)
 
     async def _use(self, stream: Stream, met: AgentWelcome) -> None:
         """Resend unconfirmed orders over a new connection, then pass on the agent's events until the agent has ended.
@@ -392,11 +463,9 @@ class AgentConnection:
         if met.refused:
             self.refused = met.refused
             raise UserError(met.refused)
-        if self.met is not None and self.met.hand != met.hand:
-            self._session = ReliableStream()  # the host was off, or its agent has given up this launcher
-            self.code.clear()
         self.code.update(met.code)
         self.met = met
+        self.is_new = False
         self._stream = stream
         for line in self._session.repeat(met.heard):
             stream.write(line)
@@ -404,7 +473,10 @@ class AgentConnection:
         beating = asyncio.get_running_loop().create_task(self._beat(stream))
         try:
             while True:
-                body = self._session.hear(await stream.line(SILENT_S))
+                line = await stream.line(SILENT_S)
+                if not line.endswith(b"\n"):  # the connection has ended within a line, which will be repeated
+                    continue
+                body = self._session.hear(line)
                 self._news.set()
                 if body is not None:
                     event = _decode_event(body)
@@ -430,6 +502,7 @@ class AgentConnection:
         """
         was = self.away
         self.away = away
+        self._has_tried = True
         if not was or not away or self.refused:
             self._changed(self)
         self._news.set()

@@ -3,6 +3,9 @@
 A launcher first asks which processes run where (`survey`), and then takes over. The first launcher finds no process. A
 later launcher, on any computer that reaches the hosts, goes on with the processes that run. Each takeover has a higher
 epoch than all earlier takeovers. See also `agent.py` and `connection.py`.
+
+A host is known by its agent. When the file gives a host another address, the host keeps its connection and its
+processes if the same agent answers there. Only an agent that no host has any more is told to end (`_dismiss`).
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ import operator
 import os
 import secrets
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 import msgspec
@@ -22,15 +25,24 @@ from msgspec.structs import replace
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, SignalledProcess
-from zactor.launchers.process_state import LaunchedProcess
+from zactor.launchers.process_state import ABANDONED_FILE, LaunchedProcess
 from zactor.launchers.releases.store import ReleaseStore
-from zactor.launchers.remote.connection import AgentConnection, look, route_to
-from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentEvent, AgentHello, AgentWelcome, ProcessRecord
+from zactor.launchers.remote.connection import AgentConnection, is_this_computer, look, route_to
+from zactor.launchers.remote.paths import PathTests
+from zactor.launchers.remote.protocol import (
+    HOST_FILE,
+    PROTOCOL,
+    AgentCommand,
+    AgentEvent,
+    AgentHello,
+    AgentWelcome,
+    ProcessRecord,
+)
 from zactor.launchers.remote.shipping import check_hosts, for_host
 from zactor.launchers.remote.sources import NOTHING, Sources
 from zactor.live.assignment import CodePlace
 from zactor.live.book import Book
-from zactor.live.net.addresses import SCHEME, split
+from zactor.live.net.addresses import split
 from zactor.live.net.sockets import BESIDE
 from zactor.live.process import Assignment, Command
 from zactor.plugins import kept_code
@@ -117,7 +129,8 @@ def check_apart(found: HostSurvey) -> None:
     for name, met in found.met.items():
         other = first.setdefault(met.hand, name)
         if other != name:
-            raise UserError(f"hosts {other} and {name} share one folder; give each host a folder of its own")
+            hint = "give each host a folder of its own, or `ssh` to the one that is another computer"
+            raise UserError(f"hosts {other} and {name} share one folder; {hint}")
 
 
 def check_same(topology: Topology, found: HostSurvey, cluster: str) -> None:
@@ -131,55 +144,98 @@ def check_same(topology: Topology, found: HostSurvey, cluster: str) -> None:
             )
 
 
+def check_unswapped(topology: Topology, found: HostSurvey, with_state: Collection[str]) -> None:
+    """Raise `UserError` if a host has state at its address, and the computer of another host answers there now."""
+    for name, met in found.met.items():
+        if name in with_state and met.host != name and met.host in topology.hosts:
+            host = topology.hosts[name]
+            file = f"{host.folder or '~/.zactor'}/{topology.name}/{HOST_FILE}"
+            raise UserError(f"host {name}: {_swapped(host, met.host)}; if it is {name} after all, remove {file} there")
+
+
+def _swapped(host: Host, owner: str) -> str:
+    return f"{host.address} leads to host {owner} now; write the new addresses into the file, and call `up`"
+
+
 class HostLost(Exception):
-    """The host of a process has a new agent, so the process is gone."""
+    """The agent of a host does not have a process: the agent is new, or the order was lost with a session."""
+
+
+class _KnownHosts(msgspec.Struct):
+    """The hosts in the topology that an agent keeps."""
+
+    hosts: dict[str, Host] = {}
 
 
 class RemoteProcess(SignalledProcess):
     """The `Handle` of a process on a host. Commands and signals go through the host's agent, as soon as it answers."""
 
     def __init__(
-        self, engine: Hosts, connection: AgentConnection, process: str, on_report: OnReport, on_exit: OnExit
+        self, engine: Hosts, connection: AgentConnection, assignment: Assignment, on_report: OnReport, on_exit: OnExit
     ) -> None:
         self.pid = 0
         self.began: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.connection = connection
+        self.is_over = False
         self._engine = engine
-        self._connection = connection
-        self._process = process
+        self._process = assignment.process
+        self._record = ProcessRecord(assignment.run, assignment.incarnation)  # what the launcher has heard
         self._on_report = on_report
         self._on_exit = on_exit
 
     def hear(self, event: AgentEvent) -> None:
         """Handle a report of the agent about the process."""
-        if event.failed:
-            self.began.set_exception(OSError(event.failed))
-        if event.pid:
-            self.pid = event.pid
-            self.began.set_result(None)
+        if not (self.pid or event.pid or event.failed):
+            return  # it is about the last incarnation, which was given up while its host was away
+        self._record.note(event)
+        self.pid = self._record.pid
+        self.is_over = bool(event.failed) or event.code is not None
+        self._begin(OSError(event.failed) if event.failed else None)
         loop = asyncio.get_running_loop()  # the task that awaits `began` must get this handle before the first report
         if event.report is not None:
             loop.call_soon(self._on_report, event.report)
         if event.code is not None:
             loop.call_soon(self._on_exit, event.code)
 
+    def _begin(self, error: Exception | None) -> None:
+        if self.began.done():  # also if the start was cancelled
+            return
+        if error is None:
+            self.began.set_result(None)
+        else:
+            self.began.set_exception(error)
+
+    def is_in(self, kept: ProcessRecord) -> bool:
+        """Return whether an agent's record is about this incarnation."""
+        return (kept.run, kept.incarnation) == (self._record.run, self._record.incarnation)
+
+    def catch_up(self, kept: ProcessRecord) -> None:
+        """Handle all that the agent's record has, and that the launcher has not heard."""
+        missed = [new for key, new in kept.reports.items() if new != self._record.reports.get(key)]
+        self.hear(AgentEvent(pid=kept.pid))
+        for report in missed:
+            self.hear(AgentEvent(report=report))
+        self.hear(AgentEvent(code=kept.code))
+
     def lose(self) -> None:
         """Report the process as ended with `HOST_LOST`, or fail its start: its host was off, or alone for too long."""
+        self.is_over = True
         if self.pid:
             asyncio.get_running_loop().call_soon(self._on_exit, HOST_LOST)
         else:
-            self.began.set_exception(HostLost())
+            self._begin(HostLost())
 
     def tell(self, command: Command) -> None:
-        self._engine.say(self._connection, AgentCommand(self._process, command=command))
+        self._engine.say(self.connection, AgentCommand(self._process, command=command))
 
     def signal(self, number: int) -> None:
-        self._engine.say(self._connection, AgentCommand(self._process, signal=number))
+        self._engine.say(self.connection, AgentCommand(self._process, signal=number))
 
     def use_code(self, code: CodePlace) -> None:
-        self._engine.use_code(self._connection, self._process, code)
+        self._engine.use_code(self.connection, self._process, code)
 
     def push(self, book: Book) -> None:
-        self._engine.push(self._connection, self._process, book)
+        self._engine.push(self.connection, self._process, book)
 
 
 class Hosts(Engine):
@@ -195,29 +251,33 @@ class Hosts(Engine):
         self._own = own
         self._changed = changed
         self._warn = warn
+        self._paths = PathTests(self._reach, changed, warn)
         self._remotes: dict[str, RemoteProcess] = {}
-        self._agents: dict[str, str] = {}  # by host, to notice a new agent
+        self._met: dict[str, AgentWelcome] = {}  # by host: the answer that began its present session
         self._known: dict[str, ProcessRecord] = {}  # processes that run without a `RemoteProcess` yet
         self._found_sources: dict[str, Sources] = {}  # by process: what the agents had at a takeover, without files
         self._homes: dict[str, str] = {}  # the host of each process
         self._ports: dict[str, int] = {}  # the first port of each process
         self._books: dict[AgentConnection, tuple[Book, dict[str, None]]] = {}  # books to send, with their readers
-        self._trying: asyncio.Task[None] | None = None
-        self._reached: dict[str, asyncio.Future[dict[str, str]]] = {}
+        self._reached: dict[str, tuple[set[str], asyncio.Future[dict[str, str]]]] = {}  # by host: its open test
         self._greet = AgentHello(PROTOCOL, topology.name)
         self._connections: dict[str, AgentConnection] = {}
-        self._places: dict[str, tuple[str, str] | None] = {}
-        self._dismissed: dict[AgentConnection, asyncio.Task[None]] = {}
+        self._places: dict[str, Host] = {}  # by host: what its connection was made for
+        self._resumed: set[str] = set()  # the hosts that have not moved since this launcher took a run over
+        self._dismissed: dict[AgentConnection, str] = {}  # each with the agent that it is to end, if known
         self._about = AgentCommand()
-        self._is_ending = False
+        self._here = ""
+        self._ending: AgentCommand | None = None  # the order to end, once it was given
         self.unused: set[str] = set()
         """The hosts whose present agent has not started any process."""
 
-    async def open(self, cluster: Callable[[str], str], alone_s: float | None, *, take: bool) -> HostSurvey:
+    async def open(
+        self, cluster: Callable[[str], str], alone_s: float | None, *, take: bool, with_state: Collection[str] = ()
+    ) -> HostSurvey:
         """Become the launcher that the agents obey. Without `take`, raises `UserError` if the topology runs already.
 
         `cluster` gets the topology's id as the hosts know it, and returns the id to use. `alone_s` is how long
-        processes go on without this launcher; None for ever.
+        processes go on without this launcher; None for ever. The hosts `with_state` have had state at their addresses.
         """
         if not take:
             store = ReleaseStore(Home(self._own / self._topology.name, self._topology.name), self._warn)
@@ -227,7 +287,10 @@ class Hosts(Engine):
                     check_hosts(self._topology, {name for each in same for name in each.instance_names})
         found = await survey(self._topology, self._own)
         check_apart(found)
+        if not take or found.newest is None:  # a run that is taken over goes on without such hosts
+            check_unswapped(self._topology, found, with_state)
         if not take:
+            found = await self._without_abandoned(found, cluster)
             check_free(self._topology.name, found)
         who = f"pid {os.getpid()} on {socket.gethostname()}"
         ours = cluster(found.cluster)
@@ -236,32 +299,101 @@ class Hosts(Engine):
             PROTOCOL, self._topology.name, ours, secrets.token_hex(8), who, found.take, alone_s=alone_s
         )
         self.use(self._topology)
+        if found.newest is not None:
+            self._resumed = set(self._connections)
         return found
 
+    async def _without_abandoned(self, found: HostSurvey, cluster: Callable[[str], str]) -> HostSurvey:
+        """End the processes that missed the `down` of their run, and return a new survey if there were any.
+
+        The launcher of that run still calls the former address of a host that was renumbered.
+        """
+        home = Home(self._own / self._topology.name, self._topology.name)
+        left = {}
+        for name, met in found.met.items():
+            runs = {kept.run for kept in met.processes.values() if kept.runs}
+            if runs and all((home.run_folder(run) / ABANDONED_FILE).exists() for run in runs):
+                left[name] = self._topology.hosts[name]
+                self._warn(f"host {name} has missed the last `down`, so its processes are stopped now")
+        if not left:
+            return found
+        with contextlib.closing(Hosts(replace(self._topology, hosts=left), self._own, lambda: None, self._warn)) as old:
+            await old.open(cluster, None, take=True)
+            await old.end()
+        return await survey(self._topology, self._own)
+
     def use(self, topology: Topology) -> None:
-        """Use this topology from now on: connect to new hosts, and dismiss hosts that were removed or replaced."""
+        """Use this topology from now on: connect to new hosts, follow moved hosts, and dismiss removed hosts."""
         self._topology = topology
         self._homes |= {process.name: process.host for process in topology.processes}
-        for name in list(self._connections):
-            if _place(topology.hosts.get(name)) != self._places[name]:
-                self._dismiss(name)
+        self._here = next((name for name, host in topology.hosts.items() if host.listen and is_this_computer(host)), "")
+        self._paths.use(topology)
+        for name in self._connections.keys() - topology.hosts.keys():
+            self._dismiss(self._connections[name])
+            self._connections.pop(name).close()
+            self._met.pop(name, None)
         for name, host in topology.hosts.items():
-            if name not in self._connections:
-                self._places[name] = _place(host)
-                words = route_to(host, topology.name, self._own)
-                self._connections[name] = AgentConnection(name, words, self._greet, self._receive, self._on_connection)
-            else:
-                self._connections[name].hurry()
+            self._connect(name, host)
         self._about = AgentCommand(topology=encode(topology).decode())
-        for name in self._agents:  # the other agents get it at their first answer, in `_on_connection`
+        for name in self._met:  # the other agents get it at their first answer, in `_on_connection`
             self._connections[name].say(self._about)
 
-    def _dismiss(self, name: str) -> None:
-        """Tell the agent of a host that has left the topology to end, now or when the host answers again."""
-        connection = self._connections.pop(name)
-        self._agents.pop(name, None)
+    def _connect(self, name: str, host: Host) -> None:
+        """Connect to a new host, or lead the connection of a known host by the route that the topology has now."""
+        connection = self._connections.get(name)
+        before = self._places.get(name)
+        self._places[name] = host
+        if connection is not None and host == before:
+            connection.hurry()
+            return
+        route = route_to(host, self._topology.name, self._own)
+        if connection is None or before is None:
+            hooks = self._receive, self._on_connection, self._objection
+            self._connections[name] = AgentConnection(name, route, self._greet, *hooks)
+        elif route != connection.route:
+            if (host.address, host.folder) != (before.address, before.folder):
+                self._dismiss(connection)
+            self._resumed.discard(name)
+            connection.move(route)
+
+    async def _objection(self, connection: AgentConnection, seen: AgentWelcome) -> str:
+        """Return why an agent is not that of the connection's host, or "". An accepted agent is not dismissed."""
+        if self._ending is None and (owner := self._other_owner(connection, seen)):  # any agent may be told to end
+            return _swapped(self._places[connection.name], owner)
+        for dismissed, agent in self._dismissed.items():
+            if agent == seen.hand or dismissed.name == seen.host:
+                dismissed.close()
+        return ""
+
+    def _other_owner(self, connection: AgentConnection, seen: AgentWelcome) -> str:
+        """Return the other host to which an agent belongs, or "".
+
+        A host that the file has just added or moved may take any agent, unless another host stays with that agent.
+        """
+        is_free = connection.is_new and connection.name not in self._resumed
+        owner = self._holder_of(seen) if is_free or not seen.host else seen.host
+        return owner if owner != connection.name and owner in self._connections else ""
+
+    def _holder_of(self, seen: AgentWelcome) -> str:
+        """Return the host at whose present route this agent has answered last, or ""."""
+        holders = (name for name, met in self._met.items() if met.hand == seen.hand and name in self._connections)
+        return next((name for name in holders if not self._connections[name].is_new), "")
+
+    def _dismiss(self, former: AgentConnection) -> None:
+        """Tell the agent at a host's former route to end, now or when it answers again, unless a host takes it."""
+
+        async def objection(connection: AgentConnection, seen: AgentWelcome) -> str:
+            await asyncio.gather(*(each.tried() for each in self._connections.values()))
+            meant = agent or (connection.met or seen).hand
+            if seen.hand != meant or seen.host not in ("", former.name) or self._holder_of(seen):
+                connection.close()
+            return "another agent answers" if connection.is_closed else ""
+
+        agent = "" if former.met is None else former.met.hand
+        connection = AgentConnection(former.name, former.route, self._greet, _ignore, _ignore, objection)
         connection.say(AgentCommand(end=True))
-        self._dismissed[connection] = asyncio.get_running_loop().create_task(_tell(connection))
+        self._dismissed = {each: hand for each, hand in self._dismissed.items() if not each.is_closed}
+        self._dismissed[connection] = agent
 
     @property
     def over(self) -> str:
@@ -270,6 +402,26 @@ class Hosts(Engine):
 
     def away(self) -> dict[str, str]:
         return {name: connection.away for name, connection in self._connections.items() if connection.away}
+
+    def here(self) -> str:
+        return self._here
+
+    # --- paths between the hosts
+    def use_book(self, book: Book) -> None:
+        self._paths.use_book(book)
+
+    def unreached(self) -> tuple[str, ...]:
+        return self._paths.between_hosts()
+
+    async def test_paths(self) -> list[str]:
+        return await self._paths.result()
+
+    async def _reach(self, host: str, addresses: set[str]) -> dict[str, str]:
+        """Have a host's agent connect to addresses. Return the reason for each address that has failed."""
+        answer: asyncio.Future[dict[str, str]] = asyncio.get_running_loop().create_future()
+        self._reached[host] = addresses, answer
+        self.say(self._connections[host], AgentCommand(reach=tuple(addresses)))
+        return await answer
 
     # --- processes
     async def known(self, process: str) -> Last:
@@ -282,13 +434,11 @@ class Hosts(Engine):
         connection = self._connection_of(name)
         met = await connection.there()
         self.unused.discard(connection.name)
-        remote = RemoteProcess(self, connection, name, on_report, on_exit)
+        remote = RemoteProcess(self, connection, assignment, on_report, on_exit)
         kept = self._known.pop(name, None)
-        if kept is not None and kept.runs and (kept.run, kept.incarnation) == (assignment.run, assignment.incarnation):
+        if kept is not None and kept.runs and remote.is_in(kept):
             self._remotes[name] = remote
-            remote.pid = kept.pid
-            for report in kept.reports.values():
-                asyncio.get_running_loop().call_soon(on_report, report)
+            remote.catch_up(kept)
             return remote  # a takeover: the process runs already, and gets no order to start
         command = self._command(assignment, output, met)
         self._remotes[name] = remote  # only now: `_command` may raise
@@ -317,13 +467,15 @@ class Hosts(Engine):
         if not met.is_whole and not place.pod and (has_data or sources.within or assignment.environment):
             lacks = "no `env`, no `files`, and no code from outside the topology's folder"
             raise UserError(f"host {host} has zactor {met.zactor}, which takes {lacks}; install {VERSION} there")
+        if place.listen and not met.can_listen:
+            raise UserError(f"host {host} has zactor {met.zactor}, which knows no `listen`; install a later one there")
         if assignment.is_on_hold and not met.can_hold:
             lacks = "cannot hold its nodes"
             raise UserError(f"host {host} has zactor {met.zactor}, which {lacks}; install {VERSION} there")
         placed = replace(
             assignment,
             transport="tcp",
-            address=place.address,
+            address=place.listen or place.address,
             port=self._port(name, host),
             directory=self._topology.folder if has_data else "",
             code=code,
@@ -391,14 +543,9 @@ class Hosts(Engine):
         connection.say(command)
 
     def push(self, connection: AgentConnection, process: str, book: Book) -> None:
-        """Queue an address book for a process, so that all processes of one host get the book in one line.
-
-        The first book also starts the test of whether the hosts can reach each other.
-        """
+        """Queue an address book for a process, so that all processes of one host get the book in one line."""
         if not self._books:
             asyncio.get_running_loop().call_soon(self._send_books)
-        if self._trying is None:
-            self._trying = asyncio.get_running_loop().create_task(self._try_paths(book))
         readers = self._books[connection][1] if connection in self._books else {}
         self._books[connection] = (book, readers | {process: None})
 
@@ -410,85 +557,89 @@ class Hosts(Engine):
         books = self._books
         self._books = {}
         for connection, (book, readers) in books.items():
-            connection.say(AgentCommand(book=book, readers=tuple(readers)))
+            connection.say(AgentCommand(book=replace(book, here=connection.name), readers=tuple(readers)))
 
     # --- lines from the agents
     def _receive(self, connection: AgentConnection, event: AgentEvent) -> None:
+        remote = self._remotes.get(event.process)
         if event.reached is not None:
-            self._reached[connection.name].set_result(event.reached)
-        elif event.process in self._remotes:
-            remote = self._remotes[event.process]
-            if event.code is not None or event.failed:
+            asked, answer = self._reached[connection.name]
+            if not answer.done() and asked >= event.reached.keys():  # else the answer is to an earlier test
+                answer.set_result(event.reached)
+        elif remote is not None:
+            if remote.connection is connection:  # else the process has gone to another host while this one was away
+                remote.hear(event)
+            if remote.is_over:
                 del self._remotes[event.process]
-            remote.hear(event)
         elif event.process in self._known:
             self._known[event.process].note(event)
 
     def _on_connection(self, connection: AgentConnection) -> None:
-        """Handle a host that is away or back. If the host has a new agent, the host's processes are gone."""
-        if connection in self._dismissed:
-            return
+        """Handle a host that is away or back. In a new session, the agent's answer says which processes run."""
         met = connection.met
-        if not connection.away and met is not None and self._agents.get(connection.name) != met.hand:
-            is_first = connection.name not in self._agents
-            self._agents[connection.name] = met.hand
-            if not self._is_ending:  # the agent would end without confirming this order
+        before = self._met.get(connection.name)
+        if not connection.away and met is not None and (before is None or before.launcher != met.launcher):
+            self._met[connection.name] = met
+            is_other = before is not None and before.hand != met.hand
+            if self._ending is None:  # else the agent would end without confirming this order
                 connection.say(self._about)
-            lost = [name for name, host in self._homes.items() if host == connection.name]
-            for name in lost:
-                self._known.pop(name, None)
-                remote = self._remotes.pop(name, None)
-                if remote is not None:
-                    remote.lose()
-            if all(kept.code == HOST_LOST for kept in met.processes.values()):
+            elif is_other:
+                connection.say(self._ending)
+            if (before is None or is_other) and all(kept.code == HOST_LOST for kept in met.processes.values()):
                 self.unused.add(connection.name)
-            if is_first:  # a later agent is a new one, which has no process to take over
-                self._know(met)
+            if before is None:
+                self._know(connection, met)
+            else:
+                self._catch_up(connection, met, is_other=is_other)
         self._changed()
 
-    def _know(self, met: AgentWelcome) -> None:
-        """Remember the processes that an agent reports at its first answer, and the ports that they listen on."""
-        self._known |= met.processes
+    def _know(self, connection: AgentConnection, met: AgentWelcome) -> None:
+        """Remember the processes that an agent reports at its first answer, and the ports that they listen on.
+
+        A process that listens at a former address of its host is stopped, and counts as lost.
+        """
+        host = self._places[connection.name]
+        was = msgspec.json.decode(met.topology or "{}", type=_KnownHosts).hosts.get(connection.name, host)
+        has_moved = not host.pod and (was.address, was.listen) != (host.address, host.listen)
         for name, kept in met.processes.items():
+            is_elsewhere = self._homes.get(name, connection.name) != connection.name
+            if kept.runs and (has_moved or is_elsewhere) and self._ending is None:
+                _stop_stray(connection, name)
+                kept.code = HOST_LOST
+            if is_elsewhere:
+                continue
+            self._known[name] = kept
             if kept.sources is not None:
                 self._found_sources[name] = Sources(kept.sources[0], {}, kept.sources[1])
             # `ProcessRecord.note` makes the key from the event, a space and a subject, which is empty here.
             if kept.runs and (bound := kept.reports.get("bound ")) is not None:
                 self._ports[name] = int(split(bound.endpoint.partition(BESIDE)[0])[1])
 
+    def _catch_up(self, connection: AgentConnection, met: AgentWelcome, *, is_other: bool) -> None:
+        """Bring a host's processes up to date at a later session. With another agent, they are gone."""
+        records = {} if is_other else met.processes
+        for name in [name for name, host in self._homes.items() if host == connection.name]:
+            if self._known.pop(name, None) is not None and name in records:
+                self._known[name] = records[name]
+        own = {name: remote for name, remote in self._remotes.items() if remote.connection is connection}
+        for name, remote in own.items():
+            if name in records and remote.is_in(records[name]):
+                remote.catch_up(records[name])
+            else:
+                remote.lose()
+            if remote.is_over:
+                del self._remotes[name]
+        for name, kept in met.processes.items() if is_other else ():
+            if kept.runs:  # the agent has served another host
+                _stop_stray(connection, name)
+
     # --- the whole run
-    async def _try_paths(self, book: Book) -> None:
-        """Have each host connect to the processes that its own processes talk to, and warn of each failure."""
-        wanted: dict[str, dict[str, str]] = {}
-        for one, other in self._pairs():
-            endpoint = book.processes[other].endpoint
-            if self._homes[one] != self._homes[other] and endpoint is not None:
-                wanted.setdefault(self._homes[one], {}).update(dict.fromkeys(endpoint.split(BESIDE), other))
-        loop = asyncio.get_running_loop()
-        self._reached = {host: loop.create_future() for host in wanted if not self._connections[host].away}
-        for host in self._reached:
-            self.say(self._connections[host], AgentCommand(reach=tuple(wanted[host])))
-        for host, answer in self._reached.items():
-            own = self._topology.hosts[host].address
-            failed = {wanted[host][address]: (address, because) for address, because in (await answer).items()}
-            for name, (address, because) in failed.items():  # each process listens at two addresses
-                self._warn(f"{host} ({own}) cannot reach {name} at {address.removeprefix(SCHEME)}: {because}")
-
-    def _pairs(self) -> set[tuple[str, str]]:
-        """Return the pairs of processes that talk, in both orders: each side opens connections to the other."""
-        homes = self._topology.homes()
-        pairs = set()
-        for instance in self._topology.instances:
-            copies = [instance.node] if instance.sharding else []  # the processes of a sharded node talk, too
-            for target in (*instance.targets, *copies):
-                pairs |= {(homes[instance.name], homes[name]) for name in self._topology.behind(target)}
-        return pairs | {(other, one) for one, other in pairs}
-
     async def end(self, *, forget: bool = False) -> None:
         """Stop all remaining processes and the agents, and wait for their end. `owe` waits for hosts that are away."""
-        self._is_ending = True
+        self._ending = AgentCommand(end=True, forget=forget)
+        self._paths.close()
         for connection in self._connections.values():
-            connection.say(AgentCommand(end=True, forget=forget))
+            connection.say(self._ending)
             connection.hurry()
 
         async def leave(name: str, connection: AgentConnection) -> None:
@@ -498,6 +649,7 @@ class Hosts(Engine):
                 self._connections.pop(name, None)
 
         await asyncio.gather(*(leave(name, connection) for name, connection in self._connections.items()))
+        await asyncio.gather(*(connection.heard() for connection in self._dismissed))
 
     def cut_short(self, before: HostSurvey) -> dict[str, str]:
         """After `end`, return the nodes that ran at the survey `before` and did not stop in time, with the reasons."""
@@ -516,12 +668,11 @@ class Hosts(Engine):
 
     async def owe(self) -> None:
         """Wait until the hosts that were away have received the order to end, or obey another launcher."""
-        await asyncio.gather(*map(_tell, self._connections.values()), *self._dismissed.values())
+        await asyncio.gather(*map(_tell, (*self._connections.values(), *self._dismissed)))
 
     def close(self) -> None:
         """Disconnect from all agents. The processes go on."""
-        if self._trying is not None:
-            self._trying.cancel()
+        self._paths.close()
         for connection in (*self._connections.values(), *self._dismissed):
             connection.close()
 
@@ -536,12 +687,15 @@ def _with_sources(order: AgentCommand, sources: Sources, connection: AgentConnec
 async def _tell(connection: AgentConnection) -> None:
     """Wait until an agent has received all orders, or obeys another launcher; then disconnect."""
     with contextlib.suppress(UserError):
-        while not connection.has_heard:
+        while not connection.has_heard and not connection.is_closed:
             await connection.there()
             await connection.heard()
     connection.close()
 
 
-def _place(host: Host | None) -> tuple[str, str] | None:
-    """Return the address and the folder, which together identify a host."""
-    return None if host is None else (host.address, host.folder)
+def _stop_stray(connection: AgentConnection, process: str) -> None:
+    connection.say(AgentCommand(process, command=Command(stop="its host has another address or name now")))
+
+
+def _ignore(*_news: object) -> None:
+    """Do nothing with the news of a dismissed agent."""

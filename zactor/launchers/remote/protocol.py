@@ -27,6 +27,9 @@ NEW_S = 10.0
 LINE_BYTES_MAX = 64 << 20
 """Largest line in bytes: a book of a thousand processes has a few hundred KiB, the sources of a topology some MiB."""
 
+HOST_FILE = "hand.host"
+"""The file in an agent's folder with the name of its host. It shows that two hosts have swapped their addresses."""
+
 # The last argument of the agent's program, for tasks other than connecting to the agent.
 SERVE = "--serve"
 STATE_MODE = "--state"
@@ -42,7 +45,8 @@ class AgentHello(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first line from a launcher to an agent. `take` is the launcher's epoch; with 0 the launcher only asks.
 
     `cluster` is the topology's id, if the launcher knows the id. `who` describes the launcher for people. `alone_s` is
-    how long processes go on without a launcher; None for ever.
+    how long processes go on without a launcher; None for ever. `launcher` names a session: with another name the lines
+    are counted from 0, and of two names with one epoch the greater name counts. `host` is the name of the agent's host.
     """
 
     protocol: int
@@ -53,6 +57,7 @@ class AgentHello(msgspec.Struct, frozen=True, omit_defaults=True):
     take: int = 0
     heard: int = 0
     alone_s: float | None = None
+    host: str = ""
 
 
 class ProcessRecord(msgspec.Struct, omit_defaults=True):
@@ -125,6 +130,10 @@ class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
     memory: AgentMemory = msgspec.field(default_factory=AgentMemory)
     can_hold: bool = False
     """Whether the agent's processes obey a hold. Older ones would do their work at once."""
+    host: str = ""
+    """The host that the last launcher took this folder for, also before a reboot. An older agent does not know it."""
+    can_listen: bool = False
+    """Whether the agent's processes reach each other at the `listen` of their host."""
 
     @property
     def runs(self) -> bool:
@@ -194,7 +203,7 @@ class AgentState:
         self._name = topology
         self.cluster = cluster
         self.take = take
-        self._launcher = self.who = ""
+        self._launcher = self.who = self.host = ""
         self.session = ReliableStream()
         self.processes: dict[str, ProcessRecord] = {}
         self.book: Book | None = None
@@ -215,6 +224,7 @@ class AgentState:
             self.take = greet.take
             self._launcher = greet.launcher
             self.who = greet.who
+            self.host = greet.host
             self.cluster = self.cluster or greet.cluster
             self._alone_s = greet.alone_s
             self._left_s = None
@@ -237,6 +247,8 @@ class AgentState:
             refused=refused,
             is_whole=True,
             can_hold=True,
+            host=self.host,
+            can_listen=True,
             memory=self.memory,
         )
 

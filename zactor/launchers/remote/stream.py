@@ -14,6 +14,9 @@ from typing import NamedTuple
 
 from zactor.errors import ZactorError
 
+GARBLED = b"garbled\n"
+"""No line of a session. An agent writes it after a garbled line, so that the launcher begins a new session."""
+
 
 class Garbled(ZactorError):
     """A line that the other end cannot have sent: the connection is damaged."""
@@ -55,6 +58,10 @@ class ReliableStream:
         """Return the lines to repeat over a new connection, whose other end has received all lines up to `heard`."""
         self._forget(heard)
         return [self._line(number, body) for number, body in self._kept]
+
+    def unheard(self, heard: int) -> list[bytes]:
+        """Return the messages after line `heard`, for the next session. A number that was never said counts as 0."""
+        return [body for number, body in self._kept if number > heard or heard > self._said]
 
     def hear(self, line: bytes) -> bytes | None:
         """Take a received line: drop the messages that it confirms, and return its body. Raises `Garbled`.

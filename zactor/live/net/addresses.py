@@ -12,6 +12,9 @@ from zactor.units import is_loopback
 
 SCHEME = "tcp://"
 
+OPEN_S = 2.0
+"""Seconds for a port to accept a connection, which takes one round trip."""
+
 
 def join(host: str, port: int | str) -> str:
     """Return the TCP address for a host and a port. The port `*` stands for any free port."""
@@ -55,6 +58,18 @@ def to_listen(address: str, *, has_keys: bool) -> str:
     return join(str(host), port)
 
 
+def closed_port(address: str) -> str:
+    """Return why this computer gets no TCP connection to an address, or "". Blocks for up to `OPEN_S`."""
+    host, port = split(address)
+    try:
+        socket.create_connection((host, int(port)), OPEN_S).close()
+    except TimeoutError:
+        return f"no answer within {OPEN_S:g} s: a firewall, or no route to it"
+    except OSError as problem:
+        return problem.strerror or str(problem)
+    return ""
+
+
 def trouble(address: str, number: int) -> str:
     """Explain to the user why an address cannot be bound. `number` is the `errno`."""
     if address.startswith(SCHEME):
@@ -62,5 +77,6 @@ def trouble(address: str, number: int) -> str:
         if number == errno.EADDRINUSE:
             return f"port {port} of {host} is taken by another program (`ss -ltnp` shows which)"
         if number == errno.EADDRNOTAVAIL:
-            return f"this computer does not have the address {host} (`ip address` shows those that it has)"
+            hint = "behind NAT, name one of them as `listen` of the host"
+            return f"this computer does not have the address {host} (`ip address` shows those that it has); {hint}"
     return f"{address} cannot be listened to: {os.strerror(number)}"
