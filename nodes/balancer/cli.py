@@ -181,6 +181,8 @@ def _run(
         return each.kind == KIND or (each.node == node and has_workers)
 
     async def joined(client: TopologyClient) -> None:
-        await work(client, client.replicas("balancer", f"of kind {KIND}", is_balancer, node))
+        balancers = client.replicas("balancer", f"of kind {KIND}", is_balancer, node)
+        await client.reach(each.name for each in balancers)
+        await work(client, balancers)
 
     run(joined, *flags)

@@ -33,6 +33,7 @@ from zactor.cli.common import (
 from zactor.cli.flags import Commands
 from zactor.errors import Failure, Unhandled, UserError
 from zactor.message import encode
+from zactor.replication.admin import is_silence
 from zactor.replication.messages import Level, Query
 from zactor.storage.atomic import write_output
 from zactor.units import format_size
@@ -473,12 +474,16 @@ def ls(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
 def status(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show the state of each replica. Replicas with equal revisions and equal digests have the same keys and values.
 
-    The exit code is 1 when the store has no leader.
+    The exit code is 1 when no leader answers.
     """
 
     async def work(kv: KvClient) -> int:
         question = Query(body=encode(op.GetStatus()), level="eventual")
-        answers = [(each.name, kv.door.ask(each, question, STATUS_S)) for each in kv.targets]
+        client = cast("TopologyClient", kv.door)
+        await client.reach(each.name for each in kv.targets)
+        answer_s = client.answer_s(STATUS_S)
+        answers = [(each.name, client.ask(each, question, answer_s)) for each in kv.targets]
+        silent = []
         rows: list[tuple[object, ...]] = []  # the row of a replica that has failed is short: its name, and the error
         has_answer = False
         for name, answer in answers:
@@ -486,6 +491,7 @@ def status(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
                 state = op.decode_answer(await answer)
             except Failure as error:
                 rows.append((name, f"{type(error).__name__}: {error}"))
+                silent += [name] if is_silence(error) else []
                 continue
             has_answer = True
             size = state.size if as_json else format_size(state.size)
@@ -500,17 +506,20 @@ def status(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
                 print_json(dict(zip(keys, row, strict=False)) | {"node": replica} | failure)
         else:
             print_table(head, [(*row, *[""] * (len(head) - len(row))) for row in rows])
-        return await _check_leader(kv) if has_answer else FAILED
+        return await _check_leader(kv, answer_s, silent) if has_answer else FAILED
 
     _run(work, flags)
 
 
-async def _check_leader(kv: KvClient) -> int:
+async def _check_leader(kv: KvClient, answer_s: float, silent: list[str]) -> int:
     """Try a linearizable read, which needs a leader with a quorum. If it fails, print why. Return the exit code."""
     try:
-        await KvClient(kv.door, kv.targets, STATUS_S).status()
+        await KvClient(kv.door, kv.targets, answer_s).status()
     except Failure as error:
-        say(f"the store has no leader, so these keys may be old, and none can be changed: {error}")
+        if silent:
+            say(f"no leader has answered, so these keys may be old: no answer came from {', '.join(silent)}")
+        else:
+            say(f"the store has no leader, so these keys may be old, and none can be changed: {error}")
         return FAILED
     return OK
 

@@ -247,6 +247,7 @@ def _run(
         chosen = [name for name in names if is_like(name, node)]
         if not chosen:
             raise UserError(f"no clock matches {node!r}; the clocks are {', '.join(names)}")
+        await client.reach(chosen)
         return await work(client, chosen)
 
     run(joined, topology, folder)

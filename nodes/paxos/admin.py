@@ -24,7 +24,7 @@ class PaxosAdmin(GroupAdmin[PaxosStatus]):
 
     async def resign(self) -> None:
         """Ask the leader to hand over. It goes on leading if no other proposer takes over."""
-        await self._client.ask(Resign(), self._first, STATUS_S)
+        await self._client.ask(Resign(), self._first, self._status_s)
 
     async def hand_over(self, proposers: Collection[str]) -> str:
         """Make the leader resign, wait until another of the `proposers` leads, and return that node.
@@ -51,7 +51,7 @@ class PaxosAdmin(GroupAdmin[PaxosStatus]):
                 self._first = self.member(leader)
                 await self.resign()
                 next_ns = self._caller.now_ns() + RESIGN_AGAIN_NS
-            trouble = f"{former} has resigned, and no other proposer has taken over" if former else "nobody leads"
+            trouble = f"{former} has resigned, and no other proposer has taken over" if former else "no leader answers"
             await backoff.pause(Unavailable(f"{trouble}; see: zactor paxos status"))
 
     async def reconfigure(self, acceptors: Sequence[str]) -> tuple[str, ...]:

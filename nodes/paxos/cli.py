@@ -17,6 +17,7 @@ from zactor.cli.group_commands import (
     LimitOption,
     PeersArgument,
     YesOption,
+    connected,
     print_statuses,
     recover_peer,
     repair_peer,
@@ -67,7 +68,8 @@ def status(flags: PaxosFlags = ONLY, json: JsonOption = False) -> None:
     """Show each peer: its role, its ballot, and the slot up to which it knows all to be chosen."""
 
     async def work(client: TopologyClient) -> int:
-        found = await _admin(client, flags).status()
+        operator = await _admin(client, flags)
+        found = await operator.status()
         head = ("PEER", "ROLE", "BALLOT", "LEADER", "CHOSEN", "SLOTS", "COMMANDS")
         no_leader = why_nobody_leads(found, client.nodes(*PROPOSER_KINDS), client.nodes(*ACCEPTOR_KINDS))
         print_statuses(found, head, partial(_row, client.nodes("paxos.peer")), _dict, as_json=json)
@@ -106,7 +108,8 @@ def resign(flags: PaxosFlags = ONLY) -> None:
     """Make the leader hand over to another proposer. The command ends when that proposer leads."""
 
     async def work(client: TopologyClient) -> None:
-        await _admin(client, flags).hand_over(client.nodes(*PROPOSER_KINDS))
+        operator = await _admin(client, flags)
+        await operator.hand_over(client.nodes(*PROPOSER_KINDS))
 
     _run(work, flags)
 
@@ -119,7 +122,7 @@ def reconfigure(
     """Make these nodes the acceptors, and no others. When the command ends, the others are no longer needed."""
 
     async def work(client: TopologyClient) -> None:
-        operator = _admin(client, flags)
+        operator = await _admin(client, flags)
         await operator.find_leader()
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
 
@@ -139,7 +142,7 @@ def repair(
 
     async def work(client: TopologyClient) -> int:
         own_group = peer.partition("/")[0] if peer in client.nodes("paxos.peer") else None
-        operator = _admin(client, flags._replace(node=flags.node or own_group))
+        operator = await _admin(client, flags._replace(node=flags.node or own_group))
         return OK if await repair_peer(operator, peer, yes=yes) else FAILED
 
     _run(work, flags)
@@ -158,7 +161,7 @@ def recover(
     """
 
     async def work(client: TopologyClient) -> int:
-        return OK if await recover_peer(_admin(client, flags), peer, yes=yes) else FAILED
+        return OK if await recover_peer(await _admin(client, flags), peer, yes=yes) else FAILED
 
     _run(work, flags)
 
@@ -193,10 +196,10 @@ def _run(work: Callable[[TopologyClient], Coroutine[object, object, int | None]]
     run(work, flags.topology, flags.folder)
 
 
-def _admin(client: TopologyClient, flags: PaxosFlags) -> PaxosAdmin:
+async def _admin(client: TopologyClient, flags: PaxosFlags) -> PaxosAdmin:
     """Return an operator of the group that the flags choose."""
     members = [client.ref(name) for name in client.nodes(*KINDS)]
     if flags.node is not None or not members:
         mark = f"of kind {' or '.join(kind for kind in KINDS if kind != 'paxos.replica')}"
         members = client.replicas("group", mark, lambda each: each.kind in KINDS, flags.node)
-    return PaxosAdmin(client, members)
+    return await connected(PaxosAdmin, client, members)

@@ -16,6 +16,7 @@ from zactor.cli.group_commands import (
     LimitOption,
     PeersArgument,
     YesOption,
+    connected,
     print_statuses,
     recover_peer,
     repair_peer,
@@ -205,6 +206,6 @@ def _run(work: Callable[[RaftAdmin, AsyncClient], Coroutine[object, object, int 
         is_named = flags.node is not None or not client.nodes(KIND)
         kinds = (KIND, FILES) if is_named else (KIND,)
         peers = client.replicas("group", f"of kind {' or '.join(kinds)}", lambda each: each.kind in kinds, flags.node)
-        return await work(RaftAdmin(client, peers), client)
+        return await work(await connected(RaftAdmin, client, peers), client)
 
     run(joined, flags.topology, flags.folder)

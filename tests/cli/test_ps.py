@@ -97,12 +97,25 @@ def test_what_was_lost_with_a_process_is_summed_over_those_that_it_was_lost_for(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     client = Answers(a=process("a", lost={"store/1": 5}), b=process("b", lost={"store/1": 7, "a": 1}), c=process("c"))
+    client.book.processes["a"] = BookEntry(1, 2, "ipc://a")
+    client.book.errors["a"] = "killed by SIGKILL"
 
     assert said(client, capsys)[-3:] == [
         "messages: 3 sent, 6 handled, 0 waiting; dead letters: none",
         "up to 1 message was lost when a died",
-        "up to 12 messages were lost when store/1 died",
+        "up to 12 messages were lost when a connection to store/1 ended",
     ]
+
+
+@pytest.mark.parametrize(("incarnation", "errors"), [(1, {}), (1, {"a": "a handler has raised"}), (2, {})])
+def test_a_process_has_died_only_if_the_launcher_has_seen_it_fail(
+    incarnation: int, errors: dict[str, str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    client = Answers(a=process("a"), b=process("b", lost={"a": 2}))
+    client.book.processes["a"] = BookEntry(1, incarnation, "ipc://a")
+    client.book.errors.update(errors)
+
+    assert said(client, capsys)[-1] == "up to 2 messages were lost when a connection to a ended"
 
 
 def test_versions_of_zactor_are_named_while_there_are_several(capsys: pytest.CaptureFixture[str]) -> None:
@@ -140,4 +153,4 @@ def test_what_was_on_its_way_to_entities_is_said_to_be_sent_again(capsys: pytest
     client = Answers(a=process("a", lost={"carts/1": 5}))
     client.book.sharded["carts"] = True
 
-    assert said(client, capsys)[-1].endswith("carts/1 died; those for entities and copies are sent again")
+    assert said(client, capsys)[-1].endswith("carts/1 ended; those for entities and copies are sent again")

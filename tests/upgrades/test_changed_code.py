@@ -97,6 +97,10 @@ class LongOrder(msgspec.Struct):
     count: int
 
 
+async def reached(_process: str) -> str:
+    return ""
+
+
 @pytest.mark.parametrize(
     ("old", "new", "names", "misfits", "in_turns"),
     [
@@ -115,7 +119,7 @@ def test_new_fields_must_fit_the_processes_that_go_on_and_those_that_wait_for_th
 
     @contextlib.asynccontextmanager
     async def client(_home: Any) -> AsyncIterator[Any]:
-        yield SimpleNamespace(layouts=layouts)
+        yield SimpleNamespace(layouts=layouts, reach_process=reached)
 
     imported = code_check.NewCode({"web": KindInterface(())}, {"Order": ("web", layout_of(new))})
     monkeypatch.setattr(code_check, "TopologyClient", client)
@@ -151,7 +155,7 @@ def test_a_misfit_parks_messages_only_if_a_durable_node_sends_them_to_the_reader
         return {"Order": fields[other].text} if process == other else {}
 
     imported = code_check.NewCode({restarted: interfaces[restarted]}, {"Order": (restarted, fields[restarted])})
-    client = contextlib.nullcontext(SimpleNamespace(layouts=layouts))
+    client = contextlib.nullcontext(SimpleNamespace(layouts=layouts, reach_process=reached))
     monkeypatch.setattr(code_check, "TopologyClient", lambda _home: client)
     reports = {name: {"interfaces": {"hello.greeter": msgspec.to_builtins(each)}} for name, each in interfaces.items()}
     topology = built(node("a", to=target, **sender), node("b"), node("c"))

@@ -15,7 +15,7 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.cli.client import TopologyClient
-from zactor.cli.common import say
+from zactor.cli.common import given_timeout_s, say
 from zactor.cli.message_args import not_handled, words_for
 from zactor.clients.addresses import node_of, without_key
 from zactor.errors import (
@@ -150,6 +150,8 @@ class NodeAsker:
     async def _message(self, name: str, fields: Sequence[str], body: str | None) -> tuple[FoundMessage, Message[Any]]:
         if self._client.book.sharded.get(self._node):
             raise without_key(self._node)
+        if given_timeout_s() is None:  # a timeout that the user has given is for the whole command
+            await self._connect()
         found = await self._find(name)
         if self._is_send and found.message.is_stream:
             raise UserError(f"{name} is a stream, so somebody must read it: use `zactor ask` in place of `send`")
@@ -169,6 +171,23 @@ class NodeAsker:
             layout=made.layout,
             is_stream=found.message.is_stream,
         )
+
+    async def _connect(self) -> None:
+        """Wait for the connection to any process of the node, and begin the timeout then. Raises `AskTimeout`."""
+        book = self._client.book
+        homes = dict.fromkeys(book.nodes[each.name] for each in self._own if each.name in book.nodes)
+        tasks = [asyncio.create_task(self._client.reach_process(home)) for home in list(homes)[:ASKED_MAX]]
+        because = ""
+        try:
+            for next_done in asyncio.as_completed(tasks):
+                if not (because := await next_done):
+                    break
+        finally:
+            for task in tasks:
+                task.cancel()
+        if because:
+            raise AskTimeout(f"nothing was sent to {self._node}: {because}")
+        self._began_s = time.monotonic()
 
     def _left_s(self) -> float:
         """Return the seconds left of the timeout. A quick start is not counted, so that errors name the time given."""

@@ -10,9 +10,11 @@ from typing import Any, NoReturn, TypeVar
 
 import typer
 
-from zactor.cli.common import find_running
+from zactor.cli.common import find_running, say
 from zactor.clients.topology_client import TopologyClient as TopologyClient
-from zactor.errors import AskTimeout
+from zactor.errors import AskTimeout, Failure, Refused
+from zactor.home.folders import Home
+from zactor.replication.messages import Unavailable
 
 A = TypeVar("A")
 
@@ -27,8 +29,25 @@ SPARE_S = 0.5
 async def connect(topology: str | None, folder: Path | None) -> AsyncIterator[TopologyClient]:
     """Connect to the running topology that `-t` and `--dir` select. Raises `NotRunning`, or `UserError` for several."""
     home, _ = find_running(topology, folder)
-    async with TopologyClient(home) as client:
+    async with connect_to(home) as client:
         yield client
+
+
+@asynccontextmanager
+async def connect_to(home: Home) -> AsyncIterator[TopologyClient]:
+    """Connect to a running topology. After the block, name the hosts whose ports this computer could not reach."""
+    async with TopologyClient(home) as client:
+        try:
+            yield client
+        except Failure as failure:
+            await _say_blocked(client, has_failed=isinstance(failure, Unavailable) or not isinstance(failure, Refused))
+            raise
+        await _say_blocked(client, has_failed=False)
+
+
+async def _say_blocked(client: TopologyClient, *, has_failed: bool) -> None:
+    for text in await client.blocked_hosts(has_failed=has_failed):
+        say(f"{text}; open the ports of that host, or call this command on a host")
 
 
 @asynccontextmanager

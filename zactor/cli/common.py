@@ -305,9 +305,10 @@ def print_table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     sys.stdout.writelines(f"{line}\n" for line in lines)
 
 
-def lost_line(process: str, count: int) -> str:
-    """Return the sentence that says how many messages may have been in flight to a process that died."""
-    return f"up to {messages_were(count)} lost when {process} died"
+def lost_line(process: str, count: int, *, has_died: bool = True) -> str:
+    """Return the sentence that says how many messages may have been in flight to a process when it was lost."""
+    cause = f"{process} died" if has_died else f"a connection to {process} ended"
+    return f"up to {messages_were(count)} lost when {cause}"
 
 
 def messages_were(count: int) -> str:

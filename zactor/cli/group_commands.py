@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeAlias, TypeVar
 
 import typer
 
 from zactor.cli.common import print_json, print_table
 from zactor.errors import Failure
-from zactor.replication.admin import GroupAdmin
+from zactor.message import Ref
+from zactor.replication.admin import STATUS_S, GroupAdmin, is_silence
+
+if TYPE_CHECKING:
+    from zactor.cli.client import TopologyClient
 
 
 class GroupStatus(Protocol):
@@ -44,9 +48,16 @@ YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
 ENTRIES_SHOWN = 20
 
 S = TypeVar("S")
+G = TypeVar("G", bound=GroupAdmin[Any])
 
 Statuses: TypeAlias = Sequence[tuple[str, S | Failure]]
 """The node of each peer, with its status or the failure of asking for the status."""
+
+
+async def connected(admin: type[G], client: TopologyClient, peers: Sequence[Ref[Any]]) -> G:
+    """Return an operator of these peers, once the connections to them stand or have failed."""
+    await client.reach(peer.name for peer in peers)
+    return admin(client, peers, status_s=client.answer_s(STATUS_S))
 
 
 def print_statuses(
@@ -70,7 +81,7 @@ def print_statuses(
 def report_troubles(
     found: Statuses[GroupStatus], say: Callable[[str], None], no_leader: str, *, is_part: bool = False
 ) -> bool:
-    """Report each peer's trouble, and `no_leader` if none leads. Return whether one leads and no state is wrong.
+    """Report each peer's trouble, and `no_leader` if surely none leads. Return whether one leads and all is well.
 
     `is_part`: only a part of the group was asked, so that a peer's word on a leader elsewhere counts.
     """
@@ -84,7 +95,10 @@ def report_troubles(
         for peer in answered.values()
     )
     machine_states = {peer.machine_state for peer in answered.values()}
-    if not is_led:
+    silent = [name for name, peer in found if is_silence(peer)]
+    if not is_led and silent:
+        say(f"no leader has answered, and it is not known whether one leads: no answer came from {', '.join(silent)}")
+    elif not is_led:
         because = "a peer whose state machine has halted cannot lead" if "halted" in machine_states else no_leader
         say(f"nobody leads: {because}")
     return is_led and not any(machine_states)

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeAlias, cast
 
 import msgspec
 
-from zactor.cli.client import TopologyClient
+from zactor.cli.client import TopologyClient, connect_to
 from zactor.cli.commands.runs import home_of_run
 from zactor.cli.common import FAILED, OK, print_json, print_table, say
 from zactor.debug.commands import NO_MACHINE, EntryCommands
@@ -109,8 +109,9 @@ async def log_of_peer(client: TopologyClient, name: str) -> PeerLog:
     """Return the log of a peer that runs. Raises `Failure`."""
 
     def read(asked: ReadLog) -> Awaitable[LogPage]:
-        return client.ask(client.ref(name), asked, ASK_S)
+        return client.ask(client.ref(name), asked, client.answer_s(ASK_S))
 
+    await client.reach([name])
     page = await read(ReadLog())
     return PeerLog(page.outline, page.machine or NO_MACHINE, read)
 
@@ -238,7 +239,7 @@ async def _list_of_topology(algorithm: LogAlgorithm, query: LogQuery) -> int:
     query = query._replace(peers=named)
     if lock is None:
         return await _list_of_group(algorithm, query, home, group, None)
-    async with TopologyClient(home) as client:
+    async with connect_to(home) as client:
         return await _list_of_group(algorithm, query, home, group, client)
 
 

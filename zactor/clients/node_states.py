@@ -12,7 +12,7 @@ from zactor.errors import AskTimeout, Failure
 from zactor.kernel.formats.reports import ActorReport, DurableReport, ProcessInspection
 
 ANSWER_S = 1.0
-"""Seconds for a process to answer. Its kernel answers between two turns, even if its mailboxes are full."""
+"""Seconds for a connected process to answer. Its kernel answers between two turns, even with full mailboxes."""
 
 SILENT = ("hung", "no answer")
 """The states of a process that should run, and has not answered."""
@@ -93,8 +93,10 @@ async def _answer_of(client: TopologyClient, process: str) -> ProcessAnswer:
         return {"state": "away", "because": f"host {entry.host} does not answer: {away}"}
     if entry.endpoint is None:
         return {"state": "gone" if entry.gone else "restarting", "because": entry.gone}
+    if entry.host and (because := await client.reach_process(process)):
+        return {"state": "no answer", "because": because}
     try:
-        return await report_of(client, process, ANSWER_S)
+        return await report_of(client, process, client.answer_s(ANSWER_S) if entry.host else ANSWER_S)
     except AskTimeout as problem:
         if entry.pid is not None and not entry.host and _is_alive(entry.pid):  # only a local pid can be tested
             return {"state": "hung", "because": f"no answer for {ANSWER_S:g} s"}

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from zactor.actor import describe
 from zactor.clients.aio import AsyncClient
-from zactor.errors import UserError
+from zactor.errors import Failure, UserError
 from zactor.home.folders import Home
+from zactor.kernel.connections.link import GREETING
+from zactor.live.net.addresses import SCHEME, closed_port
+from zactor.live.net.sockets import BESIDE
 from zactor.message import Message
 from zactor.plugins import registry
 from zactor.plugins.apart import ForeignCode, only_shipped
@@ -18,6 +24,9 @@ from zactor.topology.model import Instance, Topology
 LATE_CLOSE_S = 0.2
 """Seconds for the goodbye after an ask has timed out. A command must not wait for a silent process twice."""
 
+CONNECT_S = 5.0
+"""Seconds for a process on a host to answer the greeting. TCP, CURVE and the greeting take six round trips."""
+
 
 class TopologyClient(AsyncClient):
     """An `AsyncClient` that can read its topology, and finds nodes by their kind or by a message that they handle."""
@@ -25,6 +34,76 @@ class TopologyClient(AsyncClient):
     def __init__(self, home: Home) -> None:
         super().__init__(home)
         self._home = home
+        self._slowest_s = 0.0  # the longest time that a connection has taken
+        self._reached: set[str] = set()
+        self._unreached: dict[str, str] = {}  # by endpoint: why no connection has come about
+        self._blocked: dict[str, str] = {}  # by host: a sentence about a port that this computer cannot reach
+
+    async def reach(self, nodes: Iterable[str]) -> None:
+        """Wait until the connections to these nodes stand or have failed. Call this before asks with a short timeout.
+
+        A connection to a host takes about ten round trips, and an answer only one.
+        """
+        homes = self.book.nodes
+        await asyncio.gather(*map(self.reach_process, {homes[node] for node in nodes if node in homes}))
+
+    async def reach_process(self, process: str) -> str:
+        """Wait until the connection to a process on a host stands, and return ""; or else return why it does not.
+
+        The result is also "" for a process that is not on a host, or does not run: an ask tells what is wrong with it.
+        """
+        entry = self.book.processes.get(process)
+        if entry is None or not entry.host or entry.endpoint is None or entry.host in self.book.away:
+            return ""
+        link = self._usable_connection().kernel.peers.links[process]
+        if link.is_open and process in self._reached:
+            return ""
+        if not link.is_open and entry.endpoint in self._unreached:  # the link goes on trying, and nobody waits twice
+            return self._unreached[entry.endpoint]
+        began_s = time.monotonic()
+        taken = asyncio.ensure_future(self.taken(process, 2 * CONNECT_S))  # its lane connects after the greeting
+        try:
+            await asyncio.wait((taken,), timeout=CONNECT_S)
+            if not taken.done() and not link.is_open:
+                return await self._why_unreached(process)
+            with suppress(Failure):
+                await taken
+                self._slowest_s = max(self._slowest_s, time.monotonic() - began_s)
+        finally:
+            taken.cancel()
+        self._reached.add(process)
+        return ""
+
+    def answer_s(self, near_s: float) -> float:
+        """Return the seconds for an answer that takes `near_s` at most from nearby: more if `reach` has been slow."""
+        return near_s + int(self._slowest_s)
+
+    async def _why_unreached(self, process: str) -> str:
+        """Find out whether a process that has not answered the greeting is silent, or its port cannot be reached."""
+        entry = self.book.processes.get(process)
+        if entry is None or entry.endpoint is None:
+            return "it has ended"
+        self._usable_connection().has_timed_out = True
+        address, _, _ = (self.book.endpoint_of(entry) or "").partition(BESIDE)
+        place = address.removeprefix(SCHEME)
+        because = f"{place} is open, and its process does not answer"
+        if closed := await asyncio.to_thread(closed_port, address):
+            because = f"this computer cannot reach {place}: {closed}"
+            self._blocked[entry.host] = f"this computer cannot reach host {entry.host} at {place}: {closed}"
+        self._unreached[entry.endpoint] = because
+        return because
+
+    async def blocked_hosts(self, *, has_failed: bool) -> list[str]:
+        """Return a sentence for each host whose ports were needed, and cannot be reached from this computer.
+
+        With `has_failed`, first test a port of each host where a process has not answered the greeting.
+        """
+        book = self.book
+        links = self._usable_connection().kernel.peers.links if has_failed else {}
+        silent = {book.processes[name].host: name for name, link in links.items() if link.ours == GREETING}
+        untested = silent.keys() - {"", *book.away, *self._blocked}
+        await asyncio.gather(*(self._why_unreached(silent[host]) for host in untested))
+        return [self._blocked[host] for host in sorted(self._blocked)]
 
     async def _close(self) -> None:
         if self._joined is not None and self._joined.has_timed_out:

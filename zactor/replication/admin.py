@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
-from zactor.errors import Failure, Refused, UserError
+from zactor.errors import AskTimeout, ConnectionLost, Failure, Refused, UserError
 from zactor.message import Message, Ref
 from zactor.values.text import did_you_mean
 
@@ -27,13 +27,24 @@ NOT_JOINED = "has not joined again: it needs room on its disk, and a leader; it 
 S = TypeVar("S")
 
 
+def is_silence(answer: object) -> bool:
+    """Return whether an ask has failed without telling anything about its target, which may run and even lead."""
+    return isinstance(answer, AskTimeout) or (isinstance(answer, ConnectionLost) and answer.sent)
+
+
 class GroupAdmin(Generic[S]):
-    """An operator of one group, whose peers report an `S`. A request fails after `give_up_s`, with the last error."""
+    """An operator of one group, whose peers report an `S`. A request fails after `give_up_s`, with the last error.
+
+    A peer has `status_s` to report. That time does not suffice to connect from far away, so connect first.
+    """
 
     status_query: Message[S]
     recovery: Message[Survived] = Recover()
 
-    def __init__(self, door: Caller, peers: Sequence[Ref[Any]], give_up_s: float = 10.0) -> None:
+    def __init__(
+        self, door: Caller, peers: Sequence[Ref[Any]], give_up_s: float = 10.0, status_s: float = STATUS_S
+    ) -> None:
+        self._status_s = status_s
         self._caller = door
         self._peers = tuple(peers)
         self._give_up_s = give_up_s
@@ -42,7 +53,7 @@ class GroupAdmin(Generic[S]):
 
     async def status(self) -> list[tuple[str, S | Failure]]:
         """Return for each peer the node's name, and the status or the failure of the ask."""
-        asked = [(peer.name, self._caller.ask(peer, self.status_query, STATUS_S)) for peer in self._peers]
+        asked = [(peer.name, self._caller.ask(peer, self.status_query, self._status_s)) for peer in self._peers]
         found: list[tuple[str, S | Failure]] = []
         for name, answer in asked:
             try:
@@ -107,7 +118,7 @@ class GroupAdmin(Generic[S]):
         words = set()
         for each in self._peers:
             with suppress(Failure):  # only the leader decides
-                words.add((await self._caller.ask(each, Welcome(coming=(peer.name,)), STATUS_S)).word)
+                words.add((await self._caller.ask(each, Welcome(coming=(peer.name,)), self._status_s)).word)
         return "" if words - {"pass"} == {"yes"} else "does not count in quorums yet"
 
     def member(self, name: str) -> Ref[Any]:

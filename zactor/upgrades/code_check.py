@@ -124,6 +124,7 @@ async def _compare_layouts(
         return verdict
     theirs: dict[str, dict[str, bytes]] = {}
     async with TopologyClient(home) as client:
+        await asyncio.gather(*map(client.reach_process, asked))
         for process in asked:
             # the process has ended meanwhile, and its successor reads the new source
             with contextlib.suppress(Failure):

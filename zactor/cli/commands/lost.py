@@ -15,7 +15,7 @@ import msgspec
 import typer
 
 from zactor.cli import client
-from zactor.cli.client import TopologyClient
+from zactor.cli.client import TopologyClient, connect_to
 from zactor.cli.commands.runs import home_and_run, running_home
 from zactor.cli.common import (
     DirOption,
@@ -40,14 +40,13 @@ from zactor.cli.gaps import LogGaps
 from zactor.cli.node_reports import PARKED_COMMANDS, ParkedRow, parker_of
 from zactor.cli.selection import RunTimes, warn_of_unknown_node
 from zactor.clients.addresses import node_of
-from zactor.clients.node_states import ANSWER_S, states
+from zactor.clients.node_states import ANSWER_S, SILENT, states
 from zactor.debug.coverage import counts_no_mailboxes
 from zactor.debug.dead_letters import DeadLetter, Losses
 from zactor.debug.runlog import Event, RunLog
 from zactor.errors import Failure
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.kernel.addresses import Sharding, slots_of
-from zactor.kernel.delivery.peers import PROGRAM
 from zactor.message import parse_id
 from zactor.units import format_duration
 from zactor.values.event_names import own_name
@@ -160,10 +159,8 @@ def _bounds_of(losses: Losses) -> Iterator[str]:
     """Yield a line for each loss of messages of which only an upper bound is known."""
     dead = losses.dead_senders()
     for process, count in sorted(losses.with_process.items()):
-        if count and (process in dead or process == PROGRAM):
-            yield lost_line(process, count) + "\n"
-        elif count:
-            yield f"up to {messages_were(count)} lost when a connection to {process} ended\n"
+        if count:
+            yield lost_line(process, count, has_died=process in dead) + "\n"
     for process, count in sorted(losses.held().items()):
         yield f"up to {messages_were(count)} in the mailboxes and handlers of {process} when it died\n"
     for process, count in sorted(losses.jobs.items()):
@@ -240,14 +237,18 @@ async def _look_at(home: Home, aside: dict[str, Sequence[ParkedRow]]) -> None:
     """
     loop = asyncio.get_running_loop()
     with contextlib.suppress(NotRunning, TimeoutError, Failure):
-        async with asyncio.timeout(LOOK_S) as limit, TopologyClient(home) as client:
+        async with asyncio.timeout(LOOK_S) as limit, connect_to(home) as client:
             sharded = client.book.sharded
+            limit.reschedule(None)
+            await client.reach(client.book.nodes)
             if sharded or client.book.durable:
                 PARKED_COMMANDS.find()  # this imports the platform, and that time must not count as a node's silence
-                limit.reschedule(loop.time() + LOOK_S)
+            limit.reschedule(loop.time() + LOOK_S * client.answer_s(ANSWER_S))
             rows, _ = await states(client)
             for row in rows:
                 node = row["node"]
+                if row["state"] in (*SILENT, "away") and node in client.book.durable:
+                    say(f"parked messages of earlier runs may be missing, since {node} does not answer")
                 if row["state"] in ("ready", "degraded") and node.partition("/")[0] not in sharded:
                     aside[node] = await _parked_at(client, node, LOOK_S) if row.get("set_aside") else ()
             await asyncio.gather(*(_look_at_shards(client, node, aside) for node in sharded))
@@ -260,7 +261,8 @@ def _parked_at(client: TopologyClient, address: str, timeout_s: float) -> Awaita
 async def _look_at_shards(client: TopologyClient, node: str, aside: dict[str, Sequence[ParkedRow]]) -> None:
     """Add the parked messages of a node's shards to `aside`. The key is the node's name only if all shards answer."""
     shards = (client.topology.nodes[node].sharding or Sharding()).shards
-    asks = (_parked_at(client, f"{node}#{slots_of(shard, shards)[0]}", ANSWER_S) for shard in range(shards))
+    answer_s = client.answer_s(ANSWER_S)
+    asks = (_parked_at(client, f"{node}#{slots_of(shard, shards)[0]}", answer_s) for shard in range(shards))
     answers = await asyncio.gather(*asks, return_exceptions=True)
     found = [each for answer in answers if not isinstance(answer, BaseException) for each in answer]
     silent = [answer for answer in answers if isinstance(answer, BaseException)]

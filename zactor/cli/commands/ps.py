@@ -21,6 +21,7 @@ from zactor.cli.common import (
     lost_line,
     print_json,
     print_table,
+    say,
 )
 from zactor.cli.node_reports import SHARD_REPORTS
 from zactor.clients.addresses import node_of
@@ -30,6 +31,7 @@ from zactor.home.folders import command_name
 from zactor.kernel.addresses import parse_address, shard_of
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.formats.reports import LimitCounts, MessageBooks, PauseReport, ProcessInspection
+from zactor.live.book import Book
 from zactor.values.phrases import shortened
 from zactor.values.text import harmless, one_line
 
@@ -91,6 +93,8 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     if as_json:
         for row in rows:
             print_json(row)
+        for text in client.book.unreached:
+            say(text)
         return
     for row in rows:
         for_people(row)
@@ -101,6 +105,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     _print_schedules(rows)
     reports = reports_in(answers)
     _print_messages(client, reports)
+    sys.stdout.writelines(f"WARNING: {harmless(text)}\n" for text in client.book.unreached)
     show_troubles(rows)
     _print_release(client, reports)
     if len(versions := _versions(every_row)) > 1:
@@ -121,13 +126,20 @@ def _print_messages(client: TopologyClient, reports: list[ProcessInspection]) ->
         books = [report["books"] for report in reports if "books" in report]
         dead = _added(*(report.get("dead_letters", {}) for report in reports), client.book.dead_letters)
         sys.stdout.write(_books_line(books, dead) + "\n")
-    # The most messages that may have been lost with each process that died, by the reports of all others.
+    # The most messages that may have been lost with each process, by the reports of all others.
     lost = _added(*(report.get("lost", {}) for report in reports), client.book.lost)
     for process, count in sorted(lost.items()):
         is_sharded = process.partition("/")[0] in client.book.sharded
         again = "; those for entities and copies are sent again" if is_sharded else ""
-        sys.stdout.write(f"{lost_line(process, count)}{again}\n")
-    sys.stdout.writelines(f"{line}\n" for line in _outboxes(reports))
+        sys.stdout.write(f"{lost_line(process, count, has_died=_has_died(client.book, process))}{again}\n")
+    sys.stdout.writelines(f"{line}\n" for line in _outboxes(client.book, reports))
+
+
+def _has_died(book: Book, process: str) -> bool:
+    """Return whether the launcher has seen a process fail. A process whose connection has ended may still run."""
+    entry = book.processes.get(process)
+    has_ended = entry is not None and (entry.incarnation > 1 or entry.endpoint is None)
+    return has_ended and any(book.nodes.get(node) == process for node in book.errors)
 
 
 def _print_release(client: TopologyClient, reports: list[ProcessInspection]) -> None:
@@ -223,13 +235,20 @@ def _books_line(books: list[MessageBooks], dead: Counter[str]) -> str:
     return f"messages: {sent} sent, {handled} handled, {waiting} waiting; dead letters: {', '.join(reasons) or 'none'}"
 
 
-def _outboxes(reports: list[ProcessInspection]) -> Iterator[str]:
+def _outboxes(book: Book, reports: list[ProcessInspection]) -> Iterator[str]:
     """Yield a line for each outbox that waits for a process which cannot be reached."""
+    hosts = {name: entry.host for name, entry in book.processes.items()}
+    answering = {report.get("process") for report in reports}
     for report in reports:
         for peer in report.get("peers", ()):
             count = sum(lane["outbox"] for lane in peer.get("lanes", {}).values())
             if count and peer["state"] != "open":
-                yield f"{count} waiting in the outbox of {report['process']} for {peer['process']}"
+                ends = hosts.get(report["process"]), hosts.get(peer["process"])
+                is_cut = peer["process"] in answering and ends[0] != ends[1]
+                cause = (
+                    f"; both run, but hosts {ends[0]} and {ends[1]} do not reach each other both ways" if is_cut else ""
+                )
+                yield f"{count} waiting in the outbox of {report['process']} for {peer['process']}{cause}"
 
 
 def _added(*counts: Mapping[str, int]) -> Counter[str]:

@@ -13,7 +13,7 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zactor.cli.client import TopologyClient
+from zactor.cli.client import connect_to
 from zactor.cli.commands.logs import show_event
 from zactor.cli.commands.ps import show_troubles
 from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of, running_home
@@ -108,7 +108,7 @@ async def _shard_of(home: Home, address: str) -> tuple[ShardSummary | None, list
 
     The shard is None for any other address, or if no process answers.
     """
-    async with TopologyClient(home) as client:
+    async with connect_to(home) as client:
         if client.book.sharded.get(address):
             hint = f"name an entity, {address}:KEY, or a process; `{command_name()} ps {address}` shows the shards"
             raise UserError(f"{address} is keyed: {hint}")
@@ -205,7 +205,7 @@ def _with_printed(printed: list[Event], event: Event) -> list[Event]:
 
 
 async def _now(home: Home, node: str) -> WaitingRow | None:
-    async with TopologyClient(home) as client:
+    async with connect_to(home) as client:
         every_row, _ = await states(client)
     rows = {row["node"]: row for row in every_row}
     row = rows.get(node)

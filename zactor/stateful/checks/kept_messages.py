@@ -127,9 +127,10 @@ def undelivered(home: Home, lost: Mapping[str, Collection[str]], timeout_s: floa
     async def work() -> dict[str, str]:
         async with TopologyClient(home) as client:
             book = client.book
-            ask = partial(client.ask, timeout_s=ASK_S)
             running = (name for name in (*book.sharded, *book.durable) if name not in book.stopped)
             senders = {name: name in book.sharded for name in running}
+            await client.reach(name for sender in senders for name in client.names(sender))
+            ask = partial(client.ask, timeout_s=client.answer_s(ASK_S))
             return await wait_for(ask, senders, lost, timeout_s)
 
     return asyncio.run(work())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -53,7 +53,7 @@ async def ask_any(client: TopologyClient, node: str, message: Message[A], timeou
 
 async def shard_rows(client: TopologyClient, node: str) -> list[dict[str, Any]]:
     """Return the rows of `ps NODE --json`. The counts of a shard that does not answer are None. Raises `Failure`."""
-    shards = await ask_any(client, node, DescribeShards(), DESCRIBE_S)
+    shards = await _described(client, node)
     counts = await asyncio.gather(*(_counts(client, node, each, len(shards)) for each in shards))
     return [
         {"node": node} | msgspec.to_builtins(status) | {name: getattr(found, name, None) for name in _COUNTS}
@@ -61,11 +61,16 @@ async def shard_rows(client: TopologyClient, node: str) -> list[dict[str, Any]]:
     ]
 
 
+async def _described(client: TopologyClient, node: str) -> Sequence[ShardStatus]:
+    await client.reach(client.names(node))
+    return await ask_any(client, node, DescribeShards(), client.answer_s(DESCRIBE_S))
+
+
 async def _counts(client: TopologyClient, node: str, status: ShardStatus, shards: int) -> ShardCounts | None:
     if not status.leader:
         return None
     try:
-        return await client.ask(f"{node}#{slots_of(status.shard, shards)[0]}", CountShard(), COUNT_S)
+        return await client.ask(f"{node}#{slots_of(status.shard, shards)[0]}", CountShard(), client.answer_s(COUNT_S))
     except Failure:
         return None
 
@@ -73,7 +78,7 @@ async def _counts(client: TopologyClient, node: str, status: ShardStatus, shards
 async def shard_at(client: TopologyClient, address: str) -> ShardStatus:
     """Return the shard that has an entity. Raises `Failure`."""
     node, _, slot = parse_address(address)
-    shards = await ask_any(client, node, DescribeShards(), DESCRIBE_S)
+    shards = await _described(client, node)
     return shards[shard_of(slot, len(shards))]
 
 
