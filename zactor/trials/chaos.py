@@ -35,6 +35,7 @@ from zactor.sim import runner, swarm
 from zactor.sim.heap import Heap
 from zactor.sim.runner import TrialEnd, Word
 from zactor.sim.seen import LONGER_FOR_RARE, ClientHistory
+from zactor.sim.targets import targets_of
 from zactor.topology.hosts import at_place, off_hosts
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance, Topology
@@ -101,15 +102,21 @@ def schedule_of(topology: Topology) -> tuple[Fault, ...]:
     All nodes run on this computer, so a fault of a host hits the nodes that would be on that host. The condition
     `writing` is dropped, since a trial cannot see the writes of other processes.
     """
-    nodes = [instance.name for instance in topology.instances]
-    span_ns = runner.trial_of(topology).for_ns
-    faults = topology.nemesis or swarm.draw_faults(Heap(SEED).stream("faults"), nodes, [], span_ns, [*PLAYABLE])
+    faults = topology.nemesis or _drawn_faults(topology)
     schedule = []
     for fault in sorted(faults, key=lambda fault: fault.at_ns):
         hit = _nodes_of(fault.nodes, topology)
         others = _nodes_of(fault.others, topology)
         schedule.append(msgspec.structs.replace(fault, writing=False, nodes=hit, others=others))
     return tuple(schedule)
+
+
+def _drawn_faults(topology: Topology) -> tuple[Fault, ...]:
+    """Draw faults within the trial's `without` and `spare`."""
+    trial = runner.trial_of(topology)
+    targets = targets_of(topology, trial)
+    kinds = [kind for kind in PLAYABLE if kind in targets.kinds]
+    return swarm.draw_faults(Heap(SEED).stream("faults"), targets.nodes, targets.spared, trial.for_ns, kinds)
 
 
 def _nodes_of(names: Sequence[str], topology: Topology) -> tuple[str, ...]:
