@@ -14,11 +14,14 @@ from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.sim.search.novelty import Novelty
 from zactor.sim.search.seed import run_short, search
+from zactor.sim.search.set_up import has_set_up
+from zactor.sim.shrink import shrink
 from zactor.topology.read import load
+from zactor.trials.chaos import schedule_of
 
 pytestmark = pytest.mark.costly
 
-SOURCE = """
+SOURCE = '''
 from zactor import Actor, Failure, Message, Ref, Workload, on
 from zactor.judges import Verdict
 
@@ -74,6 +77,38 @@ class Resetter(Adder):
         await super().run()
 
 
+class Sleeper(Adder):
+    async def run(self) -> None:
+        self.watch(self.total)
+        await self.sleep(0.4)
+        await super().run()
+
+
+class Depositor(Adder):
+    async def run(self) -> None:
+        assert await self.add(), "the first deposit has failed"
+        await super().run()
+
+
+class Complainer(Adder):
+    """Notices by itself that a crash has lost the sum."""
+
+    async def run(self) -> None:
+        highest = 0
+        while True:
+            operation = self.invoke("add", 1)
+            try:
+                total = await self.ask(self.total, Add(amount=1), timeout_s=0.5)
+            except Failure as failure:
+                self.unknown(operation, failure)
+            else:
+                self.answered(operation, total)
+                if total < highest:
+                    self.bad_answer("the sum has shrunk")
+                highest = total
+            await self.sleep(0.1)
+
+
 class Careless(Adder):
     async def run(self) -> None:
         operation = self.invoke("add", 1)
@@ -98,7 +133,7 @@ def many(operations) -> Verdict | None:
 
 def fragile(operations) -> Verdict | None:
     assert len(operations) >= 200
-"""
+'''
 
 NO_CRASHES = "without: [kill, power, blink]"
 
@@ -208,21 +243,71 @@ def test_no_fault_of_any_run_is_aimed_at_a_spared_node(trial):
     assert outcome_of(topology).result.verdict == "ok"
 
 
+def test_the_faults_of_real_processes_keep_to_spare_and_without(trial):
+    faults = schedule_of(trial(sim="spare: total, without: [pause], for: 60s"))
+
+    assert {fault.nodes for fault in faults} == {("other",)}
+    assert {fault.do for fault in faults} == {"kill", "partition", "slow"}
+
+
 def test_a_trial_that_spares_every_node_is_refused(trial):
     with pytest.raises(UserError, match=r"sim\.spare: no node is left for the faults"):
         runner.check(trial(sim="spare: [total, other]"))
 
 
 @pytest.mark.parametrize(
-    "written", [{"workload": "Resetter"}, {"workload": "Careless"}, {"judges": "./totals.py:many"}], ids=str
+    "written", [{"workload": "Depositor"}, {"workload": "Careless"}, {"judges": "./totals.py:many"}], ids=str
 )
 def test_a_workload_or_judge_that_counts_on_a_long_run_raises_no_alarm(trial, written):
     topology = trial(**written)
 
-    result = outcome_of(topology, depth=4).result
+    result = outcome_of(topology, depth=12).result
 
     assert result.verdict == "ok"
     assert "violation" in {short.result.verdict for short in short_runs(topology, result.short_runs)}
+
+
+def test_clients_that_set_something_up_begin_together_and_without_faults(trial, monkeypatch):
+    runs = []
+
+    def noted(*values, **options):
+        runs.append(run_short(*values, **options))
+        return runs[-1]
+
+    monkeypatch.setattr("zactor.sim.search.seed.run_short", noted)
+
+    outcome_of(trial("Resetter"), depth=12)
+
+    assert {(short.result.verdict, bool(short.plan.joins_ns)) for short in runs} == {("idle", False)}
+    assert min(fault.at_ns for short in runs for fault in short.plan.faults) >= 300_000_000
+    assert "slow" in {fault.do for short in runs for fault in short.plan.faults}
+
+
+def test_a_client_whose_first_message_is_an_operation_sets_nothing_up(trial):
+    topology = trial("Sleeper")
+
+    assert not has_set_up(topology, runner.plan_of(topology, 1))
+
+
+def test_a_client_that_complains_of_a_later_fault_is_heard(trial):
+    topology = trial("Complainer", judges="", sim="")
+    plan = replace(runner.plan_of(topology, 1), faults=())
+
+    result = search(topology, plan, runner.run(topology, plan), 20).result
+
+    assert (result.rule, result.short_run > 0) == ("answer", True)
+
+
+def test_shrinking_does_not_trade_the_exception_of_a_node_for_that_of_a_client(trial, monkeypatch):
+    topology = trial()
+    plan = runner.plan_of(topology, 1)
+    first = runner.SeedResult(seed=1, verdict="violation", rule="mistake", because="total: KeyError: 7 (in handler)")
+    other = replace(first, because="@client-0: AskTimeout: total (in handler Work())")
+    monkeypatch.setattr("zactor.sim.shrink.run", lambda _topology, tried, *_, **__: first if tried.faults else other)
+
+    found = shrink(topology, plan, first)
+
+    assert (len(found.plan.faults), found.result) == (1, first)
 
 
 def test_a_judge_that_raises_in_a_short_run_gets_a_warning(trial):

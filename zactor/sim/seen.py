@@ -39,6 +39,17 @@ def is_uncaught_failure(rule: str, because: str) -> bool:
     return rule == "mistake" and because[:1] == "@" and " (in " in because and _class_in(because) not in MISTAKES
 
 
+def complaining_client(rule: str, because: str) -> int | None:
+    """Return the number of the client whose `bad_answer` or exception a violation is, or None for other violations."""
+    named = re.match(r"@client-([0-9]+)", because)
+    return int(named[1]) if named and rule in ("answer", "mistake") else None
+
+
+def sort_of_mistake(because: str) -> tuple[bool, str]:
+    """Return whether the mistake of a violation is a client's, and the class of its exception."""
+    return because[:1] == "@", _class_in(because)
+
+
 def _class_in(error: str) -> str:
     """Return the name of the exception's class in a text such as `store: KeyError: 7`."""
     return error.partition(": ")[2].partition(":")[0].partition(" ")[0]

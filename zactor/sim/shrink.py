@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from zactor.judges.workload import INVOKED
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS
 from zactor.sim.runner import SeedPlan, SeedResult, run
+from zactor.sim.seen import sort_of_mistake
 from zactor.sim.world import Log
 from zactor.topology.model import Topology
 
@@ -101,7 +102,7 @@ class _Shrinker:
         self._tried.add(key)
         before = self.best.result
         found = run(self._topology, plan, limit_s=before.simulated_s)
-        is_same = (found.verdict, found.rule) == (before.verdict, before.rule)
+        is_same = _is_same_failure(found, before)
         is_small = found.events <= self._first.events and found.operations <= self._first.operations
         is_accepted = is_same and is_small and found.simulated_s <= before.simulated_s
         runs = self.best.runs + 1
@@ -184,6 +185,16 @@ class _Shrinker:
                     enough = middle
                 else:
                     too_few = middle
+
+
+def _is_same_failure(first: SeedResult, second: SeedResult) -> bool:
+    """Return whether two runs break the same rule. All exceptions share one rule, so their sorts must agree, too.
+
+    Else a fault that is moved into a client's set-up would replace the exception of a node by that of the client.
+    """
+    if (first.verdict, first.rule) != (second.verdict, second.rule):
+        return False
+    return first.rule != "mistake" or sort_of_mistake(first.because) == sort_of_mistake(second.because)
 
 
 def _cut(span_ns: int, percent: int) -> int:

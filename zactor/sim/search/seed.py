@@ -8,7 +8,7 @@ the long run's question, and so a short run that takes too long is given up.
 from __future__ import annotations
 
 from collections import Counter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -16,9 +16,10 @@ from zactor.errors import UserError
 from zactor.sim import runner, swarm
 from zactor.sim.heap import MILLISECOND_NS, Heap, IntegerRng
 from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.sim.search.set_up import has_set_up
 from zactor.sim.search.storm import CuePair, Storm
 from zactor.sim.search.weather import Weather, draw_weather
-from zactor.sim.seen import is_uncaught_failure
+from zactor.sim.seen import complaining_client, is_uncaught_failure
 from zactor.sim.targets import FaultTargets, targets_of
 from zactor.topology.model import Topology
 from zactor.topology.trials import Fault
@@ -67,7 +68,8 @@ def search(topology: Topology, plan: SeedPlan, result: SeedResult, depth: int = 
     """
     if topology.nemesis or result.verdict in ("violation", "stuck"):
         return SeedOutcome(plan, result)
-    runs = _ShortRuns(topology, result, depth * result.events * BUDGET_PERCENT // 100)
+    budget = depth * result.events * BUDGET_PERCENT // 100
+    runs = _ShortRuns(topology, result, budget, sets_up=has_set_up(topology, plan))
     warning = ""
     try:
         while runs.has_more():
@@ -83,10 +85,11 @@ def search(topology: Topology, plan: SeedPlan, result: SeedResult, depth: int = 
 class _ShortRuns:
     """The short runs of one seed, and the sums of all its runs."""
 
-    def __init__(self, topology: Topology, long_run: SeedResult, budget: int) -> None:
+    def __init__(self, topology: Topology, long_run: SeedResult, budget: int, *, sets_up: bool) -> None:
         self._topology = topology
         self._long_run = long_run
         self._budget = budget
+        self._sets_up = sets_up
         self._spent = 0
         self._operations = long_run.operations
         self._in_flight = long_run.in_flight
@@ -108,7 +111,7 @@ class _ShortRuns:
         """Run the next short run, and return it if it shows a bug."""
         self.count += 1
         events_max = max(self._long_run.events, EVENTS_MIN)
-        short = run_short(self._topology, self._long_run.seed, self.count, events_max)
+        short = run_short(self._topology, self._long_run.seed, self.count, events_max, sets_up=self._sets_up)
         self._spent += short.cost
         self._operations += short.result.operations
         self._in_flight += short.result.in_flight
@@ -127,10 +130,29 @@ class _ShortRuns:
         plan = short.plan
         if is_uncaught_failure(short.result.rule, short.result.because):
             return True
-        if plan.joins_ns and self._run(replace(plan, faults=())).verdict == "violation":
-            return self._run(replace(plan, faults=(), joins_ns={})).verdict != "violation"
+        client = complaining_client(short.result.rule, short.result.because)
+        if client is not None and self._has_spoiled_start(plan, client):
+            return True
+        if plan.joins_ns and self._fails(plan, faults=()) and not self._fails(plan, faults=(), joins_ns={}):
+            return True
         for_ns = max(plan.for_ns, runner.trial_of(self._topology).for_ns)
-        return self._run(replace(plan, for_ns=for_ns)).verdict != "violation"
+        return not self._fails(plan, for_ns=for_ns)
+
+    def _has_spoiled_start(self, plan: SeedPlan, client: int) -> bool:
+        """Return whether a plan also fails with only those faults that a client meets sooner than in any long run.
+
+        A client may rely on its first operations, such as a first deposit. But a protocol that decides once has no
+        others, so its start is not spared.
+        """
+        if self._long_run.has_ended and self._long_run.verdict == "idle":
+            return False
+        begun_ns = plan.joins_ns.get(client, 0) + swarm.FIRST_NS
+        early = tuple(fault for fault in plan.faults if fault.at_ns < begun_ns)
+        return bool(early) and self._fails(plan, faults=early)
+
+    def _fails(self, plan: SeedPlan, **changes: Any) -> bool:
+        """Return whether a plan with some fields changed ends in a violation."""
+        return self._run(replace(plan, **changes)).verdict == "violation"
 
     def _run(self, plan: SeedPlan) -> SeedResult:
         result = runner.run(self._topology, plan)
@@ -138,8 +160,11 @@ class _ShortRuns:
         return result
 
 
-def run_short(topology: Topology, seed: int, number: int, events_max: int) -> ShortRun:
-    """Draw the short run `number` of a seed, and run it in its storm."""
+def run_short(topology: Topology, seed: int, number: int, events_max: int, *, sets_up: bool = False) -> ShortRun:
+    """Draw the short run `number` of a seed, and run it in its storm.
+
+    With `sets_up`, all clients begin together, and their first answers are not slow.
+    """
     trial = runner.trial_of(topology)
     streams = Heap(runner.streams_of(seed, number))
     rng = IntegerRng(streams.stream("storm"))
@@ -148,7 +173,9 @@ def run_short(topology: Topology, seed: int, number: int, events_max: int) -> Sh
     drawn = runner.as_drawn(topology, replicas, sharding)
     targets = targets_of(drawn, trial)
     joins_ns = _draw_joins(rng, weather, swarm.fewest_clients(trial), swarm.most_clients(trial))
-    faults = _slow_answers(weather, targets, len(joins_ns))
+    if sets_up:
+        joins_ns = [0] * len(joins_ns)
+    faults = _slow_answers(weather, targets, len(joins_ns), swarm.FIRST_NS if sets_up else 0)
     if trial.steady:
         faults += swarm.draw_clocks(streams.stream("clocks"), swarm.Clocks(targets.clocks, trial.ppm))
     plan = SeedPlan(
@@ -185,10 +212,11 @@ def _draw_joins(rng: IntegerRng, weather: Weather, fewest: int, most: int) -> li
     return sorted(joins_ns) + [weather.span_ns] * (fewest - len(joins_ns))
 
 
-def _slow_answers(weather: Weather, targets: FaultTargets, clients: int) -> tuple[Fault, ...]:
+def _slow_answers(weather: Weather, targets: FaultTargets, clients: int, at_ns: int) -> tuple[Fault, ...]:
     if not weather.answer_delay_ns or "slow" not in targets.kinds:
         return ()
     names = tuple(f"@client-{number}" for number in range(clients))
     nodes = tuple(targets.nodes)
     delay_ns = weather.answer_delay_ns
-    return (Fault(at_ns=0, do="slow", nodes=nodes, others=names, one_way=True, by_ns=delay_ns, for_ns=weather.span_ns),)
+    for_ns = weather.span_ns - at_ns
+    return (Fault(at_ns=at_ns, do="slow", nodes=nodes, others=names, one_way=True, by_ns=delay_ns, for_ns=for_ns),)
