@@ -97,6 +97,7 @@ def test_commands_read_and_change_nothing(stores: Path) -> None:
         refused = tried(*shlex.split(line if " -t " in line else f"{line} -t reader.key"), folder=stores)
         assert refused.returncode == 1, (line, refused.stderr)
         assert "client key reader lets you only read" in refused.stderr, line
+    assert "does not let you watch the nodes" in tried("ps", "-t", "asker.key", folder=stores).stderr
     assert content_of(stores) == before
 
 

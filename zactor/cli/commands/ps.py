@@ -26,7 +26,7 @@ from zactor.cli.common import (
 from zactor.cli.node_reports import SHARD_REPORTS
 from zactor.clients.addresses import node_of
 from zactor.clients.node_states import NodeRow, reports_in, states
-from zactor.errors import UserError
+from zactor.errors import Forbidden, UserError
 from zactor.home.folders import command_name
 from zactor.kernel.addresses import parse_address, shard_of
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
@@ -86,6 +86,9 @@ async def _shards(client: TopologyClient, address: str, as_json: bool) -> None:
 
 
 async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> None:
+    rights = client.book.rights
+    if rights is not None and "watch" not in rights.may:  # no process reports a node to it, so all would seem stopped
+        raise Forbidden(rights.refusal("watch", pattern or "the nodes"))
     every_row, answers = await states(client)
     rows = [row for row in every_row if is_like(row["node"], pattern)]
     if not rows:
