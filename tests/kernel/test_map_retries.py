@@ -117,7 +117,7 @@ def rounds_of(node: Node, killer: int | None = None) -> list[list[int]]:
     [
         (WorkerLost("gone"), 2, None, [[0, 1, 2], [3, 4]]),
         (WorkerLost("gone"), 2, 1, [[0, 1, 2], [3, 4], [0], [1], [2]]),
-        (WorkerLost("gone"), 4, 1, [[0, 1, 2], [3, 4], [0, 1], [2], [0], [1], [1]]),
+        (WorkerLost("gone"), 4, 1, [[0, 1, 2], [3, 4], [0], [1], [1], [1], [2]]),
         (WorkerLost("gone"), 1, 1, [[0], [1], [2], [3], [4]]),
         (ConnectionLost("gone"), 2, None, [[0, 1, 2, 3, 4]]),
         (ConnectionLost("gone"), 1, None, [[0], [1], [2], [3], [4]]),
@@ -142,6 +142,53 @@ def test_a_task_that_was_lost_with_its_half_has_its_last_attempt_without_any_oth
 
     assert rounds_of(node) == [[4], [0], [1], [5]]
     assert node.deadlines_ns[-1] == node.at_ns + 60 * 10**9, "the time of the new task begins when it is sent"
+
+
+def test_after_the_loss_of_a_half_the_suspects_of_later_deaths_go_one_at_a_time() -> None:
+    node = Node(*(Read(number=number) for number in range(4)))
+    node.end_together(range(4), WorkerLost("gone"))
+    node.end_together([0, 1], WorkerLost("gone"))
+    rounds_of(node)
+    for number in range(4, 8):
+        node.window.add(Read(number=number))
+
+    node.end_together(range(4, 8), WorkerLost("gone"))
+
+    assert rounds_of(node, killer=5) == [[4], [5], [5], [6], [7]]
+
+
+def test_of_the_halves_that_wait_at_the_loss_of_a_half_only_the_next_stays_together() -> None:
+    node = Node(*(Read(number=number) for number in range(8)))
+    node.end_together(range(4), WorkerLost("gone"))
+    node.end_together(range(4, 8), WorkerLost("gone"))
+    node.end_together([0, 1])
+
+    assert rounds_of(node, killer=2) == [[2, 3], [4, 5], [6], [7], [2], [3]]
+
+
+def test_deaths_that_no_task_causes_are_each_followed_by_halves() -> None:
+    node = Node(*(Read(number=number) for number in range(8)))
+    node.end_together(range(4), WorkerLost("gone"))
+    node.end_together([0, 1])
+    node.end_together([2, 3])
+
+    node.end_together(range(4, 8), WorkerLost("gone"))
+
+    assert rounds_of(node) == [[4, 5], [6, 7]]
+
+
+def test_the_wait_for_a_task_that_hangs_takes_no_time_from_the_suspects() -> None:
+    node = Node(*(Read(number=number) for number in range(5)))
+    node.end_together(range(4), WorkerLost("gone"))
+    node.end_together([0, 1], WorkerLost("gone"))
+    node.end_together([2, 3])
+    left_ns = 60 * 10**9 - node.at_ns
+
+    node.at_ns = 60 * 10**9
+    node.end(4, AskTimeout("late"))
+
+    assert rounds_of(node) == [[0], [1]]
+    assert node.deadlines_ns[-2:] == [node.at_ns + left_ns] * 2
 
 
 def test_a_task_that_was_lost_by_itself_holds_up_no_other_task() -> None:

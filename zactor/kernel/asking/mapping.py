@@ -8,9 +8,13 @@ open. `TaskWindow` makes all decisions, a `TaskTransport` sends, and a `TaskInpu
 - An error of the input is raised after the answers of all earlier tasks, so that no finished work is lost.
 - A task that kills a worker fails the worker's other tasks, too. Repeating these together would fail all again, and
   repeating them one at a time would leave each batch with one task. So such *suspects* are repeated in two halves, one
-  after the other, and a half that is lost is halved again. A task's last attempt runs without other suspects.
+  after the other. A half that is lost shows that the tasks themselves kill. Each further trial with several suspects
+  could then cost a death, of which a worker has only a few. So from then on, suspects go one at a time, and a task that
+  is lost by itself is repeated at once: its worker is still down, so its deaths fall on different workers.
+  A task's last attempt runs without other suspects.
   A task that was lost with its half has paid an attempt for another task's fault. So its last attempt is *shielded*: it
-  waits until no other task is in flight, and new tasks wait for it. Otherwise a second killer could end it.
+  waits until no other task is in flight, and new tasks wait for it. Otherwise a second killer could end it. The time of
+  that wait counts for no task's timeout.
 """
 
 from __future__ import annotations
@@ -138,6 +142,9 @@ class TaskWindow:
         self._suspects: list[MapTask] = []  # lost tasks that are in no group yet
         self._groups: deque[list[MapTask]] = deque()  # groups of suspects that wait for their turn
         self._group: set[MapTask] = set()  # the open tasks of the group that has its turn
+        self._is_alone = False  # that group began with one task
+        self._is_halving = True  # no half has been lost yet
+        self._stalled_ns: int | None = None  # since when a shielded attempt waits for the tasks in flight
         self._is_turn_planned = False  # a pause runs, after which the next group is sent
         self._held: list[MapTask] | None = None  # the new tasks, while shielded attempts have their turns
 
@@ -224,15 +231,31 @@ class TaskWindow:
         elif is_passing(error) and is_idempotent(task.message) and task.attempts < self.options.retries:
             task.attempts += 1
             # A lost balancer fails the whole window. Such tasks become suspects only for their last attempt.
-            if isinstance(error, WorkerLost) or task.attempts == self.options.retries:
-                self._group.discard(task)
-                self._suspects.append(task)
+            is_suspect = isinstance(error, WorkerLost) or task.attempts == self.options.retries
+            keeps_turn = self._is_alone and task in self._group and not self._is_shielded(task)
+            if is_suspect and not keeps_turn:
+                self._suspect(task)
                 self._plan_turn(pause_ns)  # the worker's other tasks fail during this pause
                 return True
         else:
             return False
         self.transport.after(pause_ns, partial(self._send_again, task))
         return True
+
+    def _suspect(self, task: MapTask) -> None:
+        """Let a lost task wait for a turn. After the loss of a half, only the next group in line stays together."""
+        if task in self._group and self._is_alone:
+            self._groups.appendleft([task])
+        else:
+            self._suspects.append(task)
+        if task in self._group and not self._is_alone and self._is_halving:
+            self._is_halving = False
+            planned = list(self._groups)
+            self._groups = deque(planned[:1] + [[each] for group in planned[1:] for each in group])
+        self._group.discard(task)
+
+    def _is_shielded(self, task: MapTask) -> bool:
+        return task.had_company and task.attempts == self.options.retries
 
     def _plan_turn(self, pause_ns: int) -> None:
         """Have the next group of suspects sent after a pause, unless a group has its turn."""
@@ -244,19 +267,33 @@ class TaskWindow:
     def _send_group(self) -> None:
         """Give the next group its turn, unless that is a shielded attempt and other tasks are still in flight."""
         self._is_turn_planned = False
-        self._groups += _groups_of(self._suspects, self.options.retries)
+        self._end_stall()
+        self._groups += _groups_of(self._suspects, self.options.retries if self._is_halving else 0)
         self._suspects = []
         group = self._groups[0] if self._groups else []
-        if not any(task.had_company and task.attempts == self.options.retries for task in group):
+        if not any(map(self._is_shielded, group)):
             self._send_held()
         elif self._held is None:
             self._held = []
-        if not group or (self._held is not None and self._in_flight):  # the end of the last of these plans a turn
+        if not group:
+            return
+        if self._held is not None and self._in_flight:  # the end of the last of these plans a turn
+            self._stalled_ns = self.transport.now_ns()
             return
         self._group = set(self._groups.popleft())
+        self._is_alone = len(group) == 1
         for task in group:
             task.had_company |= len(group) > 1
             self._send_again(task)
+
+    def _end_stall(self) -> None:
+        """Give the suspects back the time for which they have waited for other tasks, one of which may have hung."""
+        if self._stalled_ns is not None:
+            waited_ns = self.transport.now_ns() - self._stalled_ns
+            self._stalled_ns = None
+            for group in self._groups:
+                for task in group:
+                    task.deadline_ns += waited_ns
 
     def _send_held(self) -> None:
         held = self._held or []
@@ -266,10 +303,10 @@ class TaskWindow:
             self._send_again(task)
 
 
-def _groups_of(suspects: list[MapTask], retries: int) -> list[list[MapTask]]:
-    """Split lost tasks into two halves. Each task with only one attempt left is a group of its own."""
-    shared = [task for task in suspects if task.attempts < retries]
-    alone = [[task] for task in suspects if task.attempts == retries]
+def _groups_of(suspects: list[MapTask], alone_from: int) -> list[list[MapTask]]:
+    """Split lost tasks into two halves. Each task with `alone_from` failed attempts or more is a group of its own."""
+    shared = [task for task in suspects if task.attempts < alone_from]
+    alone = [[task] for task in suspects if task.attempts >= alone_from]
     middle = (len(shared) + 1) // 2
     return [group for group in (shared[:middle], shared[middle:], *alone) if group]
 
