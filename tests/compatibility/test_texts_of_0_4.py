@@ -1,20 +1,25 @@
-"""A text in a union keeps the type that 0.5.0 gives it, with a warning if 0.4.0 gave it another."""
+"""A text or a number in a union keeps the type that 0.5.0 gives it, with a warning if 0.4.0 gave it another."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
 
+import msgspec
 import pytest
 from pydantic import PositiveFloat, PositiveInt
 
 from zactor import Actor, ByteSize, Duration
+from zactor.contracts.inputs import WrongField, accepted
 from zactor.values.words import typed
 
 SECOND = 10**9
 T = TypeVar("T")
+Wait = NewType("Wait", Duration)
+Size = NewType("Size", ByteSize)
 
 
 @dataclass
@@ -97,3 +102,55 @@ class Form(Actor):
 def test_the_warning_of_a_setting_names_the_place_the_change_and_the_fix(virtual):
     with pytest.warns(UserWarning, match=r"waits\[0\]: '5s' is now read as .* 0.4.0 read it as str; .* its type first"):
         virtual.add("form", Form, waits=["5s"])
+
+
+@pytest.mark.parametrize(
+    ("annotation", "plain", "value", "paths"),
+    [
+        (Decimal | int | float, Decimal("12.10"), Decimal("12.10"), []),
+        (Sequence[Decimal | float], [Decimal("12.10")], [Decimal("12.10")], [(0,)]),
+        (Decimal | float, 5, Decimal(5), [()]),
+        (dict[str, Decimal | PositiveFloat], {"a": 0.5}, {"a": Decimal("0.5")}, [("a",)]),
+        (Decimal | float, 0.5, 0.5, []),
+        (float | int, 5, 5, []),
+        (Decimal | None, 5, Decimal(5), []),
+    ],
+)
+def test_a_number_of_a_setting_is_named_if_0_4_gave_it_another_type(annotation, plain, value, paths):
+    assert repr(converted(plain, annotation)) == repr((value, paths))
+
+
+def at_gateway(annotation, text: str):
+    return accepted(msgspec.defstruct("Order", [("price", annotation)]), b'{"price": %b}' % text.encode(), "json").price
+
+
+def test_a_gateway_warns_of_a_number_that_0_4_gave_another_type():
+    with pytest.warns(UserWarning, match="Order.price: a number is now read as float, .* 0.4.0 read it as Decimal"):
+        assert repr(at_gateway(Decimal | float, "0.5")) == "0.5"
+
+
+@pytest.mark.filterwarnings("error")
+def test_that_warning_refuses_no_request_where_warnings_are_errors():
+    assert repr(at_gateway(Decimal | int, "5")) == "5"
+
+
+@pytest.mark.parametrize(
+    ("annotation", "text", "value"),
+    [
+        (Wait, "5.0", 5),
+        (Sequence[Size], "[5.0]", [5]),
+        (Wait | None, "5.0", 5),
+        (Wait | str, "5.0", 5),
+        (Wait | Decimal, "5.0", Decimal("5.0")),
+        (float | Decimal, "0.5", 0.5),
+    ],
+)
+def test_a_gateway_takes_a_whole_float_for_a_named_quantity_if_nothing_else_fits(annotation, text, value, recwarn):
+    assert repr(at_gateway(annotation, text)) == repr(value)
+    assert not recwarn
+
+
+@pytest.mark.parametrize(("annotation", "text"), [(Wait, "5.5"), (Wait | str, "5.5"), (Duration, "5.0")])
+def test_a_gateway_refuses_the_floats_that_each_release_has_refused(annotation, text):
+    with pytest.raises(WrongField):
+        at_gateway(annotation, text)

@@ -6,6 +6,7 @@ Input from outside is validated here, at the edge, and the validators of models 
 
 from __future__ import annotations
 
+import contextlib
 import decimal
 from collections.abc import Callable
 from typing import Any
@@ -13,8 +14,9 @@ from typing import Any
 import msgspec
 
 from zactor.contracts.model import BodyFormat
+from zactor.errors import warn_user
 from zactor.values import words
-from zactor.values.converting import Converter, FieldPath, WrongValueError, problem_in
+from zactor.values.converting import Converter, FieldPath, RereadValue, WrongValueError, problem_in
 from zactor.values.shapes import types_in
 
 TEXT_LENGTH_MAX = 300
@@ -47,7 +49,13 @@ def accepted(kind: Any, content: bytes, form: BodyFormat) -> Any:
         plain = decode(content)
     except msgspec.ValidationError as error:  # a number beyond all limits
         raise WrongField.of(error) from None
+    reread: list[RereadValue] = []
+    converter = Converter(is_written=False, has_decimals=has_decimals, reread=reread, has_whole_floats=True)
     try:
-        return Converter(is_written=False, has_decimals=has_decimals).value(kind, plain)
+        message = converter.value(kind, plain)
     except WrongValueError as problem:
         raise WrongField(problem.path, str(problem)) from None
+    for each in reread:  # Python shows each text once, so the text has nothing of the caller's input
+        with contextlib.suppress(UserWarning):  # a filter that makes errors of warnings must refuse no request
+            warn_user(f"{kind.__name__}.{each.path[0]}: {each.as_warning()}")
+    return message

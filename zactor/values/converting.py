@@ -6,7 +6,8 @@ each type that has pydantic's rules. `Converter` goes through all other types, a
 
 zactor 0.4.0 did not check rules in settings, nor keys and quantities in some containers, such as a `Sequence`. Input
 that it accepted must still pass. So a caller may *tolerate* such errors: it gets them in a list, and warns the user.
-Nor did 0.4.0 read a word such as `5s` or `inf` in those containers. `reread_texts` warns where a union notices that.
+Nor did 0.4.0 read a word such as `5s` or `inf` in those containers, and it gave some numbers another type of their
+union. `reread_values` warns where a union now chooses otherwise.
 """
 
 from __future__ import annotations
@@ -87,8 +88,8 @@ class WrongValueError(Exception):
         return f"{self} (zactor goes on, as earlier versions did)"
 
 
-class RereadText(WrongValueError):
-    """A text for which zactor 0.4.0 has chosen another type of a union."""
+class RereadValue(WrongValueError):
+    """A text or a number for which zactor 0.4.0 has chosen another type of a union."""
 
     def as_warning(self) -> str:
         """Return the text as it is: here zactor does not act as earlier versions did."""
@@ -114,6 +115,10 @@ class Converter:
     """The type of the whole value. If that type holds a secret, errors quote no part of the value."""
     tolerated: list[WrongValueError] | None = None
     """Gets the errors that zactor 0.4.0 has overlooked. With None, they are raised like all others."""
+    reread: list[RereadValue] | None = None
+    """Gets the numbers for which a gateway of zactor 0.4.0 has chosen an earlier type of their union."""
+    has_whole_floats: bool = False
+    """Whether `5.0` counts as 5 for a `NewType` or an alias of a quantity, as it does at a gateway."""
 
     def value(self, annotation: Any, plain: Any, path: FieldPath = ()) -> Any:
         """Convert a plain value to a type. Raises `WrongValueError`, and all else that a user's validator raises."""
@@ -153,15 +158,22 @@ class Converter:
         if len(others) == 1:
             return self.value(others[0], plain, path)
         if plain.__class__ in (int, float):  # as in msgspec, 5 stays an int in `float | int`
+            if self.reread is not None and plain.__class__ in others[1:]:
+                self.reread.extend(_taken_earlier(others, plain, path))
             others.sort(key=lambda arm: arm is not plain.__class__)
         elif isinstance(plain, str) and str in others and self.tolerated is not None:
             others.sort(key=rules.has_rules)  # a setting "2" has always been a text in `PositiveInt | str`
         tags = list(filter(None, (tag_of(class_of(resolved(arm))) for arm in others)))
         errors: list[WrongValueError] = []
-        for is_tolerant in (False,) if self.tolerated is None else (False, True):  # a type that fits exactly wins
+        may_bend = self.tolerated is not None or (self.has_whole_floats and _has_quantity(annotation))
+        for is_lenient in (False, True) if may_bend else (False,):  # a type that fits exactly wins
             for arm in others:
                 tolerated: list[WrongValueError] = []  # one for each trial, so a type that fails leaves no warning
-                trial = dataclasses.replace(self, tolerated=tolerated if is_tolerant else None)
+                trial = dataclasses.replace(
+                    self,
+                    tolerated=tolerated if is_lenient and self.tolerated is not None else None,
+                    has_whole_floats=is_lenient and self.has_whole_floats,
+                )
                 try:
                     if len(tags) > 1:
                         _check_tag(class_of(resolved(arm)), plain, path, is_required=True)
@@ -335,6 +347,8 @@ class Converter:
         unit = traits.unit
         try:
             if unit is not None:
+                if self.has_whole_floats and unit_of(annotation) is None and _is_whole_float(plain):
+                    return int(plain)
                 return plain if self.is_code and type(plain) in (int, Nanoseconds) else unit.parse(plain)
             if kind is datetime.timedelta and isinstance(plain, str) and plain.lstrip("+-")[:1] not in ("P", "p"):
                 return _timedelta(plain)
@@ -422,48 +436,86 @@ def unit_in(annotation: Any) -> Unit | None:
     return unit_of(annotation) or unit_of(resolved(annotation, kept=(ByteSize, Duration)))
 
 
-# --- texts in unions, as zactor 0.4.0 has read them
-def reread_texts(annotation: Any, plain: Any) -> list[RereadText]:
-    """Return a warning for each text in a valid plain value that zactor 0.4.0 has converted to another value."""
+# --- texts and numbers in unions, as zactor 0.4.0 has read them
+def reread_values(annotation: Any, plain: Any, *, is_code: bool = False) -> list[RereadValue]:
+    """Return a warning for each text or number in a valid plain value that zactor 0.4.0 has given another type."""
     if not _has_union_with_words(annotation):
         return []
-    found: list[RereadText] = []
+    found: list[RereadValue] = []
+    as_former_number = partial(_as_former_number, is_code=is_code)
 
-    def compare(read_formerly: Callable[[Any, str], Any], kind: Any, text: Any, path: FieldPath) -> None:
-        if not isinstance(text, str) or len(arms_of(resolved(kind))) == 1:
+    def compare(read_formerly: Callable[[Any, Any], Any], kind: Any, part: Any, path: FieldPath) -> None:
+        if not _is_text_or_number(part) or len(arms_of(resolved(kind))) == 1:
             return
         with contextlib.suppress(msgspec.ValidationError, TypeError, WrongValueError):
-            was = type(read_formerly(kind, text))
-            now = type(Converter(tolerated=[]).value(kind, text))
-            if now is not was:
-                shown = BLANK if holds_secret(annotation) else word(text)
-                change = f"{shown} is now read as {now.__name__}, and zactor 0.4.0 read it as {was.__name__}"
-                fix = "to keep the former value, put its type first in the union, without pydantic's rules"
-                found.append(RereadText(path, f"{change}; {fix}"))
+            was = read_formerly(kind, part)
+            now = Converter(is_code=is_code, tolerated=[]).value(kind, part)
+            if _plain_class(now) is not _plain_class(was):
+                shown = BLANK if holds_secret(annotation) else word(part)
+                found.append(_reread(path, shown, now, was, is_text=isinstance(part, str)))
 
-    in_msgspec = _PartMapper(partial(compare, _by_msgspec_alone), is_leaf=lambda _kind, part: isinstance(part, str))
+    in_msgspec = _PartMapper(partial(compare, _by_msgspec_alone), is_leaf=lambda _kind, part: _is_text_or_number(part))
 
     def look_at(kind: Any, part: Any, path: FieldPath) -> None:
         if _was_entered(kind):
-            compare(_by_first_type, kind, part, path)
+            compare(_by_first_type if isinstance(part, str) else as_former_number, kind, part, path)
         else:
             in_msgspec.mapped(kind, part, path)
 
-    mapper = _PartMapper(look_at, is_leaf=lambda kind, part: isinstance(part, str) or not _was_entered(kind))
+    mapper = _PartMapper(look_at, is_leaf=lambda kind, part: _is_text_or_number(part) or not _was_entered(kind))
     mapper.mapped(annotation, plain, ())
     return found
 
 
-def _by_msgspec_alone(union: Any, text: str) -> Any:
-    return msgspec.convert(text, union, dec_hook=_custom)
+def _taken_earlier(arms: list[Any], number: float, path: FieldPath) -> list[RereadValue]:
+    """Return a warning if a type before the number's own class takes the number, and makes another class of it."""
+    for arm in arms[: arms.index(number.__class__)]:
+        if rules.has_rules(arm):  # the validators of the user run only once
+            continue
+        with contextlib.suppress(WrongValueError):
+            was = Converter(is_written=False).value(arm, number)
+            if _plain_class(was) is number.__class__:
+                return []
+            return [_reread(path, "a number", number, was, is_text=False)]
+    return []
 
 
-def _by_first_type(union: Any, text: str) -> Any:
-    """Convert a text to the first type of a union that takes it, whatever rules that type has."""
+def _reread(path: FieldPath, shown: str, now: Any, was: Any, *, is_text: bool) -> RereadValue:
+    change = f"{shown} is now read as {type(now).__name__}, and zactor 0.4.0 read it as {type(was).__name__}"
+    fix = "put its type first in the union, without pydantic's rules" if is_text else "declare only that type"
+    return RereadValue(path, f"{change}; to keep the former value, {fix}")
+
+
+def _is_text_or_number(plain: Any) -> bool:
+    return isinstance(plain, str) or plain.__class__ in (int, float, Decimal)
+
+
+def _plain_class(value: Any) -> type:
+    return int if isinstance(value, Nanoseconds) else type(value)
+
+
+def _by_msgspec_alone(union: Any, plain: Any) -> Any:
+    return msgspec.convert(floats(plain), union, dec_hook=_custom)
+
+
+def _as_former_number(union: Any, number: Any, *, is_code: bool) -> Any:
+    """Convert a number as zactor 0.4.0 did: by msgspec, and with all its digits only if the first type is `Decimal`."""
+    if isinstance(number, Decimal):
+        first = next((arm for arm in map(bare, arms_of(bare(union))) if resolved(arm) in (float, Decimal)), None)
+        if first is Decimal:
+            return number
+    try:
+        return _by_msgspec_alone(union, number)
+    except TypeError:  # msgspec cannot tell the types apart
+        return _by_first_type(union, number, is_code=is_code)
+
+
+def _by_first_type(union: Any, plain: Any, *, is_code: bool = True) -> Any:
+    """Convert a text or a number to the first type of a union that takes it, whatever rules that type has."""
     for arm in arms_of(bare(union)):
         with contextlib.suppress(WrongValueError):
-            return Converter().value(_without_rules(arm) if rules.has_rules(arm) else arm, text)
-    raise WrongValueError((), "no type takes this text")
+            return Converter(is_code=is_code).value(_without_rules(arm) if rules.has_rules(arm) else arm, plain)
+    raise WrongValueError((), "no type takes this value")
 
 
 # --- numbers
@@ -505,7 +557,7 @@ def _with_whole_numbers(plain: Any) -> Any:
 
     def changed(part: Any) -> Any:
         nonlocal count
-        if isinstance(part, float | Decimal) and -(2**53) <= part <= 2**53 and part == int(part):
+        if _is_whole_float(part):
             count += 1
             return int(part)
         if isinstance(part, dict):
@@ -514,6 +566,10 @@ def _with_whole_numbers(plain: Any) -> Any:
 
     whole = changed(plain)
     return whole if count else None
+
+
+def _is_whole_float(plain: Any) -> bool:
+    return isinstance(plain, float | Decimal) and -(2**53) <= plain <= 2**53 and plain == int(plain)
 
 
 def _timedelta(text: str) -> datetime.timedelta:
@@ -615,6 +671,12 @@ def _has_union_with_words(annotation: Any) -> bool:
         return False
     choices = ([arm for arm in arms_of(kind) if arm is not type(None)] for kind in unions)
     return any(len(arms) > 1 and any(_traits_of(arm).has_words for arm in arms) for arms in choices)
+
+
+@cached_by_type
+def _has_quantity(annotation: Any) -> bool:
+    """Return whether a type has a size or a duration at any depth."""
+    return any(each in (ByteSize, Duration) for each in types_in(annotation, kept=(ByteSize, Duration)))
 
 
 def _is_standard(annotation: Any) -> bool:

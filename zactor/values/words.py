@@ -28,7 +28,7 @@ from zactor.values import arrays, rules, stored
 from zactor.values.classes import class_named, field_names
 from zactor.values.codec import plain_of
 from zactor.values.comparing import fits, same
-from zactor.values.converting import Converter, FieldPath, reread_texts, unit_in, with_parts
+from zactor.values.converting import Converter, FieldPath, reread_values, unit_in, with_parts
 from zactor.values.converting import WrongValueError as WrongValueError
 from zactor.values.converting import digits_kept as digits_kept
 from zactor.values.converting import floats as floats
@@ -48,13 +48,13 @@ _QUANTITIES: dict[Callable[[object], int], str] = {parse_size: "size", parse_dur
 def typed(plain: Any, annotation: Any, *, is_code: bool = False, tolerated: list[WrongValueError] | None = None) -> Any:
     """Convert a plain value from YAML, JSON or a command line to a declared type. Raises `WrongValueError`.
 
-    `is_code` and `tolerated` are as in `Converter`. `tolerated` also gets the texts that 0.4.0 has read otherwise.
+    `is_code` and `tolerated` are as in `Converter`. `tolerated` also gets the values that 0.4.0 has read otherwise.
     """
     if isinstance(plain, dict) and list(plain) == [_STORED_KEY]:
         return _from_stored_form(plain[_STORED_KEY], annotation)
     value = Converter(is_code=is_code, whole=annotation, tolerated=tolerated).value(annotation, plain)
     if tolerated is not None:
-        tolerated += reread_texts(annotation, plain)
+        tolerated += reread_values(annotation, plain, is_code=is_code)
     return value
 
 
