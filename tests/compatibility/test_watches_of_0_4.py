@@ -166,3 +166,53 @@ def test_a_watch_that_could_not_ask_at_its_call_begins_at_its_first_read(town: T
     town.stage.run(1)
 
     assert values == [b"later"]
+
+
+async def put_without_await(kv: KvClient) -> None:
+    kv.put(b"key", b"first")
+    kv.put(b"key", b"second")
+
+
+@pytest.mark.parametrize("pause_s", [None, 0.0, 10.0])
+def test_a_put_that_nobody_awaits_is_sent_behind_a_watch_that_nobody_reads(town: Town, pause_s: float | None) -> None:
+    town.get(lambda kv: kv.put(b"opens", b"the session"))
+
+    async def watch_and_put(kv: KvClient):
+        watch = kv.watch(b"key")
+        if pause_s is not None:
+            await kv.door.sleep(pause_s)
+        await put_without_await(kv)
+        return watch
+
+    watch = town.get(watch_and_put)
+    town.stage.run(1)
+
+    assert town.get(lambda kv: kv.get(b"key"), "other").value == b"second"
+    assert town.get(lambda kv: anext(watch)).items[0].value == b"first"
+
+
+def test_such_a_put_is_also_sent_if_the_watch_was_made_without_a_majority(town: Town) -> None:
+    town.get(lambda kv: kv.put(b"opens", b"the session"))
+    away = lose_majority(town)
+    watch = town.get(make_watch)
+    town.stage.run(8)
+    town.stage.start(away[0])
+    town.leader()
+
+    town.run(put_without_await)
+    town.stage.run(GIVE_UP_S + 1)
+
+    assert town.get(lambda kv: kv.get(b"key"), "other").value == b"second"
+    assert town.get(lambda kv: anext(watch)).items[0].value == b"first"
+
+
+def test_such_a_put_is_also_sent_by_an_async_client(town: Town) -> None:
+    async def story(door: AsyncClient) -> list[bytes]:
+        kv = KvClient(door, [door.ref(name) for name in town.names])
+        await kv.put(b"opens", b"the session")
+        watch = kv.watch(b"key")
+        await put_without_await(kv)
+        await door.sleep(1)
+        return [(await kv.get(b"key")).value, (await anext(watch)).items[0].value]
+
+    assert town.stage.run(story) == [b"second", b"first"]

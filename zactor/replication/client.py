@@ -15,7 +15,8 @@ the caller share one `_Submit`, and so one message and one record of the log. Re
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable, Callable, Generator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, TypeVar, cast
 
 from msgspec.structs import replace
@@ -679,8 +680,8 @@ class Mark:
     A linearizable query alone would not do: a later change may overtake the query, or a repetition of it. So later
     changes wait until the place is known.
 
-    Nobody repeats the query before somebody awaits the place. So all replicas are asked at once, and any one that
-    reaches the leader is enough.
+    Nobody repeats the query before somebody awaits the place, or a change waits for it. So all replicas are asked at
+    once, and any one that reaches the leader is enough.
 
     Without a majority, the place is found only later, and changes of other clients may get ahead of the query. But all
     changes that were answered before the call are of earlier terms than a leader that has begun since. So the place is
@@ -688,6 +689,8 @@ class Mark:
 
     A mark holds changes back until it has its place, or is closed.
     """
+
+    _is_search_planned = False
 
     def __init__(self, client: SessionClient, body: bytes, index_in: Callable[[bytes], int]) -> None:
         self._client = client
@@ -705,8 +708,40 @@ class Mark:
         client._marks[self] = None
 
     def hold(self, change: _Change) -> None:
-        """Let a change be sent when the place is known."""
+        """Let a change be sent when the place is known, also if nobody awaits the change or the place."""
+        if not self._is_search_planned and not self._is_asking:
+            self._client._door.ask_soon(self._begin_search)
+            self._is_search_planned = True
         self._held[change] = None
+
+    def _begin_search(self) -> None:
+        """Look for the place at the end of a turn, unless the caller has awaited its change and so looks itself."""
+        self._is_search_planned = False
+        if self._held and not self._is_asking:
+            self._drive(self._search())
+
+    def _drive(self, search: Coroutine[Any, Any, None]) -> None:
+        """Run a search up to its next wait, and go on by a callback, since no handler and no task awaits a search."""
+        if not self._is_open:
+            search.close()
+            return
+        try:
+            waited = search.send(None)
+        except StopIteration:
+            return
+        if hasattr(waited, "add_done_callback"):  # a future of a client
+            waited.add_done_callback(lambda _future: self._drive(search))
+        else:
+            cast("Any", self._client._door).then(waited, lambda _value, _error: self._drive(search))
+
+    async def _search(self) -> None:
+        self._is_asking = True
+        try:
+            with suppress(Exception):  # whoever awaits the place asks again, and gets the failure
+                self._found = await self._ask(self._client._new_backoff())
+                self.close()
+        finally:
+            self._is_asking = False
 
     def forget(self, change: _Change) -> None:
         """Drop a change that is not wanted any more."""
