@@ -62,6 +62,10 @@ SMALL = 1
 LARGE = 2
 """The I/O threads for small and large messages, as bits of ZMQ_AFFINITY."""
 
+BULK_SILENCE_MS = 64_000
+"""The further silence that a connection for bulk may have: 1 MiB at 16 KiB/s. A ping waits behind the frame before it,
+and libzmq counts only a whole frame as a sign of life. A dead process is noticed on the other lanes."""
+
 TTL_MS_MAX = 65_535
 """The longest validity of a ping. libzmq has 16 bits for the milliseconds, and a longer time would wrap to 0."""
 
@@ -241,7 +245,7 @@ class Tcp:
 
     def dial(self, address: str, identity: bytes, to: ConnectionRoute) -> OwnOutlet:
         """Return an outgoing lane to the inbox at an address."""
-        dealer = self._socket(zmq.DEALER, address)
+        dealer = self._socket(zmq.DEALER, address, is_bulk=to.lane == BULK)
         source = str(to)
         dealer.routing_id = identity
         if not self._owner.is_bound or to.lane == CONTROL:  # from a process, only GOAWAY comes back by it
@@ -268,7 +272,7 @@ class Tcp:
 
         return Monitor(dealer, zmq.EVENT_DISCONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | FAILED, on_event)
 
-    def _socket(self, kind: int, address: str) -> Socket:
+    def _socket(self, kind: int, address: str, *, is_bulk: bool = False) -> Socket:
         socket: Socket = self._context.socket(kind)
         socket.set(zmq.IPV6, addresses.is_ipv6(address))
         if self._keys is not None:
@@ -283,9 +287,10 @@ class Tcp:
             # The accepting side must not ping: libzmq aborts when it does so on a connection whose queue was full when
             # it was reset. The pings that it gets tell it after how long to close the connection.
             socket.set(zmq.HEARTBEAT_IVL, max(1, self._silence_ms // 5))
-            socket.set(zmq.HEARTBEAT_TIMEOUT, self._silence_ms)
+            silence_ms = self._silence_ms + (BULK_SILENCE_MS if is_bulk else 0)
+            socket.set(zmq.HEARTBEAT_TIMEOUT, silence_ms)
             # If a ping cannot carry the time, the kernels' own heartbeats notice a silence.
-            socket.set(zmq.HEARTBEAT_TTL, self._silence_ms if self._silence_ms <= TTL_MS_MAX else 0)
+            socket.set(zmq.HEARTBEAT_TTL, silence_ms if silence_ms <= TTL_MS_MAX else 0)
         socket.set(zmq.RECONNECT_IVL, RECONNECT_MS)
         socket.set(zmq.RECONNECT_IVL_MAX, RECONNECT_MS_MAX)
         return socket
