@@ -31,7 +31,7 @@ from nodes.raft.messages import (
     TakeSnapshotNow,
     TimeoutNow,
     from_bulk,
-    to_bulk_if_large,
+    to_bulk,
 )
 from nodes.raft.regrouping import RaftRegrouping
 from nodes.raft.status import status_line, status_of, with_lost_entries
@@ -78,7 +78,7 @@ FULL_S = 1.0
 """Seconds after which a change of the folder is tried again on a full disk."""
 
 TURN_S = 4.0
-"""Seconds that a chunk waits for the snapshot of another shard. The chunk's sender waits for 5 s."""
+"""Seconds that a chunk waits for the snapshot of another shard. The chunk's sender waits for longer."""
 
 TURN_POLL_S = 0.02
 
@@ -509,7 +509,9 @@ class ShardCopy(CopyHost):
         if route.number in census.down or route.number not in census.names:
             return
         if isinstance(message, AppendEntries):
-            message = to_bulk_if_large(message)
+            leadership = self._core and self._core.leadership
+            if leadership and leadership.takes_bulk(target):
+                message = to_bulk(message)
         self.tell(route.ref, replace(message, lineage=route.stamp))  # type: ignore[type-var]
 
     @on

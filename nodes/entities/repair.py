@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.message import Message
+from zactor.replication.inflight import slowest_ns
 from zactor.replication.lineage import Lineage
 
 from .blocks import RowBlock, describe_damage
@@ -28,7 +29,7 @@ SLICE_SIZE = 1 << 20
 """Bytes of rows in one answer."""
 
 ANSWER_S = 3.0
-"""Seconds for one answer. They include the other copy's `CATCH_UP_NS`."""
+"""Seconds for one answer. They include the other copy's `CATCH_UP_NS`, but not the time of the rows on their way."""
 
 CATCH_UP_NS = 10**9
 """The time for which a copy waits to apply an entry that the other copy has."""
@@ -86,6 +87,11 @@ class _EncodedRows(NamedTuple):
 
 
 _decode_rows = msgspec.msgpack.Decoder(SpanRows).decode
+
+
+def _timeout_s(size: int) -> float:
+    """Return the seconds for the next slice of `size` bytes, on the slowest allowed path."""
+    return ANSWER_S + slowest_ns(min(size, SLICE_SIZE)) / 1e9
 
 
 class BlockDamage:
@@ -221,7 +227,7 @@ class BlockRepair:
         for name in sorted(set(raft.members.all) - {raft.me}, key=lambda name: (name != raft.leader, name)):
             if not patch.gaps:
                 break
-            found = await self._fetch(name, RowSpan(patch.gaps[0].first, patch.gaps[-1].last))
+            found = await self._fetch(name, RowSpan(patch.gaps[0].first, patch.gaps[-1].last), block.size)
             if table.file != file or block not in table.patches:
                 return  # a new file has replaced the block, or it has been read after all
             if found is not None:
@@ -237,8 +243,11 @@ class BlockRepair:
         now_ns = self._copy.now_ns()
         return now_ns - self._behind_ns.get(name, now_ns) >= BEHIND_NS
 
-    async def _fetch(self, name: str, span: RowSpan) -> SpanRows | None:
-        """Return the rows that a member has, once this copy has applied as much; None if that is not possible now."""
+    async def _fetch(self, name: str, span: RowSpan, size: int) -> SpanRows | None:
+        """Return the rows that a member has, once this copy has applied as much; None if that is not possible now.
+
+        `size` is about the bytes of the rows.
+        """
         copy = self._copy
         census = self._census
         state = census.state_of(copy.shard, name)
@@ -247,7 +256,7 @@ class BlockRepair:
             return None
         asked = FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index)
         try:
-            index, content = await self._slices(name, copy.parts.roster.stamped(asked))
+            index, content = await self._slices(name, copy.parts.roster.stamped(asked), size)
         except Failure as error:
             if isinstance(error, Refused) and str(error).endswith(BEHIND):
                 self._behind_ns.setdefault(name, copy.now_ns())
@@ -255,16 +264,16 @@ class BlockRepair:
         self._behind_ns.pop(name, None)
         return _decode_rows(content) if await self._await_applied(index) else None
 
-    async def _slices(self, name: str, asked: FetchRows) -> tuple[int, bytes]:
+    async def _slices(self, name: str, asked: FetchRows, size: int) -> tuple[int, bytes]:
         copy = self._copy
         target = copy.parts.roster.ref_of(copy.parts.roster.node_of(name))
-        first = await copy.ask(target, asked, timeout_s=ANSWER_S)
+        first = await copy.ask(target, asked, timeout_s=_timeout_s(size))
         content = bytearray(first.content)
         while len(content) < first.size:
             more = FetchRows(
                 first=asked.first, last=asked.last, index=first.index, offset=len(content), lineage=asked.lineage
             )
-            content += (await copy.ask(target, more, timeout_s=ANSWER_S)).content
+            content += (await copy.ask(target, more, timeout_s=_timeout_s(first.size - len(content)))).content
         return first.index, bytes(content)
 
     async def _await_applied(self, index: int) -> bool:

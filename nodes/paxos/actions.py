@@ -42,7 +42,10 @@ class PaxosActions:
         notes = self._paxos.notes
         self._paxos.notes = []
         for event, fields in notes:
-            self._election_log.note(event, fields)
+            if event == "writes_lost":
+                self._member.log.error(event, **fields)
+            else:
+                self._election_log.note(event, fields)
 
     def save(self, ready: PaxosReady) -> None:
         """Begin to make promises and values durable."""

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, TypeAlias
 import msgspec
 
 from zactor.message import Message
+from zactor.replication.batches import BULK_SIZE
 from zactor.replication.election_log import VoterReason
 from zactor.replication.identity import node_of
 
@@ -39,6 +40,8 @@ from .messages import (
     PrepareSlots,
     PromiseSlots,
     PValue,
+    Reminder,
+    ReminderReply,
     Resigned,
     SlotsAccepted,
 )
@@ -52,6 +55,9 @@ if TYPE_CHECKING:
 Sent: TypeAlias = tuple[str, Message[None]]
 """The node of a peer, and a message for that peer."""
 
+
+YIELD_TIMEOUTS = 10
+"""Election timeouts without a leader, after which a proposer also promises to a scout that is far behind."""
 
 _PHASE_1B = "Made Simple 2.2, phase 1 (b)"
 
@@ -159,6 +165,7 @@ class MultiPaxos:
         self._looked_to = slots.collected  # the last slot that was searched for new acceptors
         self.kept: int = slots.chosen  # this peer knows all slots up to here as chosen, even after a crash
         self.covered = slots.collected  # a majority of the replicas keeps all slots up to here
+        self.lost_writes = ""  # a sentence, if a leader lacks values that this peer knows to be chosen
         self.leaving: Container[str] = ()  # replicas that are about to stop, and do not count for `covered`
 
         # The disk lags behind `slots`.
@@ -342,9 +349,13 @@ class MultiPaxos:
         elif isinstance(message, Heartbeat):
             if self._heed(source, message.ballot):
                 self._on_heartbeat(source, message)
-        elif isinstance(message, SlotsAccepted | HeartbeatReply):
+        elif isinstance(message, SlotsAccepted | HeartbeatReply | ReminderReply):
             if self.leadership is not None and message.ballot == self.leadership.ballot:
                 self.leadership.receive(source, message)
+        elif isinstance(message, Reminder):
+            if self._heed(source, message.ballot):
+                reply = ReminderReply(ballot=message.ballot, round=message.round, arrived=self.slots.arrived)
+                self.send_now(source, reply)
         elif isinstance(message, BallotPreempted):
             self._on_preempted(source, message.promised)
         elif isinstance(message, Resigned) and source == self.leader:
@@ -469,7 +480,7 @@ class MultiPaxos:
             self._note_silence(source, message)
             return
         accepted = slots.range(message.first_slot, slots.last)
-        if sum([len(each.value) for each in accepted]) > self.settings.promise_size_max:
+        if sum([len(each.value) for each in accepted]) > self.settings.promise_size_max or self._outranks(message):
             because = f"the proposer is too far behind: it asks from slot {message.first_slot} on"
             self.note_promise(source, message, VoterReason(False, because, "a promise has a bounded size"))
             return  # the scout is far behind, and a better informed proposer will run, too
@@ -498,6 +509,16 @@ class MultiPaxos:
             # The promise leaves only after the sync (`Saving.send_after`). An acceptor that forgot its promise in a
             # crash could accept a lower ballot, and two values could be chosen.
             self._send_after.append((source, promise))
+
+    def _outranks(self, message: PrepareSlots) -> bool:
+        """Return whether this proposer should run itself, and not send a scout the many chosen values that it lacks.
+
+        The scout may be behind since its link is narrow, and heartbeats would then wait for each such promise. If
+        nobody has won after some election timeouts, this proposer may be unable to lead, and promises after all.
+        """
+        if not self.is_proposer or self.now_ns - self._heard_ns > YIELD_TIMEOUTS * self.settings.election_timeout_ns:
+            return False
+        return sum([len(each.value) for each in self.slots.range(message.first_slot, self.slots.chosen)]) >= BULK_SIZE
 
     def _note_silence(self, source: str, message: PrepareSlots) -> None:
         """Record why an acceptor does not answer a scout."""
@@ -557,6 +578,8 @@ class MultiPaxos:
     def _on_heartbeat(self, source: str, message: Heartbeat) -> None:
         """Learn which slots are chosen, and report this peer's progress, from which the leader sees lost messages."""
         slots = self.slots
+        if 0 < message.first_free <= slots.chosen_earlier and not self.lost_writes:
+            self._note_lost_writes(source, message.first_free)
         slots.learn(message.ballot, message.chosen)
         self.covered = max(self.covered, message.covered)
         if not self.is_replica and message.covered > slots.collected:
@@ -571,6 +594,15 @@ class MultiPaxos:
             is_replica=self.is_replica,
         )
         self.send_now(source, reply)
+
+    def _note_lost_writes(self, leader: str, first_slot: int) -> None:
+        """Record that a leader's phase 1 has missed chosen values, which only a disk that forgets can explain."""
+        last_slot = self.slots.chosen_earlier
+        self.lost_writes = (
+            f"answered writes are lost: it has the chosen slots {first_slot} to {last_slot}, and its leader {leader} "
+            "was elected without them, since a disk has lost synced data; keep a copy of this peer's folder"
+        )
+        self.note("writes_lost", first=first_slot, last=last_slot, because=self.lost_writes, rule="Made Simple 2.2, P2")
 
     def _on_preempted(self, source: str, promised: Ballot) -> None:
         """Give up a ballot that is outbid. To outbid the rival at once would begin a duel (Made Simple 2.4)."""

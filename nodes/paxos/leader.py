@@ -10,43 +10,44 @@ acceptor would have refused the heartbeat (`read_barrier`).
 
 Values are sent before they are durable at the leader, so that all disks sync at the same time. That is safe, because
 the leader counts its own acceptor only up to the last durable slot (`count`).
+
+A value that has not arrived yet may only be on a slow path. So the leader sends a value again only when a later message
+has arrived by the same lane: a heartbeat, or on the bulk lane a `Reminder` (`_look_for_losses`).
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from zactor.replication.batches import BULK_SIZE
+from zactor.replication.inflight import SendWindow, slowest_ns
+
 from .ballots import Ballot
 from .configs import ALPHA, decode_quorums, encode_quorums
-from .messages import NO_OP, AcceptSlots, Heartbeat, HeartbeatReply, PValue, Resigned, SlotsAccepted
+from .messages import (
+    NO_OP,
+    AcceptSlots,
+    Heartbeat,
+    HeartbeatReply,
+    PValue,
+    Reminder,
+    ReminderReply,
+    Resigned,
+    SlotsAccepted,
+)
 from .quorums import Quorums
 
 if TYPE_CHECKING:
     from .core import MultiPaxos
 
-INFLIGHT_MAX = 64
-"""Most messages with values that are in flight to one peer."""
-
-INFLIGHT_SIZE_MAX = 8 << 20
-"""Most bytes of values that are in flight to one peer, unless a single message is larger."""
-
-
-class _SentValues(msgspec.Struct, frozen=True):
-    """An `AcceptSlots` that is not acknowledged yet: its last slot, and the bytes of its values."""
-
-    last_slot: int
-    size: int
-
 
 class _LossCheck(msgspec.Struct, frozen=True):
-    """A peer's progress when the leader last looked for lost messages."""
+    """A note of the leader: all slots below `next_slot` were sent to a peer before any heartbeat after `round`."""
 
-    time_ns: int = 0
-    arrived: int = 0
+    round: int = 0
     next_slot: int = 0
 
 
@@ -71,35 +72,42 @@ class AcceptorProgress(msgspec.Struct, eq=False):
     round: int = 0  # the last heartbeat that the peer answered
     snapshot_slot: int = 0  # the last slot of a snapshot that is being sent
     is_waiting: bool = False  # a snapshot could not be sent, and the peer has answered no heartbeat since
-    inflight: deque[_SentValues] = msgspec.field(default_factory=deque)
-    inflight_size: int = 0
+    window: SendWindow = msgspec.field(default_factory=SendWindow)
     arrived: int = 0  # the peer's `Slots.arrived`
     looked: _LossCheck = _LossCheck()
+    moved_ns: int = 0  # when values last arrived
+    answers_reminders: bool = False  # zactor 0.5.0 does not
 
     @property
     def may_send(self) -> bool:
         """Whether another message with values may be sent."""
-        is_open = len(self.inflight) < INFLIGHT_MAX and self.inflight_size < INFLIGHT_SIZE_MAX
-        return is_open and not self.snapshot_slot and not self.is_waiting
+        return self.window.is_open and not self.snapshot_slot and not self.is_waiting
 
-    def sent(self, last_slot: int, size: int) -> None:
-        """Note that values up to a slot were sent."""
+    def sent(self, last_slot: int, size: int, now_ns: int = 0) -> bool:
+        """Note that values up to a slot are about to be sent. Return False if they have to wait."""
+        if not self.window.add(last_slot, size, now_ns):
+            return False
         self.next_slot = last_slot + 1
-        self.inflight.append(_SentValues(last_slot, size))
-        self.inflight_size += size
+        return True
 
     def took(self, slot: int) -> None:
         """Note that all values up to a slot have arrived."""
-        while self.inflight and self.inflight[0].last_slot <= slot:
-            self.inflight_size -= self.inflight.popleft().size
+        size = self.window.size
+        self.window.acknowledged(slot, self.heard_ns)
+        if self.window.size < size:
+            self.moved_ns = self.heard_ns
         self.next_slot = max(self.next_slot, slot + 1)
 
     def go_back(self, slot: int) -> None:
         """Go on sending after `slot`: the later values have not arrived."""
         self.next_slot = slot + 1
         self.first_sent = min(self.first_sent, slot + 1)
-        self.inflight.clear()
-        self.inflight_size = 0
+        self.window.clear()
+
+    def is_stalled(self, now_ns: int) -> bool:
+        """Return whether the oldest message in flight would have arrived by now even on the slowest allowed path."""
+        oldest = self.window.messages[0]
+        return now_ns > max(oldest.sent_ns, self.moved_ns) + slowest_ns(max(oldest.size, BULK_SIZE))
 
 
 class PaxosLeadership:
@@ -196,10 +204,14 @@ class PaxosLeadership:
         if now_ns >= self._heartbeat_ns:
             self._beat()
 
-    def receive(self, source: str, message: SlotsAccepted | HeartbeatReply) -> None:
+    def receive(self, source: str, message: SlotsAccepted | HeartbeatReply | ReminderReply) -> None:
         """Handle a peer's answer. `MultiPaxos.receive` has checked that the answer is for this ballot."""
         progress = self.progress.get(source)
         if progress is None:
+            return
+        if isinstance(message, ReminderReply):
+            progress.answers_reminders = True
+            self._look_for_losses(progress, message.round, message.arrived)
             return
         if progress.acceptor != message.acceptor:  # a new identity inherits nothing from a lost disk
             progress.acceptor = message.acceptor
@@ -210,7 +222,7 @@ class PaxosLeadership:
             progress.took(message.slot)
             self._on_accepted(progress, message.slot)
         else:
-            self._on_reply(progress, message)
+            self._on_reply(source, progress, message)
 
     # --- heartbeats
     def _beat(self) -> None:
@@ -222,7 +234,13 @@ class PaxosLeadership:
             self._barriers.append(_ReadBarrier(self._round, paxos.slots.chosen, self._asked))
             self._asked = []
         paxos.covered = max(paxos.covered, self._covered)
-        heartbeat = Heartbeat(ballot=self.ballot, chosen=paxos.slots.chosen, round=self._round, covered=paxos.covered)
+        heartbeat = Heartbeat(
+            ballot=self.ballot,
+            chosen=paxos.slots.chosen,
+            round=self._round,
+            covered=paxos.covered,
+            first_free=self.last_adopted + 1 if self.end is None else 0,
+        )
         for name in self.progress:
             paxos.send_now(name, heartbeat)
         self._confirm()
@@ -236,18 +254,20 @@ class PaxosLeadership:
             kept.append(paxos.kept)
         return sorted(kept)[(len(kept) - 1) // 2]
 
-    def _on_reply(self, progress: AcceptorProgress, message: HeartbeatReply) -> None:
+    def _on_reply(self, name: str, progress: AcceptorProgress, message: HeartbeatReply) -> None:
         progress.is_replica = message.is_replica
         progress.kept = message.kept
         progress.accepted = min(progress.accepted, message.arrived)  # the peer may be back with an older folder
-        self._look_for_losses(progress, message.arrived)
+        self._on_arrived(name, progress, message)
         progress.round = max(progress.round, message.round)
         self._on_accepted(progress, message.accepted)
         self._confirm()
 
-    def _look_for_losses(self, progress: AcceptorProgress, arrived: int) -> None:
-        """Go back to the peer's first gap, if this leader never sent that slot, or sent it a heartbeat ago in vain."""
-        now_ns = self._paxos.now_ns
+    def _on_arrived(self, name: str, progress: AcceptorProgress, reply: HeartbeatReply) -> None:
+        """Go back to the peer's first gap, if this leader never sent that slot. Else find out whether it was lost."""
+        paxos = self._paxos
+        arrived = reply.arrived
+        window = progress.window
         progress.arrived = arrived
         progress.is_waiting = False
         progress.took(arrived)
@@ -255,14 +275,32 @@ class PaxosLeadership:
             if arrived < progress.snapshot_slot:
                 return
             progress.snapshot_slot = 0
-        looked = progress.looked
         if arrived + 1 < progress.first_sent:
-            progress.go_back(arrived)
-        elif now_ns - looked.time_ns < self._paxos.settings.heartbeat_ns:
+            self._go_back(progress, arrived)
+        elif not (window.is_bulk and window.messages):
+            self._look_for_losses(progress, reply.round, arrived)
+        elif not progress.answers_reminders and progress.is_stalled(paxos.now_ns):
+            self._go_back(progress, arrived)
+        elif window.may_remind(paxos.now_ns, paxos.settings.heartbeat_ns):
+            paxos.send_now(name, Reminder(ballot=self.ballot, round=self._round))
+
+    def _look_for_losses(self, progress: AcceptorProgress, number: int, arrived: int) -> None:
+        """Go back to the peer's first gap, if that slot was sent before the message of round `number`, which came."""
+        if number <= progress.looked.round or progress.snapshot_slot:
             return
-        elif arrived == looked.arrived and arrived + 1 < looked.next_slot:
-            progress.go_back(arrived)
-        progress.looked = _LossCheck(now_ns, arrived, progress.next_slot)
+        if arrived + 1 < progress.looked.next_slot:
+            self._go_back(progress, arrived)
+        else:
+            progress.looked = _LossCheck(self._round, progress.next_slot)
+
+    def _go_back(self, progress: AcceptorProgress, arrived: int) -> None:
+        progress.go_back(arrived)
+        progress.looked = _LossCheck(self._round, progress.next_slot)
+
+    def takes_bulk(self, name: str) -> bool:
+        """Return whether the values for a peer travel by the bulk lane now."""
+        progress = self.progress.get(name)
+        return progress is not None and progress.window.is_bulk
 
     # --- reads
     def read_barrier(self, token: int) -> None:
@@ -321,33 +359,36 @@ class PaxosLeadership:
             self._beat()
         last = self.last
         for name, progress in self.progress.items():
-            while progress.next_slot <= last and progress.may_send:
-                self._send_to(name, progress)
+            while progress.next_slot <= last and progress.may_send and self._send_to(name, progress):
+                pass
 
-    def _send_to(self, name: str, progress: AcceptorProgress) -> None:
+    def _send_to(self, name: str, progress: AcceptorProgress) -> bool:
+        """Send a peer one `AcceptSlots`, or order the snapshot. Return False if nothing more can be sent now."""
         paxos = self._paxos
         slots = paxos.slots
         if progress.next_slot <= slots.collected and not progress.is_replica:
             progress.next_slot = slots.collected + 1  # `covered` in a heartbeat lets it skip the earlier slots
-            return
+            return True
         if progress.next_slot <= slots.collected:
             progress.snapshot_slot = slots.collected
             self._snapshots.append(name)
-            return
+            return False
+        first_slot = progress.next_slot
+        size_max = min(paxos.settings.accept_size_max, progress.window.size_max // 2)
         values: list[bytes] = []
         size = 0
-        for slot in range(progress.next_slot, self.last + 1):
+        for slot in range(first_slot, self.last + 1):
             value = slots.get(slot).value
             size += len(value)
-            if size > paxos.settings.accept_size_max and values:
+            if size > size_max and values:
                 size -= len(value)
                 break
             values.append(value)
-        message = AcceptSlots(
-            ballot=self.ballot, first_slot=progress.next_slot, values=tuple(values), chosen=slots.chosen
-        )
+        if not progress.sent(first_slot + len(values) - 1, size, paxos.now_ns):
+            return False
+        message = AcceptSlots(ballot=self.ballot, first_slot=first_slot, values=tuple(values), chosen=slots.chosen)
         paxos.send_now(name, message)
-        progress.sent(progress.next_slot + len(values) - 1, size)
+        return True
 
     def _on_accepted(self, progress: AcceptorProgress, slot: int) -> None:
         if slot > progress.accepted:
@@ -394,3 +435,4 @@ class PaxosLeadership:
             progress.took(progress.snapshot_slot)
         progress.snapshot_slot = 0
         progress.is_waiting = not is_sent
+        progress.looked = _LossCheck(self._round, progress.next_slot)

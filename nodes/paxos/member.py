@@ -15,7 +15,6 @@ from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.plugins.machines import code_of, machine_in, wrong_machine
 from zactor.replication import bootstrap, member, peering
-from zactor.replication.batches import BULK_SIZE
 from zactor.replication.identity import (
     Heard,
     PeerIdentity,
@@ -49,6 +48,8 @@ from .messages import (
     PromiseSlots,
     ReadIndex,
     Reconfigure,
+    Reminder,
+    ReminderReply,
     Resign,
     Resigned,
     SlotsAccepted,
@@ -81,6 +82,7 @@ Said: TypeAlias = (
     | BallotPreempted
     | Heartbeat
     | HeartbeatReply
+    | ReminderReply
     | Resigned
     | SnapshotChunk
     | Hello
@@ -230,6 +232,13 @@ class PaxosMember(member.Member[MultiPaxos]):
         """Show the role, the promised ballot and the last chosen slot."""
         return peering.status_text(self, _described)
 
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
+        """Warn as any member does, and if this peer has chosen values that its leader lacks."""
+        warnings = super().early_warnings(down)
+        if self._core is not None and self._core.lost_writes:
+            warnings["writes_lost"] = self._core.lost_writes
+        return warnings
+
     # --- peers
     @on
     def rpc(
@@ -242,6 +251,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             | BallotPreempted
             | Heartbeat
             | HeartbeatReply
+            | ReminderReply
             | Resigned
         ),
         envelope: Envelope,
@@ -260,7 +270,12 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     @on
     def bulk_slots(self, message: BulkSlots, envelope: Envelope) -> None:
-        """Handle values that came by the bulk lane."""
+        """Handle values or a reminder that came by the bulk lane."""
+        if message.round:
+            sender = peering.admitted_sender(self, message.lineage, envelope.sender)
+            if sender:
+                self.core.receive(sender, Reminder(ballot=message.ballot, round=message.round), self.now_ns())
+            return
         values = AcceptSlots(
             ballot=message.ballot,
             first_slot=message.first_slot,
@@ -272,13 +287,16 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     def send_to(self, target: str, message: Message[None]) -> None:
         """Send a message to a peer, or drop the message if the peer's mailbox is full."""
-        if isinstance(message, AcceptSlots) and sum(map(len, message.values)) >= BULK_SIZE:
+        leadership = self._core and self._core.leadership
+        if isinstance(message, AcceptSlots) and leadership and leadership.takes_bulk(target):
             message = BulkSlots(
                 ballot=message.ballot,
                 first_slot=message.first_slot,
                 chosen=message.chosen,
                 values=encode(message.values),
             )
+        elif message.__class__ is Reminder:
+            message = BulkSlots(ballot=message.ballot, first_slot=1, chosen=0, values=encode(()), round=message.round)
         peering.send(self, target, message, is_heartbeat=message.__class__ in _HEARTBEATS)
 
     def on_synced(self, write_id: int) -> None:
@@ -333,7 +351,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             applied=self.applied,
             digest=self._member_parts.digests.for_status(),
             lineage=self.lineage,
-            trouble=self._member_parts.group_health.trouble,
+            trouble="; ".join(filter(None, (paxos.lost_writes, self._member_parts.group_health.trouble))),
             machine_state=self._member_parts.machine_health.state,
         )
 

@@ -71,12 +71,34 @@ class AcceptSlots(Message[None], repeated=True):
 
 
 class BulkSlots(Message[None], repeated=True):
-    """An `AcceptSlots` with large values. It travels on the bulk lane, and so delays no heartbeat."""
+    """An `AcceptSlots` with large values, or behind them. It takes the bulk lane, and so delays no heartbeat.
+
+    With a `round` it stands for a `Reminder`, and has no values. zactor 0.5.0 takes that for an empty `AcceptSlots`.
+    """
 
     ballot: Ballot
     first_slot: Slot
     chosen: Slot
     values: Bulk
+    lineage: Lineage = ()
+    round: Round = 0
+
+    _former_mark: ClassVar[str] = "#975686ae"  # without `round`, for recordings of 0.5.0 and earlier
+
+
+class Reminder(Message[None], repeated=True):
+    """Follows the values on the bulk lane, which a heartbeat would overtake. It is sent after the heartbeat `round`."""
+
+    ballot: Ballot
+    round: Round
+
+
+class ReminderReply(Message[None], repeated=True):
+    """Says that the values up to `arrived` had come when the `Reminder` of `round` came."""
+
+    ballot: Ballot
+    round: Round
+    arrived: Slot
     lineage: Lineage = ()
 
 
@@ -100,7 +122,8 @@ class Heartbeat(Message[None], repeated=True):
     """The sign of life of the leader of `ballot`. `round` numbers the heartbeats, for reads.
 
     All slots up to `chosen` are chosen. A majority of the replicas keeps the slots up to `covered`, so an acceptor that
-    is no replica may forget those slots (Made Complex: garbage collection).
+    is no replica may forget those slots (Made Complex: garbage collection). The leader has found no value of an earlier
+    ballot from the slot `first_free` on; 0 says nothing.
     """
 
     ballot: Ballot
@@ -109,8 +132,9 @@ class Heartbeat(Message[None], repeated=True):
     covered: Slot = 0
     lineage: Lineage = ()
     digests: tuple[DigestReport, ...] = ()
+    first_free: Slot = 0
 
-    _former_mark: ClassVar[str] = "#35805264"  # without `digests`, for recordings of 0.3.0
+    _former_mark: ClassVar[str] = "#61b339c6"  # without `first_free`, for recordings of 0.4.0 and 0.5.0
 
 
 class HeartbeatReply(Message[None], repeated=True):

@@ -29,6 +29,7 @@ class Slots:
         self.promised = promised
         self.collected = collected
         self.chosen = max(chosen, collected)
+        self.chosen_earlier = 0  # the slots up to here were chosen below the promised ballot; a start forgets that
         self.arrived = self.chosen
         self._accepted = {each.slot: each for each in accepted if each.slot > collected}
         self.last = max(self._accepted, default=collected)
@@ -62,6 +63,7 @@ class Slots:
         assert ballot >= self.promised, "a promise is kept"
         if ballot > self.promised:
             self.promised = ballot
+            self.chosen_earlier = self.chosen
             self.arrived = self.chosen
             self._advance()
 

@@ -58,7 +58,7 @@ from .messages import (
     Transfer,
     Vote,
     from_bulk,
-    to_bulk_if_large,
+    to_bulk,
 )
 from .regrouping import RaftRegrouping
 from .snapshots import RaftSnapshots
@@ -205,7 +205,9 @@ class RaftPeer(ServingMember[Raft]):
         if self.explain:
             self._explain(message, target)
         if isinstance(message, AppendEntries):
-            message = to_bulk_if_large(message)
+            leadership = self._core and self._core.leadership
+            if leadership and leadership.takes_bulk(target):
+                message = to_bulk(message)
         peering.send(self, target, message, is_heartbeat=message.__class__ in _HEARTBEATS)
 
     def _explain(self, message: Message[None], target: str) -> None:

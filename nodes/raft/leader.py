@@ -39,7 +39,7 @@ from .messages import (
     SnapshotTaken,
     TimeoutNow,
 )
-from .progress import Progress, ProgressState
+from .progress import PROBE_SIZE_MAX, Progress, ProgressState
 
 if TYPE_CHECKING:
     from .core import Raft
@@ -211,9 +211,16 @@ class RaftLeadership:
             return False
         if progress.next_index > log.last_index and progress.state is ProgressState.REPLICATE:
             return False
-        entries = log.slice(progress.next_index, log.last_index, raft.settings.append_size_max)
-        self._send_append(name, progress, entries)
-        progress.sent(progress.next_index - 1 + len(entries), sum(len(each.body) for each in entries))
+        previous_index = progress.next_index - 1
+        is_probe = progress.state is ProgressState.PROBE
+        size_max = min(raft.settings.append_size_max, PROBE_SIZE_MAX if is_probe else progress.window.size_max // 2)
+        entries = log.slice(progress.next_index, log.last_index, size_max)
+        size = sum([len(each.body) for each in entries])
+        if is_probe:
+            entries = entries if progress.probed(size) else ()
+        elif not progress.sent(previous_index + len(entries), size, raft.now_ns):
+            return False
+        self._send_append(name, previous_index, entries)
         return True
 
     def _order_snapshot(self, name: str, progress: Progress) -> bool:
@@ -225,9 +232,8 @@ class RaftLeadership:
         self._snapshots.append(name)
         return True
 
-    def _send_append(self, name: str, progress: Progress, entries: tuple[LogEntry, ...]) -> None:
+    def _send_append(self, name: str, previous_index: int, entries: tuple[LogEntry, ...]) -> None:
         raft = self._raft
-        previous_index = progress.next_index - 1
         previous_term = raft.log.term(previous_index)
         assert previous_term is not None, "what was sent is in the log"
         message = AppendEntries(
@@ -242,13 +248,22 @@ class RaftLeadership:
     def _remind(self, name: str, progress: Progress) -> None:
         """Recover from lost messages, each time that a follower answers a heartbeat. No other timer repeats entries.
 
-        A probe may be sent again. Entries in flight are followed by an empty AppendEntries: if the entries were lost,
-        the follower rejects that message, and the leader sends the entries again.
+        A probe may be sent again. Entries in flight are followed by an empty AppendEntries on their own lane: if the
+        entries were lost, the follower rejects that message, and the leader sends the entries again.
         """
+        if not progress.is_waiting and not progress.window.messages:
+            return
+        if not progress.window.may_remind(self._raft.now_ns, self._raft.settings.heartbeat_ns):
+            return
         progress.is_waiting = False
         # A full window may have kept the follower so far behind that its next entry is compacted.
-        if progress.state is ProgressState.REPLICATE and progress.inflight and not self._order_snapshot(name, progress):
-            self._send_append(name, progress, ())
+        if progress.state is ProgressState.REPLICATE and not self._order_snapshot(name, progress):
+            self._send_append(name, progress.next_index - 1, ())
+
+    def takes_bulk(self, name: str) -> bool:
+        """Return whether the entries for a follower travel by the bulk lane now."""
+        progress = self.progress.get(name)
+        return progress is not None and progress.window.is_bulk
 
     def _on_appended(self, name: str, progress: Progress, index: int) -> None:
         if index > self._raft.log.last_index:

@@ -16,7 +16,6 @@ import msgspec
 
 from zactor.errors import Refused
 from zactor.message import Bulk, Message, decoder, encode
-from zactor.replication.batches import BULK_SIZE
 from zactor.replication.comparing import DigestReport
 from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Lineage
@@ -153,7 +152,7 @@ class SnapshotTaken(Message[None], repeated=True):
 
 # --- beside the paper: how entries and snapshots travel, how a group forms, what operators ask
 class BulkEntries(Message[None], repeated=True):
-    """An `AppendEntries` with large entries. It travels on the bulk lane, and so delays no heartbeat."""
+    """An `AppendEntries` with large entries, or behind them. It takes the bulk lane, and so delays no heartbeat."""
 
     term: Term
     previous_index: Index
@@ -293,13 +292,8 @@ class TakeSnapshotNow(Message[int]):
 _decode_entries = decoder(tuple[LogEntry, ...])
 
 
-def to_bulk_if_large(message: AppendEntries) -> AppendEntries | BulkEntries:
-    """Return the message in the form in which it is sent."""
-    size = 0
-    for entry in message.entries:
-        size += len(entry.body)
-    if size < BULK_SIZE:
-        return message
+def to_bulk(message: AppendEntries) -> BulkEntries:
+    """Return the message in the form that takes the bulk lane."""
     return BulkEntries(
         term=message.term,
         previous_index=message.previous_index,

@@ -4,23 +4,21 @@ A leader that waits for each answer sends one message for each round trip. A lea
 with entries which the follower must reject, or cannot store as fast. So a follower is in one of three states, as in
 etcd (thesis 10.2.2):
 
-- *Probe*: the leader does not know where the logs match, and sends one message at a time.
-- *Replicate*: the logs match. The leader sends without waiting, up to a window of messages and of bytes.
+- *Probe*: the leader does not know where the logs match, and sends one small message at a time.
+- *Replicate*: the logs match. The leader sends without waiting, up to a window (`zactor.replication.inflight`).
 - *Snapshot*: the follower's next entry is compacted. The leader sends no entries until the snapshot has arrived.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from enum import Enum
 
 import msgspec
 
-INFLIGHT_MAX = 64
-"""Most messages with entries that are in flight to one peer."""
+from zactor.replication.inflight import SendWindow
 
-INFLIGHT_SIZE_MAX = 8 << 20
-"""Most bytes of entries that are in flight to one peer, unless a single message is larger."""
+PROBE_SIZE_MAX = 4 << 10
+"""Most bytes of entries in a probe. More would be sent in vain, or twice if the next probe overtakes them."""
 
 
 class ProgressState(Enum):
@@ -29,13 +27,6 @@ class ProgressState(Enum):
     PROBE = "probe"
     REPLICATE = "replicate"
     SNAPSHOT = "snapshot"
-
-
-class SentEntries(msgspec.Struct, frozen=True):
-    """An AppendEntries that is not acknowledged yet: the index of its last entry, and the bytes of all."""
-
-    last_index: int
-    size: int
 
 
 class Progress(msgspec.Struct, eq=False):
@@ -49,33 +40,36 @@ class Progress(msgspec.Struct, eq=False):
     next_index: int
     state: ProgressState = ProgressState.PROBE
     is_waiting: bool = False  # a probe is in flight
+    has_probed: bool = False  # a probe was sent for this `next_index`, so a further one needs no entries
     snapshot_index: int = 0
     heard_ns: int = 0  # when the follower last answered in this term
     round: int = 0  # the last heartbeat that the follower answered
-    inflight: deque[SentEntries] = msgspec.field(default_factory=deque)
-    inflight_size: int = 0
+    window: SendWindow = msgspec.field(default_factory=SendWindow)
 
     @property
     def may_send(self) -> bool:
         """Whether another message with entries may be sent."""
         if self.state is ProgressState.PROBE:
             return not self.is_waiting
-        is_open = len(self.inflight) < INFLIGHT_MAX and self.inflight_size < INFLIGHT_SIZE_MAX
-        return self.state is ProgressState.REPLICATE and is_open
+        return self.state is ProgressState.REPLICATE and self.window.is_open
 
-    def sent(self, last_index: int, size: int) -> None:
-        """Note an AppendEntries with `size` bytes of entries, up to `last_index`."""
-        if self.state is ProgressState.PROBE:
-            self.is_waiting = True
-            return
+    def probed(self, size: int) -> bool:
+        """Note a probe that is about to leave. Return whether it may carry its entries, which have `size` bytes."""
+        may_carry = not self.has_probed and size <= PROBE_SIZE_MAX
+        self.is_waiting = True
+        self.has_probed = True
+        return may_carry
+
+    def sent(self, last_index: int, size: int, now_ns: int = 0) -> bool:
+        """Note an AppendEntries with `size` bytes of entries, up to `last_index`. Return False if it has to wait."""
+        if not self.window.add(last_index, size, now_ns):
+            return False
         self.next_index = last_index + 1
-        self.inflight.append(SentEntries(last_index, size))
-        self.inflight_size += size
+        return True
 
     def appended(self, index: int) -> bool:
         """Note the follower's acknowledgement of `index`. Return whether `match_index` has grown."""
-        while self.inflight and self.inflight[0].last_index <= index:
-            self.inflight_size -= self.inflight.popleft().size
+        self.window.acknowledged(index, self.heard_ns)
         is_news = index > self.match_index
         self.match_index = max(self.match_index, index)
         self.next_index = max(self.next_index, index + 1)
@@ -125,5 +119,5 @@ class Progress(msgspec.Struct, eq=False):
         self.state = state
         self.next_index = next_index
         self.is_waiting = False
-        self.inflight.clear()
-        self.inflight_size = 0
+        self.has_probed = False
+        self.window.clear()

@@ -35,7 +35,12 @@ class Member:
     ref = SimpleNamespace(name="kv/0")
     log = SimpleNamespace(info=ignore, warning=ignore)
     _cell = SimpleNamespace(kernel=None)
-    _member_parts = SimpleNamespace(digests=SimpleNamespace(seal=ignore), roster=SimpleNamespace(stamped=tuple))
+    _member_parts = SimpleNamespace(
+        digests=SimpleNamespace(seal=ignore),
+        roster=SimpleNamespace(stamped=tuple),
+        group_health=SimpleNamespace(laggards=SimpleNamespace(behind={})),
+    )
+    now_ns = staticmethod(int)
 
     def __init__(self) -> None:
         self.grown = 0
@@ -176,22 +181,23 @@ def test_no_snapshot_begins_beside_other_work_on_the_files(member: Member, work:
 
 
 def test_chunks_follow_the_offset_that_the_receiver_wants(member: Member) -> None:
-    member.wanted = [4, 0, 9, 10]
+    member.wanted = [2, 4, 0, 9, 10]
 
     member.snapshots.send("kv/1")
     asyncio.run(member.snapshots.send_to("kv/1"))
 
-    assert member.chunks == [(0, b"0123"), (4, b"4567"), (0, b"0123"), (9, b"9")]
+    assert member.chunks == [(0, b""), (2, b"2345"), (4, b"4567"), (0, b"0123"), (9, b"9")]
     assert (member.outcomes, member.snapshots.is_active) == ([True], False)
 
 
-@pytest.mark.parametrize("trouble", ["timeout", "deposed", "newer snapshot", "asked again"])
+@pytest.mark.parametrize("trouble", ["timeout", "deposed", "newer snapshot", "asked again", "long log"])
 def test_a_transfer_with_trouble_does_not_count_as_sent_and_can_begin_again(member: Member, trouble: str) -> None:
     member.wanted = [4, 10]
     member.during["ask"] = {
         "timeout": raising(AskTimeout("no answer")),
         "deposed": lambda: setattr(member, "leads", False),
         "newer snapshot": lambda: setattr(member, "snapshot_number", 2),
+        "long log": lambda: setattr(member, "grown", 2 * snapshot_transfer.JOURNAL_SIZE_MAX + 1),
         "asked again": lambda: member.snapshots.send("kv/1"),
     }[trouble]
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from zactor.units import format_duration
 
 from .comparing import Difference
+from .laggards import Laggards
 from .machine_guard import MachineBug
 from .protocols import Core
 from .regrouping import SILENT_TIMEOUTS
@@ -43,6 +44,7 @@ class GroupHealth:
         self._parts = member._member_parts
         self._is_leaderless = False
         self.led_ns = 0
+        self.laggards = Laggards()
 
     @property
     def hears_leader(self) -> bool:
@@ -59,6 +61,16 @@ class GroupHealth:
             self.led_ns = now_ns
             self._parts.founding.on_leader_heard()
         self._is_leaderless = now_ns - self.led_ns > SILENT_TIMEOUTS * self._member.election_timeout
+
+    def look_for_laggards(self, now_ns: int) -> None:
+        """At the leader: note which of the peers that answer are behind. An absent peer has other warnings."""
+        member = self._member
+        lags = {}
+        if member.is_serving:
+            present = member.regrouping.answering(SILENT_TIMEOUTS)
+            by_node = {self._parts.roster.node_of(name): lag for name, lag in self._parts.actions.lags().items()}
+            lags = {node: max(lag, 0) for node, lag in by_node.items() if node in present}
+        self.laggards.look(member.applied_index, lags, now_ns)
 
     @property
     def trouble(self) -> str:

@@ -303,6 +303,7 @@ class Member(Actor, Generic[C]):
     def look_at_the_group(self, now_ns: int) -> None:
         """Twice a second: note whether the group has a leader, compare states, and let members follow the topology."""
         self._member_parts.group_health.look_for_leader(now_ns)
+        self._member_parts.group_health.look_for_laggards(now_ns)
         self._member_parts.machine_health.look(now_ns)
         if self._member_parts.lineage_guard.current is not None:
             self.regrouping.look()

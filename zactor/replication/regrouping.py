@@ -147,6 +147,12 @@ class Regrouping(Generic[A]):
                 found.add(contact.node)
         return found.difference(self._parts.disk_space.full_nodes)
 
+    def answering(self, timeouts: int) -> set[str]:
+        """At the leader: return the other nodes that have answered within so many election timeouts, full or not."""
+        since_ns = self._actor.now_ns() - timeouts * self._actor.election_timeout
+        recent = [each for each in self._heard() if each.has_answered and each.heard_ns > since_ns]
+        return {each.node for each in recent if each.heard_ns > self._down_ns.get(each.node, 0)}
+
     # --- the topology
     @property
     def eligible(self) -> set[str]:
@@ -203,9 +209,11 @@ class Regrouping(Generic[A]):
             self._change(self.awaited - members, dropped)
 
     def warnings(self) -> dict[str, str]:
-        """At the leader: name the nodes that should count in quorums, and do not yet."""
-        late = sorted((self.awaited - self.voters) | {node for node in self.members if self._is_behind(node)})
-        return {"member_behind": "; ".join(map(self._progress, late))} if late else {}
+        """At the leader: name the nodes that should count in quorums, and do not yet, and those that stay behind."""
+        late = (self.awaited - self.voters) | {node for node in self.members if self._is_behind(node)}
+        texts = {node: self._progress(node) for node in late}
+        texts |= {node: f"{node} {lack}" for node, lack in self._parts.group_health.laggards.behind.items()}
+        return {"member_behind": "; ".join(texts[node] for node in sorted(texts))} if texts else {}
 
     # --- hooks of Raft and Paxos
     @property

@@ -8,6 +8,9 @@ go on.
 A receiver, too, goes on as before until the last chunk has come. The receiver ignores the other peers only while
 checking the file and replacing the state. The parts that differ between Raft and Paxos are behind the protocol
 `Cutting`.
+
+A transfer begins with an empty chunk, whose answer says where to go on. So nothing is sent to a receiver that refuses,
+and a transfer that broke off goes on where it was. The size of the chunks follows the speed of the path.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from zactor.errors import DiskFull, Failure, Refused
 from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Message, Ref
 
+from .inflight import slowest_ns
 from .logfiles import LogFiles, SnapshotHead
 from .machine_guard import MachineBug
 
@@ -31,9 +35,14 @@ if TYPE_CHECKING:
     from .protocols import Core
 
 CHUNK_SIZE = 1 << 20
+CHUNK_SIZE_FIRST = 256 << 10
+CHUNK_SIZE_MIN = 32 << 10
+
+CHUNK_NS = 1_500_000_000
+"""The next chunk is twice as large after one that took less than this, and half as large after twice this time."""
 
 CHUNK_S = 5.0
-"""Seconds that a chunk may take to the disk of its receiver."""
+"""Seconds that a chunk may take to the disk of its receiver, besides its time on the slowest allowed path."""
 
 SHARE = 2
 """A journal grows to at least half the size of the last snapshot.
@@ -181,8 +190,16 @@ class Snapshots(Generic[H]):
 
     @property
     def keep_bytes(self) -> int:
-        """The bytes of entries that stay in the log behind the snapshot that is being taken."""
-        return self._actor.keep_bytes if self._keeps_entries else 0
+        """The bytes of entries that stay in the log behind the snapshot that is being taken.
+
+        For a peer that is catching up, as many stay as the snapshot has. Else the peer could need one snapshot after
+        the other, although its link is faster than the new writes.
+        """
+        if not self._keeps_entries:
+            return 0
+        if self._parts.group_health.laggards.behind:
+            return max(self._actor.keep_bytes, min(self._storage.snapshot_size, JOURNAL_SIZE_MAX))
+        return self._actor.keep_bytes
 
     async def _write(self) -> int:
         try:
@@ -270,14 +287,24 @@ class Snapshots(Generic[H]):
         target = self._log.target(name)
         number = storage.snapshot_number
         size = storage.snapshot_size
-        offset = 0
         actor.log.info("snapshot_sent", to=name, number=number, bytes=size, rule=self._log.rule)
+        offset = await self._send_chunk(target, self._log.chunk(number, 0, size, b""), CHUNK_SIZE_FIRST)
+        chunk_size = min(CHUNK_SIZE_FIRST, CHUNK_SIZE)
         while offset < size:
-            data = await storage.read_chunk(number, offset, CHUNK_SIZE)
+            if storage.grown > 2 * JOURNAL_SIZE_MAX:
+                raise Refused("the log grows faster than the snapshot travels, and needs a new snapshot")
+            began_ns = actor.now_ns()
+            data = await storage.read_chunk(number, offset, chunk_size)
             chunk = self._log.chunk(number, offset, size, data) if data else None
-            if chunk is None:
-                raise Refused("this peer leads no more, or has a newer snapshot")
-            offset = await actor.ask(target, self._parts.roster.stamped(chunk), timeout_s=CHUNK_S)
+            offset = await self._send_chunk(target, chunk, len(data))
+            chunk_size = _next_chunk_size(chunk_size, actor.now_ns() - began_ns)
+
+    async def _send_chunk(self, target: Ref[Any], chunk: Message[int] | None, size: int) -> int:
+        """Send a chunk that may wait for `size` bytes on its way. Return the offset that the receiver wants next."""
+        if chunk is None:
+            raise Refused("this peer leads no more, or has a newer snapshot")
+        timeout_s = CHUNK_S + slowest_ns(size) / 1e9
+        return await self._actor.ask(target, self._parts.roster.stamped(chunk), timeout_s=timeout_s)
 
     # --- installing
     def check(self) -> None:
@@ -305,3 +332,11 @@ class Snapshots(Generic[H]):
             finally:
                 self.is_installing = False
         return wanted
+
+
+def _next_chunk_size(size: int, took_ns: int) -> int:
+    if took_ns < CHUNK_NS:
+        size *= 2
+    elif took_ns > 2 * CHUNK_NS:
+        size //= 2
+    return min(CHUNK_SIZE, max(CHUNK_SIZE_MIN, size))

@@ -173,8 +173,8 @@ MUTANTS = (
     Mutant(
         "what was sent to a peer counts as being there",
         PROGRESS,
-        "        self.next_index = last_index + 1\n        self.inflight.append",
-        "        self.next_index, self.match_index = last_index + 1, last_index\n        self.inflight.append",
+        "        self.next_index = last_index + 1\n        return True",
+        "        self.next_index, self.match_index = last_index + 1, last_index\n        return True",
     ),
     Mutant(
         "what has to wait for the disk leaves at once",

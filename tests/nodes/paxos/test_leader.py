@@ -7,11 +7,22 @@ from msgspec.structs import replace
 
 from nodes.paxos.configs import ALPHA, Config, Configs, encode_quorums
 from nodes.paxos.core import MultiPaxos, PaxosSettings
-from nodes.paxos.leader import INFLIGHT_MAX, INFLIGHT_SIZE_MAX, AcceptorProgress
-from nodes.paxos.messages import NO_OP, AcceptSlots, BallotPreempted, Heartbeat, PrepareSlots, SlotsAccepted
+from nodes.paxos.leader import AcceptorProgress
+from nodes.paxos.messages import (
+    NO_OP,
+    AcceptSlots,
+    BallotPreempted,
+    Heartbeat,
+    PrepareSlots,
+    Reminder,
+    ReminderReply,
+    SlotsAccepted,
+)
 from nodes.paxos.quorums import flexible
 from tests.nodes.paxos.test_acceptor import HIGHER, NEW, TIMEOUT_NS
 from tests.nodes.paxos.test_counting import NAMES, hear, peer, promise_of, proposed, reply_of, stand, sync
+from zactor.replication.batches import BULK_SIZE
+from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_MAX, slowest_ns
 
 HEARTBEAT_NS = PaxosSettings().heartbeat_ns
 
@@ -200,16 +211,91 @@ def test_a_leader_that_adopts_a_change_proposes_no_slot_of_the_next_acceptors() 
     assert (leader.leadership.is_passing, leader.propose(b"y")) == (True, None)
 
 
-def test_values_are_sent_again_after_a_heartbeat_without_progress() -> None:
+def beat(leader: MultiPaxos) -> int:
+    """Let the leader send its next heartbeat, and return the round."""
+    leader.tick(leader.now_ns + HEARTBEAT_NS)
+    return max(message.round for _, message in leader.take_send_now() if isinstance(message, Heartbeat))
+
+
+def test_values_are_sent_again_only_when_a_later_heartbeat_has_arrived_without_them() -> None:
     leader = elected()
     for value in (b"aaa", b"b", b"too large for a message"):
         leader.propose(value)
     assert first_slots_sent(leader, "p1") == [1, 3]
+    early = [beat(leader) for _ in range(3)]
 
-    for after_ns, arrived, again in ((0, 1, []), (HEARTBEAT_NS, 2, []), (HEARTBEAT_NS - 1, 2, []), (1, 2, [3])):
-        leader.now_ns += after_ns
-        replies(leader, "p1", arrived=arrived)
+    for number in early:  # the first reply marks what was sent, and these heartbeats were sent before that
+        replies(leader, "p1", number, arrived=2)
+        assert first_slots_sent(leader, "p1") == []
+    replies(leader, "p1", beat(leader), arrived=2)
+
+    assert first_slots_sent(leader, "p1") == [3]
+
+
+def with_large_value_in_flight() -> MultiPaxos:
+    leader = elected()
+    leader.propose(bytes(BULK_SIZE))
+    assert first_slots_sent(leader, "p1") == [1]
+    return leader
+
+
+def test_a_large_value_is_lost_only_if_a_reminder_has_overtaken_it() -> None:
+    leader = with_large_value_in_flight()
+
+    for again in ([], [1]):
+        for _ in range(2):
+            replies(leader, "p1", beat(leader), arrived=0)
+            [(_, reminder)] = leader.ready().send_now
+            assert isinstance(reminder, Reminder)
+        leader.receive("p1", ReminderReply(ballot=reminder.ballot, round=reminder.round, arrived=0), leader.now_ns)
         assert first_slots_sent(leader, "p1") == again
+
+
+def test_a_peer_that_knows_no_reminders_gets_a_large_value_again_after_the_time_of_the_slowest_path() -> None:
+    leader = with_large_value_in_flight()
+
+    for after_ns, again in ((slowest_ns(BULK_SIZE), []), (1, [1])):
+        leader.now_ns += after_ns
+        replies(leader, "p1", arrived=0)
+        assert first_slots_sent(leader, "p1") == again
+
+
+@pytest.mark.parametrize(("adopted", "first_free"), [((), 1), ((b"a", b"b"), 3), ((encode_quorums(NEW),), 0)])
+def test_a_leader_names_its_first_free_slot_unless_other_acceptors_follow(
+    adopted: tuple[bytes, ...], first_free: int
+) -> None:
+    leader = elected(*adopted)
+    leader.tick(leader.now_ns + HEARTBEAT_NS)
+
+    assert {each.first_free for _, each in leader.take_send_now() if isinstance(each, Heartbeat)} == {first_free}
+
+
+@pytest.mark.parametrize(("first_free", "is_lost"), [(0, False), (2, True), (3, False)])
+def test_a_peer_notices_a_leader_that_lacks_its_chosen_values(first_free: int, is_lost: bool) -> None:
+    former = elected(b"a", b"b")
+    accepts(former, "p1", 2)
+    ballot = former.slots.promised.next_for("p1")
+
+    former.receive("p1", Heartbeat(ballot=ballot, chosen=1, round=1, first_free=first_free), former.now_ns)
+    former.receive("p1", AcceptSlots(ballot=ballot, first_slot=3, values=(b"c",), chosen=3), former.now_ns)
+    former.receive("p1", Heartbeat(ballot=ballot, chosen=3, round=2, first_free=first_free), former.now_ns)
+
+    assert ("chosen slots 2 to 2" in former.lost_writes) == is_lost
+    assert [event for event, _ in former.notes].count("writes_lost") == is_lost
+
+
+@pytest.mark.parametrize(
+    ("size", "timeouts", "is_promised"), [(BULK_SIZE, 2, False), (1, 2, True), (BULK_SIZE, 11, True)]
+)
+def test_a_proposer_sends_many_chosen_values_to_a_scout_only_if_nobody_has_won_for_long(
+    size: int, timeouts: int, is_promised: bool
+) -> None:
+    acceptor = peer("p1")
+    acceptor.receive("p0", AcceptSlots(ballot=HIGHER, first_slot=1, values=(bytes(size),), chosen=1), 0)
+
+    acceptor.receive("p2", PrepareSlots(ballot=HIGHER.next_for("p2"), first_slot=1), timeouts * TIMEOUT_NS)
+
+    assert (acceptor.slots.promised > HIGHER) == is_promised
 
 
 @pytest.mark.parametrize(
@@ -224,14 +310,13 @@ def test_only_a_replica_that_lacks_a_collected_slot_gets_the_snapshot(
     leader.collect(2)
 
     for _ in range(2):
-        leader.now_ns += HEARTBEAT_NS
-        replies(leader, "p2", arrived=arrived, is_replica=is_replica)
+        replies(leader, "p2", beat(leader), arrived=arrived, is_replica=is_replica)
 
     ready = leader.ready()
     assert (ready.snapshots, [message.first_slot for _, message in ready.send_now]) == (snapshots, sent)
 
 
-@pytest.mark.parametrize(("count", "size"), [(INFLIGHT_MAX, 1), (4, INFLIGHT_SIZE_MAX // 4)])
+@pytest.mark.parametrize(("count", "size"), [(INFLIGHT_MAX, 1), (4, FIRST_SIZE // 4)])
 def test_the_window_closes_at_its_bounds_and_opens_with_the_oldest_answer(count: int, size: int) -> None:
     progress = AcceptorProgress(1, 1)
     for number in range(1, count + 1):

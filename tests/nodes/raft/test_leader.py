@@ -6,9 +6,10 @@ import pytest
 
 from nodes.raft.members import Members
 from nodes.raft.messages import Appended, Heartbeat, HeartbeatReply, Rejected, SnapshotTaken, TimeoutNow
-from nodes.raft.progress import INFLIGHT_MAX, INFLIGHT_SIZE_MAX, Progress, ProgressState
+from nodes.raft.progress import Progress, ProgressState
 from tests.nodes.raft.alone import SETTINGS, Alone
 from tests.nodes.raft.test_counting import leader
+from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_MAX
 
 PROBE, REPLICATE, SNAPSHOT = ProgressState
 TIMEOUT_NS = SETTINGS.election_timeout_ns
@@ -180,7 +181,7 @@ def test_a_transfer_holds_writes_up_for_one_timeout_and_names_only_a_whole_log()
 
 
 # --- the progress of one follower
-@pytest.mark.parametrize(("count", "size"), [(INFLIGHT_MAX, 1), (4, INFLIGHT_SIZE_MAX // 4)])
+@pytest.mark.parametrize(("count", "size"), [(INFLIGHT_MAX, 1), (4, FIRST_SIZE // 4)])
 def test_the_window_closes_at_its_bounds_and_opens_with_the_oldest_answer(count: int, size: int) -> None:
     progress = Progress(0, 1, REPLICATE)
     for number in range(1, count + 1):

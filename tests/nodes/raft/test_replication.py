@@ -6,9 +6,10 @@ import pytest
 
 from nodes.raft.core import RaftSettings
 from nodes.raft.messages import Appended, AppendEntries, HeartbeatReply, Rejected
-from nodes.raft.progress import INFLIGHT_MAX, ProgressState
+from nodes.raft.progress import ProgressState
 from tests.nodes.raft.alone import Alone
 from tests.nodes.raft.group import MS, Group, commands, entry, isolate
+from zactor.replication.inflight import INFLIGHT_MAX
 
 
 def progress(group: Group, leader: str, name: str):  # type: ignore[no-untyped-def]

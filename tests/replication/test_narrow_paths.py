@@ -1,0 +1,171 @@
+"""A peer of Raft or Paxos behind 2 Mbit/s and a round trip of 150 ms catches up, and nothing is sent to it twice."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.nodes.paxos.peers import Peers as PaxosPeers
+from tests.nodes.raft.ledger import Ledger
+from tests.nodes.raft.peers import Peers
+from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_SIZE_MAX, LATE_NS, SIZE_MIN, SendWindow
+from zactor.replication.laggards import OUTRUN
+from zactor.sim.world import Knobs
+from zactor.testing.faults import Simulated
+
+pytestmark = pytest.mark.costly
+
+BITS_PER_S = 2_000_000
+BYTES_PER_S = BITS_PER_S // 8
+
+
+@pytest.fixture(autouse=True)
+def _ledger(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Ledger, "digest", lambda ledger: len(ledger.items))  # the real one reads all bytes
+    for module in ("raft", "paxos"):
+        monkeypatch.setattr(f"nodes.{module}.actor.machine", lambda name: Ledger)
+
+
+@pytest.fixture
+def stage() -> Iterator[Simulated]:
+    with Simulated(1, knobs=Knobs()) as stage:
+        yield stage
+
+
+@pytest.fixture(params=[Peers, PaxosPeers], ids=["raft", "paxos"])
+def kind(request: pytest.FixtureRequest) -> type[Peers]:
+    return request.param
+
+
+class FarPeer:
+    """A group with one follower, `name`, behind the link."""
+
+    def __init__(self, stage: Simulated, kind: type[Peers], **settings: int) -> None:
+        self.peers = kind(stage, **settings)
+        self.peers.do(b"x")
+        self._stage = stage
+        self.leader = self.peers.leader()
+        self.name = next(name for name in self.peers.names if name != self.leader)
+        stage.do("narrow", self.name, others=("*",), bits_per_s=BITS_PER_S)
+        stage.do("far", self.name, others=("*",), by_ns=75_000_000)
+
+    @property
+    def carried_bytes(self) -> int:
+        return self._stage.sim.network.way(self.leader, self.name).bottlenecks[0].passed_bytes
+
+    @property
+    def warning(self) -> str:
+        return self.peers.peer(self.leader).early_warnings(frozenset()).get("member_behind", "")
+
+    @property
+    def has_caught_up(self) -> bool:
+        if self.name not in self.peers.here() or not hasattr(self.peers.peer(self.name), "saving"):
+            return False
+        return self.peers.peer(self.name).applied == self.peers.peer(self.leader).applied
+
+    def miss(self, sizes: list[int]) -> int:
+        """Write entries of these sizes while the follower is down, and start it. Return their bytes."""
+        self._stage.kill(self.name, stay=True)
+        for size in sizes:
+            self.peers.do(bytes(size))
+        self._stage.start(self.name)
+        return sum(sizes)
+
+
+SIZES = {"small": [40_000] * 300, "large": [1_000_000] * 12, "mixed": [100, 70_000, 30_000, 500_000] * 20}
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize(
+    ("sizes", "needs_snapshot"), [("small", False), ("large", False), ("mixed", False), ("small", True)]
+)
+def test_a_follower_that_lacks_12_mb_gets_them_once_and_is_warned_of_meanwhile(
+    stage: Simulated, kind: type[Peers], sizes: str, needs_snapshot: bool
+) -> None:
+    far = FarPeer(stage, kind, **({"snapshot_bytes": 1 << 20, "keep_bytes": 0} if needs_snapshot else {}))
+    size = far.miss(SIZES[sizes])
+    began_ns = stage.now_ns
+    warned = []
+
+    while not far.has_caught_up and len(warned) < 100:
+        warned.append(far.warning.startswith(f"{far.name} has the log up to entry"))
+        stage.run(1)
+
+    assert far.carried_bytes < 1.1 * size
+    assert (stage.now_ns - began_ns) / 1e9 < 1.3 * size / BYTES_PER_S
+    assert bool(stage.logged("snapshot_installed", far.name)) == needs_snapshot
+    assert all(warned[6:])
+    assert OUTRUN not in far.warning
+    stage.run(2)
+    assert (far.warning, far.peers.leader()) == ("", far.leader)
+
+
+def test_a_snapshot_goes_on_where_its_connection_broke(stage: Simulated, kind: type[Peers]) -> None:
+    far = FarPeer(stage, kind, snapshot_bytes=1 << 20, keep_bytes=0)
+    size = far.miss([100_000] * 50)
+    stage.until(lambda: far.carried_bytes > size // 2)
+
+    stage.do("cut", far.leader, others=(far.name,))
+
+    stage.until(lambda: far.has_caught_up)
+    assert len(stage.logged("snapshot_sent")) == 2
+    assert far.carried_bytes < 1.3 * size
+
+
+def test_entries_that_were_lost_on_the_bulk_lane_are_sent_again(stage: Simulated, kind: type[Peers]) -> None:
+    far = FarPeer(stage, kind)
+    size = far.miss([100_000] * 30)
+    stage.until(lambda: far.carried_bytes > size // 2)
+
+    stage.do("cut", far.leader, others=(far.name,))
+
+    stage.until(lambda: far.has_caught_up, within=15)
+    assert far.carried_bytes < 1.3 * size
+
+
+@pytest.mark.extra
+def test_a_link_that_is_too_slow_for_the_writes_is_named_and_holds_nobody_up(
+    stage: Simulated, kind: type[Peers]
+) -> None:
+    far = FarPeer(stage, kind)
+    warnings = []
+
+    for _ in range(100):
+        began_ns = stage.now_ns
+        far.peers.do(bytes(100_000))
+        assert stage.now_ns - began_ns < 20_000_000
+        stage.run(0.25)
+        warnings.append(far.warning)
+
+    assert all(OUTRUN in each for each in warnings[50:])
+    stage.until(lambda: not far.warning)
+    assert far.has_caught_up
+
+
+@pytest.mark.extra
+def test_a_follower_needs_one_snapshot_while_the_writes_are_slower_than_its_link(
+    stage: Simulated, kind: type[Peers], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zactor.replication.snapshot_transfer.SHARE", 8)
+    far = FarPeer(stage, kind, snapshot_bytes=1 << 18, keep_bytes=0)
+    far.miss([100_000] * 30)
+
+    for _ in range(60):
+        far.peers.do(bytes(40_000))
+        stage.run(0.5)
+
+    assert (len(stage.logged("snapshot_installed", far.name)), far.warning) == (1, "")
+
+
+@pytest.mark.parametrize(
+    ("took_ns", "size_max"), [(1, INFLIGHT_SIZE_MAX), (LATE_NS, FIRST_SIZE), (LATE_NS + 1, SIZE_MIN)]
+)
+def test_the_window_follows_the_time_of_the_acknowledgements(took_ns: int, size_max: int) -> None:
+    window = SendWindow()
+
+    for index in range(1, 20):
+        window.add(index, window.size_max // 2, 0)
+        window.acknowledged(index, took_ns)
+
+    assert window.size_max == size_max
