@@ -94,6 +94,7 @@ FILES = (
     Trial("files/hosts", _trial("hosts"), files_others.ON_HOSTS, _FILES_UNITS),
     Trial("files/moving", _trial("moving"), files.MOVING, _FILES_UNITS),
     Trial("files/half-faults", _trial("files-half-faults")),
+    Trial("files/paths", _trial("files-paths")),
     Trial("files/operators", _trial("files-operators"), files_operators.MUTANTS, _FILES_UNITS),
     Trial("files/slips", _trial("files-slips"), files_others.SLIPS, _FILES_UNITS),
     SeededTests(
@@ -131,6 +132,7 @@ RAFT = (
     Trial("raft/trial", _trial("raft"), kv.MUTANTS, _RAFT_UNITS),
     Trial("raft/anew", _trial("raft"), kv_origins.RAFT, _RAFT_UNITS, patch=kv_origins.SMALL_ANSWERS),
     Trial("raft/half-faults", _trial("raft-half-faults"), [half_fault_mutants.RAFT], _RAFT_UNITS),
+    Trial("raft/paths", _trial("raft-paths")),
     Trial("raft/operators", _trial("raft-operators"), kv_operators.RAFT, _RAFT_UNITS),
     Trial("raft/slips", _trial("raft-slips"), kv.SLIPS, _RAFT_UNITS),
     Trial("raft/users-bugs", "tests/replication/users_bugs/raft-users-bugs-trial.yaml", kv.USERS_BUGS, _RAFT_UNITS),
@@ -154,6 +156,7 @@ PAXOS = (
     Trial("paxos/anew", _trial("paxos-kv"), kv_origins.SHARED, _PAXOS_UNITS, patch=kv_origins.SMALL_ANSWERS),
     Trial("paxos/roles", _trial("paxos-roles")),
     Trial("paxos/half-faults", _trial("paxos-half-faults"), [half_fault_mutants.PAXOS], _PAXOS_UNITS),
+    Trial("paxos/paths", _trial("paxos-paths")),
     Trial("paxos/operators", _trial("paxos-operators"), kv_operators.PAXOS, _PAXOS_UNITS),
     Trial("paxos/slips", _trial("paxos-slips"), kv.SLIPS, _PAXOS_UNITS),
     Trial("paxos/users-bugs", "tests/replication/users_bugs/paxos-users-bugs-trial.yaml", kv.USERS_BUGS, _PAXOS_UNITS),
@@ -191,6 +194,7 @@ ENTITIES = (
         [half_fault_mutants.ENTITIES, entities.KEPT_BYTES],
         _ENTITIES_UNITS,
     ),
+    Trial("entities/paths", _trial("entities-paths")),
     Trial("entities/sleep", _trial("entities-sleep"), entities.ASLEEP, _ENTITIES_UNITS),
     Trial("entities/few-sessions", _trial("entities"), patch=entities.FEW_SESSIONS),
     SeededTests(

@@ -8,10 +8,13 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "nodes.balancer.log_limit": "LOUD",
     },
     "nodes.files.clients.upload": {
-        "nodes.files.clients.asks": "LOOK_S=POLL_S LOOK_S_MAX=POLL_S_MAX ask_each is_done=succeeds",
+        "nodes.files.clients.asks": "ask_each is_done=succeeds",
+        "zactor.moved.retired": "LOOK_S=POLL_S LOOK_S_MAX=POLL_S_MAX",
         "nodes.files.clients.chain_repair": "COPY_TIMEOUT_S REOPEN_TIMEOUT_S",
         "nodes.files.clients.chunk_write": "refs",
     },
+    "nodes.paxos.leader": {"zactor.replication.inflight": "INFLIGHT_MAX INFLIGHT_SIZE_MAX"},
+    "nodes.raft.progress": {"zactor.replication.inflight": "INFLIGHT_MAX INFLIGHT_SIZE_MAX"},
     "nodes.files.chunkserver.actor": {
         "nodes.files.chunkserver.binding": "BINDING_SIZE Binding VOLUME_FILES",
         "nodes.files.chunkserver.scrubbing": "SCRUB_PAUSE_MAX_S SCRUB_SIZE",

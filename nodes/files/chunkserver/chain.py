@@ -37,16 +37,20 @@ import msgspec
 from zactor.actor import Actor, Down, Up
 from zactor.errors import Failure
 from zactor.message import Envelope, Ref
+from zactor.replication.inflight import slowest_ns
 
 from ..messages import Chain, ChainBroken, SealChunk, WriteChunk
 
 STEP_TIMEOUT_S = 20.0
-"""The time that a forwarded request may take for each remaining server of the chain. A crash is noticed sooner."""
+"""The time that a forwarded request may take for each remaining server of the chain, besides that of its bytes.
+
+A crash is noticed sooner, and so is a silent server, by the client (`clients/transfers.py`).
+"""
 
 FIRST_TIMEOUT_S = 5.0
 """The time for each remaining server if the successor has never answered.
 
-Such a successor may never have started. Messages then wait for the start, and only this timeout reports a failure.
+Such a successor may never have started. Messages then wait for the start, and only this timeout reports a failure here.
 """
 
 SHARE = 0.8
@@ -122,8 +126,9 @@ class ChainForwarder:
             return ForwardedRequest(successor, None, 0)
         step_s = STEP_TIMEOUT_S if successor.has_answered else FIRST_TIMEOUT_S
         left_s = STEP_TIMEOUT_S * len(chain) if envelope.left_ns is None else envelope.left_ns / 1e9
-        timeout_s = min(step_s * len(chain), SHARE * left_s)
         successor.in_flight += size
+        on_the_way_s = slowest_ns(successor.in_flight) / 1e9 if size else 0.0
+        timeout_s = min((step_s + on_the_way_s) * len(chain), SHARE * left_s)
         shortened = msgspec.structs.replace(message, chain=chain[1:])  # type: ignore[type-var]
         answer = self._actor.ask(chain[0], shortened, timeout_s)
         return ForwardedRequest(successor, answer, size)

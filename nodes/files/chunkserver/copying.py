@@ -10,11 +10,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 import msgspec
 
 from zactor.actor import Actor
 from zactor.errors import Corrupt, Failure
+from zactor.message import Ref
 
 from ..chunks import (
     CHECKSUM_SIZE,
@@ -26,6 +28,7 @@ from ..chunks import (
     unpack_checksums,
     write_footer,
 )
+from ..clients.transfers import Transfer, TransferWatch
 from ..messages import BLOCK_SIZE, READ_SIZE, SMALL_SIZE_MAX, CopyChunk, MissingChunk, Piece, ReadChecksums, ReadChunk
 from .store import ChunkStore
 
@@ -52,7 +55,7 @@ async def fetch(actor: Actor, store: ChunkStore, wanted: CopyChunk) -> None:
 async def _from_sources(actor: Actor, store: ChunkStore, wanted: CopyChunk, name: SealedName) -> None:
     """Fetch a chunk from other servers, and store it durably: in the open segment if small, or else as a file."""
     if wanted.size <= SMALL_SIZE_MAX:
-        piece = await _from_any(actor, wanted, _Range(0, wanted.size), None)
+        piece = await _from_any(TransferWatch(actor), wanted, _Range(0, wanted.size), None)
         await store.segments.store(wanted.chunk, piece.content, wanted.crc)
         return
     checksums = await _checksums(actor, wanted)
@@ -104,11 +107,12 @@ async def _checksums(actor: Actor, wanted: CopyChunk) -> tuple[int, ...]:
 async def _fetch_pieces(actor: Actor, wanted: CopyChunk, checksums: tuple[int, ...], file: str) -> None:
     """Write the chunk's content into `file`. Pieces come from the first source, or after a failure from any."""
     asked: deque[tuple[_Range, Awaitable[Piece]]] = deque()
+    watch = TransferWatch(actor)
     offset = 0
     while asked or offset < wanted.size:
         while offset < wanted.size and len(asked) < WINDOW:
             part = _Range(offset, min(READ_SIZE, wanted.size - offset))
-            asked.append((part, actor.ask(wanted.sources[0], _read_of(wanted, part), ANSWER_TIMEOUT_S)))
+            asked.append((part, _read(watch, wanted.sources[0], wanted, part)))
             offset += part.size
         part, answer = asked.popleft()
         first = part.offset // BLOCK_SIZE
@@ -117,16 +121,16 @@ async def _fetch_pieces(actor: Actor, wanted: CopyChunk, checksums: tuple[int, .
             piece = await answer
             _check(wanted, part, piece, expected)
         except Failure:
-            piece = await _from_any(actor, wanted, part, expected)
+            piece = await _from_any(watch, wanted, part, expected)
         await actor.disk.write(file, part.offset, piece.content)
 
 
-async def _from_any(actor: Actor, wanted: CopyChunk, part: _Range, expected: tuple[int, ...] | None) -> Piece:
+async def _from_any(watch: TransferWatch, wanted: CopyChunk, part: _Range, expected: tuple[int, ...] | None) -> Piece:
     """Read a range of a chunk from the first of the source servers that gives bytes with the right checksums."""
     problems: list[Failure] = []
     for source in wanted.sources:
         try:
-            piece = await actor.ask(source, _read_of(wanted, part), ANSWER_TIMEOUT_S)
+            piece = await _read(watch, source, wanted, part)
             _check(wanted, part, piece, expected)
             return piece
         except Failure as error:
@@ -134,8 +138,9 @@ async def _from_any(actor: Actor, wanted: CopyChunk, part: _Range, expected: tup
     raise _none_has_it(wanted, problems)
 
 
-def _read_of(wanted: CopyChunk, part: _Range) -> ReadChunk:
-    return ReadChunk(chunk=wanted.chunk, offset=part.offset, size=max(1, part.size))
+def _read(watch: TransferWatch, source: Ref[Any], wanted: CopyChunk, part: _Range) -> Awaitable[Piece]:
+    message = ReadChunk(chunk=wanted.chunk, offset=part.offset, size=max(1, part.size))
+    return watch.ask(message, Transfer((source,), wanted.chunk, part.size), ANSWER_TIMEOUT_S)
 
 
 def _check(wanted: CopyChunk, part: _Range, piece: Piece, expected: tuple[int, ...] | None) -> None:

@@ -15,6 +15,7 @@ from zactor.message import Ref
 
 from ..chunks import SealedName, block_checksums, content_crc, seal_crc
 from ..clients.download import READ_TIMEOUT_S, Download, ReadState
+from ..clients.transfers import Transfer, TransferWatch
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, JoinChunks, ReadSmall, SourceChunk
 from ..operations import Chunk
 from .copying import store_whole
@@ -52,7 +53,8 @@ async def _read_small(actor: Actor, sources: Sequence[SourceChunk]) -> dict[int,
         failed.add(server)
         with suppress(Failure):  # `_read_one` tries the other copies, and raises if all fail
             message = ReadSmall(chunks=tuple([source.chunk for source in batch]))
-            piece = await actor.ask(Ref(server), message, READ_TIMEOUT_S)
+            transfer = Transfer((Ref(server),), batch[0].chunk, sum(source.size for source in batch))
+            piece = await TransferWatch(actor).ask(message, transfer, READ_TIMEOUT_S)
             failed.remove(server)
             start = 0
             for source in batch:

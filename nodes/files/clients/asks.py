@@ -2,37 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Iterable, Mapping
 from typing import Any
 
-from zactor.backoff import Backoff
 from zactor.errors import Failure
 from zactor.message import Message, Ref
-from zactor.replication.client import Caller, is_there
+from zactor.replication.client import Caller
 
-POLL_S = 0.01
-POLL_S_MAX = 0.5
-"""The pause between two polls for a slow answer grows from `POLL_S` to this many seconds."""
+from ..messages import CopyChunk, StoreSmall, WriteChunk
+from .transfers import Transfer, TransferWatch
 
 
-async def ask_each(
-    caller: Caller,
+def ask_each(
+    caller: Caller, servers: Iterable[str], message: Message[Any], timeout_s: float
+) -> Awaitable[dict[str, Failure]]:
+    """Send one request to several servers at once. Await the result for the failures, by server."""
+    return _failures({server: caller.ask(Ref(server), message, timeout_s) for server in servers})
+
+
+def send_to_each(
+    watch: TransferWatch,
     servers: Iterable[str],
-    message: Message[Any],
-    timeout_s: float,
-    meanwhile: Callable[[], Awaitable[None]] | None = None,
-) -> dict[str, Failure]:
-    """Send one request to several servers at once, and wait for all answers. Return the failures, by server.
+    message: StoreSmall | WriteChunk | CopyChunk,
+    size: int,
+    patience_s: float,
+) -> Awaitable[dict[str, Failure]]:
+    """Do as `ask_each` does, with a request that moves `size` bytes."""
+    return _failures(
+        {server: watch.ask(message, Transfer((Ref(server),), message.chunk, size), patience_s) for server in servers}
+    )
 
-    `meanwhile` is called again and again during the wait. Pass it to renew the session if the answers may take long.
-    """
-    answers = [(server, caller.ask(Ref(server), message, timeout_s)) for server in servers]
+
+async def _failures(answers: Mapping[str, Awaitable[Any]]) -> dict[str, Failure]:
     failures: dict[str, Failure] = {}
-    for server, answer in answers:
-        pauses_s = iter(Backoff(POLL_S, POLL_S_MAX))
-        while meanwhile is not None and not is_there(answer):
-            await caller.sleep(next(pauses_s))
-            await meanwhile()
+    for server, answer in answers.items():
         try:
             await answer
         except Failure as error:

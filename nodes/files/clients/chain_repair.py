@@ -28,7 +28,7 @@ from zactor.replication.client import Caller, RetryBudget
 
 from ..messages import CopyChunk, ReopenChunk
 from ..operations import Begun, Rechain
-from .asks import ask_each
+from .asks import ask_each, send_to_each
 from .chunk_write import FRAME_TIMEOUT_S, SEAL_TIMEOUT_S, ChunkWrite, PendingFrame, refs
 from .metadata import MetadataClient
 
@@ -36,7 +36,7 @@ REOPEN_TIMEOUT_S = 2.0
 """Seconds for the answer to `ReopenChunk`. A live server answers at once, and a slower server leaves the chain."""
 
 COPY_TIMEOUT_S = 120.0
-"""Seconds in which a new server must have copied a whole chunk."""
+"""Seconds in which a new server must have copied a whole chunk, besides the time of the bytes on their way."""
 
 
 class CopiesLost(Exception):
@@ -115,7 +115,9 @@ class ChainRepair:
             servers = tuple(server for server in servers if server not in failures)
             await self._hold_lease()
         if frame is not None:
-            failures |= await ask_each(self._caller, servers, frame.write_message(successors=()), FRAME_TIMEOUT_S)
+            write = frame.write_message(successors=())
+            size = len(frame.content)
+            failures |= await send_to_each(self._metadata.transfers, servers, write, size, FRAME_TIMEOUT_S)
         elif chunk.is_full:
             failures |= await ask_each(self._caller, servers, chunk.seal_message(successors=()), SEAL_TIMEOUT_S)
         return failures
@@ -131,7 +133,7 @@ class ChainRepair:
             chunk.version = place.version
             new_servers = tuple(server for server in place.servers if server not in chunk.servers)
             copy = CopyChunk(chunk=chunk.id, size=chunk.size, crc=chunk.crc, sources=refs(chunk.servers))
-            failures = await ask_each(self._caller, new_servers, copy, COPY_TIMEOUT_S, meanwhile=self._hold_lease)
+            failures = await send_to_each(self._metadata.transfers, new_servers, copy, chunk.size, COPY_TIMEOUT_S)
             chunk.servers += tuple(server for server in new_servers if server not in failures)
             if failures:
                 chunk.avoid = tuple(failures)

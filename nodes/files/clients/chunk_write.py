@@ -16,10 +16,7 @@ from ..chunks import seal_crc
 from ..messages import Chain, SealChunk, WriteChunk
 
 FRAME_TIMEOUT_S = 5.0
-"""Seconds that a chain may take to acknowledge a frame.
-
-The client does not renew its session while it waits. So this time plus `metadata.RENEW_S` must be less than a lease.
-"""
+"""Seconds that a chain may take to acknowledge a frame, besides the time of the bytes on their way."""
 
 SEAL_TIMEOUT_S = 5.0
 """Seconds that the client waits for the answer to one `SealChunk`."""

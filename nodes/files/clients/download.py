@@ -23,6 +23,7 @@ from ..chunks import bad_block, block_count, seal_crc, unpack_checksums
 from ..messages import BLOCK_SIZE, READ_SIZE, Piece, ReadChecksums, ReadChunk
 from ..operations import Chunk
 from .asks import succeeds
+from .transfers import Transfer, TransferWatch
 from .windows import SharedWindow
 
 WINDOW = 8
@@ -92,7 +93,8 @@ class PieceRequest(msgspec.Struct, eq=False):
 class Download:
     """Reads one range of a file from the file servers. Several pieces are in flight, and are delivered in order."""
 
-    def __init__(self, caller: Caller, copies: ReadState, locate: Locate) -> None:
+    def __init__(self, caller: Caller, copies: ReadState, locate: Locate, watch: TransferWatch | None = None) -> None:
+        self._watch = watch or TransferWatch(caller)
         self._caller = caller
         self._state = copies
         self._locate = locate
@@ -133,7 +135,8 @@ class Download:
             return
         request.copy = self._state.choose(request.chunk.servers, turn)
         message = ReadChunk(chunk=request.chunk.chunk, offset=request.offset, size=request.size)
-        request.answer = self._caller.ask(Ref(request.server), message, READ_TIMEOUT_S)
+        transfer = Transfer((Ref(request.server),), request.chunk.chunk, request.size)
+        request.answer = self._watch.ask(message, transfer, READ_TIMEOUT_S)
 
     def _ask_checksums(self, request: PieceRequest) -> None:
         if request.chunk.servers and self._state.checksums(request.chunk.chunk) is None:

@@ -55,6 +55,7 @@ from ..operations import (
     decode_answer,
     decode_outcomes,
 )
+from .transfers import TransferWatch
 
 OutcomeT = TypeVar("OutcomeT", bound=Outcome)
 AnswerT = TypeVar("AnswerT", bound=Answer)
@@ -153,6 +154,8 @@ class MetadataClient:
         self._bound_s = bound_s
         self._caller = caller
         self._session = SessionClient(caller, metadata)
+        self.transfers = TransferWatch(caller, self.keep_alive)
+        """Sends the bytes of this client's files, and keeps the session alive while they take long."""
         self._postponed: list[Abandon | Unpin] = []
         self.can_share = False
         """Whether the metadata server is known to allow shared content. If not, call `check_sharing`."""

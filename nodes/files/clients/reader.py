@@ -81,7 +81,7 @@ class Reader:
 
         await self._keep_pin()
         while start < end:
-            download = Download(self._caller, self._read_state, self._locate)
+            download = Download(self._caller, self._read_state, self._locate, self._metadata.transfers)
             try:
                 with self._read_state.window:
                     await download.run(self._content.chunks, start, end, take_and_keep_pin)

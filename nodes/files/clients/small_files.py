@@ -19,14 +19,14 @@ from zactor.replication.client import Caller, RetryBudget
 from ..chunks import block_checksums, file_checksum, seal_crc
 from ..messages import SMALL_SIZE_MAX, LeaseExpired, NotFound, StoreSmall, chunk_id
 from ..operations import Abandon, Begin, Begun, GetStat, Operation, Placed, Rechain, SealedChunk, Stat
-from .asks import ask_each
+from .asks import send_to_each
 from .metadata import MetadataClient, NewFile, PutTarget, refusal
 
 STASH_MAX = 16
 """The most puts that are begun before they are needed. Together they reserve up to 1 MiB on a server."""
 
 STORE_TIMEOUT_S = 2.0
-"""Seconds for the answer to `StoreSmall`. A live server answers at once, and a slower server is replaced."""
+"""Seconds for the answer to `StoreSmall`, besides the time of the bytes. A slower server is replaced."""
 
 
 class StashedPut(msgspec.Struct, frozen=True):
@@ -141,7 +141,7 @@ class SmallFiles:
         while True:
             await self._metadata.hold(put.session)
             asked = tuple(server for server in place.servers if server not in stored_on)
-            failures = await ask_each(self._caller, asked, message, STORE_TIMEOUT_S)
+            failures = await send_to_each(self._metadata.transfers, asked, message, len(content), STORE_TIMEOUT_S)
             stored_on += tuple(server for server in asked if server not in failures)
             missing = put.copies - len(stored_on)
             if not missing:

@@ -40,6 +40,7 @@ from .chain_repair import ChainRepair, CopiesLost
 from .chunk_write import FRAME_TIMEOUT_S, SEAL_TIMEOUT_S, ChunkWrite, PendingFrame
 from .metadata import MetadataClient
 from .source import SourceReader
+from .transfers import Transfer
 from .windows import SharedWindow
 
 WINDOW = 32
@@ -163,7 +164,8 @@ class Upload:
     def _send_to_head(self, frame: PendingFrame) -> None:
         # GFS 3.2: the bytes flow along a chain, so the client sends them only once.
         head, successors = frame.chunk.chain()
-        frame.answer = self._caller.ask(head, frame.write_message(successors), FRAME_TIMEOUT_S)
+        transfer = Transfer((head, *successors), frame.chunk.id, len(frame.content))
+        frame.answer = self._metadata.transfers.ask(frame.write_message(successors), transfer, FRAME_TIMEOUT_S)
 
     async def _await_oldest_frame(self) -> None:
         """Wait for the acknowledgement of the oldest piece in flight. If its write fails, repair the chunk's chain."""

@@ -20,6 +20,7 @@ from zactor.message import Message, Ref, encode
 from zactor.replication.messages import NotLeader
 from zactor.replication.resizing import ResizeVerdict
 
+from ..clients.transfers import Transfer, TransferWatch
 from ..messages import CopyChunk, DropChunks, Inventory, ListBucket, SetAside, Superseded, Survey, WrongVolume
 from ..operations import ContinueSnapshots, Drain, Report, SetClock, decode_outcomes
 from . import draining
@@ -285,8 +286,13 @@ class MetadataLeadership:
     async def _send(self, request: _Request) -> None:
         """Send a request to its file server, and tell the planner the answer or the `Failure`."""
         message, timeout_s = self._message(request)
+        server = self._ref(request.server)
         try:
-            answer = await self._actor.ask(self._ref(request.server), message, timeout_s=timeout_s)
+            if isinstance(request, Copy):
+                transfer = Transfer((server,), request.chunk.chunk, request.chunk.size)
+                answer = await TransferWatch(self._actor).ask(message, transfer, timeout_s)
+            else:
+                answer = await self._actor.ask(server, message, timeout_s=timeout_s)
         except Failure as error:
             answer = error
         if isinstance(request, SurveyServer):

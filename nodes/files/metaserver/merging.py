@@ -23,6 +23,7 @@ from zactor.message import Ref, encode
 from zactor.replication.sessions import LEADER_SESSION
 
 from .. import operations as op
+from ..clients.transfers import Transfer, TransferWatch
 from ..messages import JOINED_SIZE_MAX, PAGE_SIZE_MAX, CopyChunk, JoinChunks, SourceChunk, chunk_id
 from .actions import RunLater
 from .sweeps import RETRY_NS
@@ -192,11 +193,13 @@ class PartMerger:
         (place,) = merge.begun.places
         chunk = chunk_id(inode, 0)
         first, *others = map(self._ref_of, place.servers)
+        watch = TransferWatch(self._actor)
         try:
-            crc = await self._actor.ask(first, JoinChunks(chunk=chunk, sources=merge.sources), JOIN_TIMEOUT_S)
+            join = JoinChunks(chunk=chunk, sources=merge.sources)
+            crc = await watch.ask(join, Transfer((first,), chunk, merge.size), JOIN_TIMEOUT_S)
             for server in others:
                 copy = CopyChunk(chunk=chunk, size=merge.size, crc=crc, sources=(first,))
-                await self._actor.ask(server, copy, JOIN_TIMEOUT_S)
+                await watch.ask(copy, Transfer((server,), chunk, merge.size), JOIN_TIMEOUT_S)
         except Failure as error:
             self._fail(error)
             return

@@ -67,9 +67,9 @@ MUTANTS = (
     Mutant(
         "a merged chunk whose copy has failed counts as copied",
         MERGING,
-        "                await self._actor.ask(server, copy, JOIN_TIMEOUT_S)\n",
+        "                await watch.ask(copy, Transfer((server,), chunk, merge.size), JOIN_TIMEOUT_S)\n",
         "                try:\n"
-        "                    await self._actor.ask(server, copy, JOIN_TIMEOUT_S)\n"
+        "                    await watch.ask(copy, Transfer((server,), chunk, merge.size), JOIN_TIMEOUT_S)\n"
         "                except Failure:\n"
         "                    pass\n",
     ),

@@ -26,6 +26,7 @@ import msgspec
 from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import AskTimeout, DiskFailed
 from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
+from zactor.kernel.actors.tasks import resume
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
 from zactor.kernel.formats.wire import ENDLESS_NS
 from zactor.message import Message, Opaque, Ref, detached, format_id, no_handler
@@ -91,6 +92,19 @@ class Waits:
         self._kernel.pending[wait.id] = wait
         wait.cell.outstanding += 1
         return wait
+
+    def until_announced(self, cell: Cell) -> tuple[Wait, Callable[[], None]]:
+        """Return a `Wait`, and the function that ends it. Call the function once, from the `notify` of another `Wait`.
+
+        The `Wait` is not pending, and is no input of a recording: it follows from the result that `notify` gets.
+        """
+        wait = Wait(cell, 0)
+
+        def announce() -> None:
+            wait.done = True
+            resume(self._kernel, cell, wait)
+
+        return wait, announce
 
     def forget(self, wait: Wait) -> None:
         """Remove a `Wait` that will get no result."""
