@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -82,14 +83,17 @@ def test_the_log_of_a_run_is_shown_as_any_other(tmp_path: Path, capsys: pytest.C
     assert sorted(events, key=lambda event: event["hlc"]) == events
 
 
-@pytest.mark.parametrize("faults", ["", "{at: 100ms, do: step, node: register, by: -3s}"])
-def test_a_trace_warns_of_its_times_if_a_fault_has_set_a_clock(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], faults: str
+@pytest.mark.parametrize("by", ["-3s", "400ms"])
+def test_a_trace_has_true_times_though_a_fault_has_set_a_clock(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], by: str
 ) -> None:
-    topology = stage.topology(faults=faults, span="500ms")
+    topology = stage.topology(faults=f"{{at: 100ms, do: step, node: register, by: {by}}}", span="500ms")
     run_recorded(topology, stage.plan(topology), tmp_path / "run")
 
+    assert run(["trace", "Write", "-r", str(tmp_path / "run"), "--json"]) == 0
+    (row,) = (each for each in map(json.loads, capsys.readouterr().out.splitlines()) if "Write" in each["message"])
+    assert row["sent_ns"] < row["handled_ns"] <= row["answered_ns"] < row["sent_ns"] + 50_000_000
     assert run(["trace", "Write", "-r", str(tmp_path / "run")]) == 0
     printed = capsys.readouterr()
-    assert ("a fault has set clocks" in printed.err) == bool(faults)
+    assert re.match(r"[01]\.\d{6} s\n", printed.out)
     assert "+-" not in printed.out

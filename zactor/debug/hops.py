@@ -15,8 +15,8 @@ the message's id, so the order in which the files are read does not matter:
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
-from typing import Any
+from collections.abc import Callable, Container, Iterable, Iterator
+from typing import Any, TypeAlias
 
 import msgspec
 
@@ -57,6 +57,14 @@ DUE = f"{BUILT_IN}Due"
 
 _ROW_ID = 0
 _ROW_ROOT = 2
+
+StampClock: TypeAlias = Callable[[int], int]
+"""Converts a stamp of one recording's process to nanoseconds since 1970."""
+
+
+def wall_ns_of(stamp: int) -> int:
+    """Return the time in a stamp, as the computer's clock has shown it."""
+    return stamp & WALL_MASK
 
 
 class Hop(msgspec.Struct):
@@ -143,7 +151,12 @@ def hops_in(entries: Iterable[list[Any]], root: int | None, process: str) -> lis
 
 
 def gather(
-    hops: dict[int, Hop], entry: list[Any], root: int | None, process: str, wanted: Container[int] | None = None
+    hops: dict[int, Hop],
+    entry: list[Any],
+    root: int | None,
+    process: str,
+    wanted: Container[int] | None = None,
+    clock: StampClock = wall_ns_of,
 ) -> list[int]:
     """Add what one entry in the recording of `process` says about messages to `hops`.
 
@@ -158,7 +171,7 @@ def gather(
     if entry[KIND] in (RECEIVED, SENT):
         for frame, letter in letters_of(entry):
             if belongs(letter.id, letter.root):
-                _take_letter(hops, frame, letter, process if entry[KIND] == RECEIVED else "")
+                _take_letter(hops, frame, letter, process if entry[KIND] == RECEIVED else "", clock)
                 if entry[KIND] == RECEIVED and not frame.names[letter.kind].startswith("$"):
                     came.append(letter.id)
     elif entry[KIND] == INPUT and entry[INPUT_TAG] == "timer" and len(entry[INPUT_VALUES]) >= TIMER_FIELDS:
@@ -174,7 +187,7 @@ def gather(
             hop.came = True
             hop.process = process
             hop.is_timer = True
-            hop.handled_ns = turn_time(entry)
+            hop.handled_ns = turn_time(entry, clock)
     elif entry[KIND] == INPUT and entry[INPUT_TAG] == ROUTED:
         _sequence, _token, *row = entry[INPUT_VALUES]
         if belongs(row[_ROW_ID], row[_ROW_ROOT]):
@@ -188,16 +201,16 @@ def gather(
                 hop.came = True
                 hop.process = process
                 if entry[KIND] == MAIL:
-                    hop.handled_ns = turn_time(entry)
+                    hop.handled_ns = turn_time(entry, clock)
                 # A turn that is offered several messages may take fewer.
                 if entry[KIND] != MAIL or entry[MAIL_COUNT] > 1 or hop.handled_ns is None:
                     came.append(hop.id)
     return came
 
 
-def turn_time(entry: list[Any]) -> int | None:
+def turn_time(entry: list[Any], clock: StampClock) -> int | None:
     """Return the time of the turn that begins with this entry, or None if the entry begins no turn."""
-    return None if entry[TURN] is None else entry[TURN][STAMP] & WALL_MASK
+    return None if entry[TURN] is None else clock(entry[TURN][STAMP])
 
 
 def _rows_of(entry: list[Any]) -> list[Any]:
@@ -231,14 +244,15 @@ def _take_row(hops: dict[int, Hop], row: list[Any], target: str) -> Hop:
     return hop
 
 
-def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, receiver: str) -> None:
+def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, receiver: str, clock: StampClock) -> None:
     """Add a letter's facts to its hop. `receiver` is the process that got the frame, or "" for a sent frame."""
+    own_ns = None if receiver else clock(letter.hlc)  # only the sender's recording can correct the sender's clock
     wire, sign, mark = frame.names[letter.kind].partition(MARK)
     if wire in ("$reply", "$error"):
         hop = hops.get(letter.id)
         if hop is None:  # a later file may have the ask, and `hop_of` then completes this hop
             hop = hops[letter.id] = Hop(letter.id, 0, letter.root, "", "", "")
-        hop.answered_ns = letter.hlc & WALL_MASK
+        hop.answered_ns = own_ns or hop.answered_ns or wall_ns_of(letter.hlc)
         if wire == "$error":
             error, text, *_ = msgspec.msgpack.decode(letter.body)
             hop.error = str(error)
@@ -248,7 +262,7 @@ def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, receiver: s
             hop = hop_of(hops, letter.id, letter.cause, letter.root, wire, frame.names[letter.sender], target)
             hop.body = letter.body
             hop.mark = sign + mark
-            hop.sent_ns = letter.hlc & WALL_MASK
+            hop.sent_ns = own_ns or hop.sent_ns or wall_ns_of(letter.hlc)
             if letter.ask is not None:
                 hop.is_ask = True
                 hop.is_kept = _is_told(letter.ask.chain)

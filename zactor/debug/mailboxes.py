@@ -11,7 +11,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from zactor.debug.hops import Hop, letters_of, turn_time, whole_mailbox
+from zactor.debug.hops import Hop, StampClock, letters_of, turn_time, whole_mailbox
 from zactor.kernel.formats.wire import targets_of
 from zactor.recording.file import (
     ACTOR,
@@ -37,7 +37,9 @@ RECORDS_BACK = (0, 8, 64, 512, 4096, 32_768)
 """How many records earlier each attempt begins. A batch is listed by its first id, which may be in an earlier frame."""
 
 
-def follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Hop]) -> tuple[list[Hop], bool]:
+def follow(
+    file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Hop], clock: StampClock
+) -> tuple[list[Hop], bool]:
     """Read a recording from each of `places` on, and set `handled_ns` of the hops that a turn takes from a mailbox.
 
     `places` are the records in which traced messages enter a mailbox, oldest first. Return the hops that no turn was
@@ -50,7 +52,7 @@ def follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Hop
         if last_read is not None and start <= last_read:
             continue  # the reading from an earlier place has passed this place
         for count in RECORDS_BACK:
-            reading = _Reading(hops)
+            reading = _Reading(hops, clock)
             last_read, has_ended = reading.read(file, file.before(start, count), start)
             if not reading.began_too_late:
                 break
@@ -67,8 +69,9 @@ class _Mail(NamedTuple):
 class _Reading:
     """The mailboxes of a process along consecutive entries of its recording, and the traced messages in them."""
 
-    def __init__(self, hops: dict[int, Hop]) -> None:
+    def __init__(self, hops: dict[int, Hop], clock: StampClock) -> None:
         self._hops = hops
+        self._clock = clock
         self._mailboxes: dict[str, RecordedMailbox[_Mail]] = {}
         self._turn_ns: dict[str, int | None] = {}  # the time of each actor's last turn
         self._in_doubt: list[tuple[str, int]] = []  # the followed messages of the last offer, until no `TAKEN` can come
@@ -147,7 +150,7 @@ class _Reading:
         actor = entry[ACTOR]
         if entry[TURN] is not None:
             self._end_doubt()  # no `TAKEN` has come, so the previous turn took all that it was offered
-            self._turn_ns[actor] = turn_time(entry)
+            self._turn_ns[actor] = turn_time(entry, self._clock)
         if entry[KIND] != MAIL:
             return
         mailbox = self._mailbox(actor)

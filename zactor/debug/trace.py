@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
@@ -31,6 +32,7 @@ from zactor.debug.coverage import RecordedTimes
 from zactor.debug.formatting import Contents, error_in, short_name
 from zactor.debug.hops import (
     Hop,
+    StampClock,
     effects_by_cause,
     gather,
     hop_of,
@@ -41,11 +43,13 @@ from zactor.debug.hops import (
     place_stored,
     turn_time,
     unwrap_hop,
+    wall_ns_of,
     with_copies,
 )
 from zactor.debug.mailboxes import AHEAD_MAX as AHEAD_MAX
 from zactor.debug.mailboxes import follow
 from zactor.debug.runlog import events_with, own_events, time_ns
+from zactor.debug.sim_info import TRUE_NS, TrialNote
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
@@ -71,7 +75,8 @@ from zactor.recording.file import (
     NothingRecorded,
     read,
 )
-from zactor.recording.scan import RecordingFacts
+from zactor.recording.scan import TURN as TURN_ROW
+from zactor.recording.scan import RecordingFacts, RecordingScan
 from zactor.values.event_names import own_name
 
 MESSAGES_MAX = 10_000
@@ -92,10 +97,11 @@ class Traces:
     """Finds messages and their trees in the recordings of a run, and in the logs in the same folder.
 
     If `is_running`, the run goes on, so an unhandled message is not yet lost. `problems` has a sentence for each
-    unreadable recording.
+    unreadable recording. With the `trial` of a simulation, a tree has true times.
     """
 
-    def __init__(self, recordings: list[Path], *, is_running: bool = False) -> None:
+    def __init__(self, recordings: list[Path], *, is_running: bool = False, trial: TrialNote | None = None) -> None:
+        self.trial = trial
         self.times = RecordedTimes(recordings)
         self._is_running = is_running
         self.problems: list[str] = []
@@ -253,14 +259,16 @@ class Traces:
         Take only the `wanted` ids. Without `wanted`, stop as soon as there are more than `MESSAGES_MAX` hops.
         """
         hops: dict[int, Hop] = {}  # shared by all files, so that both processes of a message fill the same hop
-        for file in self._files():
+        for (path, _), file in zip(self._heads, self._files(), strict=True):
+            clock = wall_ns_of if self.trial is None else _true_clock(path, self.trial)
             places: list[tuple[int, int]] = []  # the records in which messages of the root enter a mailbox
             for place, entry in file.find(encode(root)):
-                if gather(hops, entry, root, file.head[HEAD_PROCESS], wanted) and (not places or places[-1] != place):
+                came = gather(hops, entry, root, file.head[HEAD_PROCESS], wanted, clock)
+                if came and (not places or places[-1] != place):
                     places.append(place)
                 if wanted is None and len(hops) > MESSAGES_MAX:
                     return hops
-            waiting, has_ended = follow(file, places, hops)
+            waiting, has_ended = follow(file, places, hops, clock)
             is_newest = file.head[HEAD_INCARNATION] == self.times.last_incarnation(file.head[HEAD_PROCESS])
             for hop in waiting:
                 if not has_ended:
@@ -269,7 +277,7 @@ class Traces:
                     hop.remark = "not handled so far: it has reached the mailbox"
                 else:
                     hop.lost = hop.lost or "it was still waiting when the recording ended"
-            self._settle(file, hops)
+            self._settle(file, hops, clock)
         return hops
 
     def _around(self, root: int, number: int) -> tuple[set[int], int, int]:
@@ -317,7 +325,8 @@ class Traces:
                 cause = parse_id(event["cause"]) if event["cause"] else 0
                 hop = hop_of(hops, number, cause, root, event["message"], event["sender"], event["target"])
                 hop.lost = event["reason"]
-                hop.sent_ns = hop.sent_ns or time_ns(event)
+                at_ns = time_ns(event) if self.trial is None else self.trial.wall_ns + event[TRUE_NS]
+                hop.sent_ns = hop.sent_ns or at_ns
             for event in own_events(content, "handler_failed"):
                 _mark_failure(hops, event)
             for event in own_events(content, "handler_cut_off"):
@@ -370,7 +379,7 @@ class Traces:
                 if found:
                     break
 
-    def _settle(self, file: EntrySearch, hops: dict[int, Hop]) -> None:
+    def _settle(self, file: EntrySearch, hops: dict[int, Hop], clock: StampClock) -> None:
         """Set the time and the error of the answer on each hop that is an ask within the process of this recording."""
         for hop in hops.values():
             # Only a message between processes has `sent_ns`, and a frame has its answer.
@@ -379,11 +388,29 @@ class Traces:
             for _, entry in file.find(encode(hop.id)):
                 row = _settled_row(entry, hop.id)
                 if row is not None:
-                    hop.answered_ns = turn_time(entry)
+                    hop.answered_ns = turn_time(entry, clock)
                     hop.failure = ""
                     if row[1] == "error":
                         hop.error, hop.failure = error_in(row[2]) or ("", "it failed")
                     break
+
+
+def _true_clock(path: Path, trial: TrialNote) -> StampClock:
+    """Return the clock that gives the true time of a simulated process's stamps: that of the turn which made them."""
+
+    @functools.cache
+    def turns() -> tuple[str, list[tuple[int, int]]]:
+        scan = RecordingScan(path)
+        return scan.head.process, [(stamp, now_ns) for _, stamp, now_ns in TURN_ROW.iter_unpack(scan.turns)]
+
+    def clock(stamp: int) -> int:
+        process, rows = turns()
+        if not (count := bisect_right(rows, stamp, key=lambda row: row[0])):
+            return wall_ns_of(stamp)
+        turn_stamp, now_ns = rows[count - 1]
+        return trial.wall_ns + trial.true_ns(process, now_ns + wall_ns_of(stamp) - wall_ns_of(turn_stamp))
+
+    return clock
 
 
 def _needles_around(number: int) -> Iterator[bytes]:

@@ -84,7 +84,9 @@ def trace(
     if conditions and (trace_id or message[:1].isdigit()):
         raise UserError(f"--where selects among the messages of a type, and {message} is an id; leave one of them out")
     home, where = home_and_run(topology, folder, run)
-    traces = Traces(recordings_of(where), is_running=running_home(home, where) is not None)
+    note = note_of(where)
+    is_running = running_home(home, where) is not None
+    traces = Traces(recordings_of(where), is_running=is_running, trial=None if note.seed is None else note)
     for problem in traces.problems:
         say(problem)
     silent = sorted(nodes_of(where).keys() - {instance["name"] for instance in traces.instances()})
@@ -144,12 +146,12 @@ def _trace(traces: Traces, root: int, number: int, as_json: bool) -> None:
     line = _line_to(hops, number)
     shown = [hop for _, hop in _walk(line)]
     _say_gaps(traces, shown)
-    _say_wrong_clocks(traces, shown)
+    _say_wrong_clocks(shown)
     if as_json:
         for depth, hop in _walk(line):
             print_json(_row(hop, depth, traces.contents))
         return
-    _show(line, number, traces.contents)
+    _show(line, number, traces)
 
 
 def _say_gaps(traces: Traces, hops: list[Hop]) -> None:
@@ -165,11 +167,9 @@ def _say_gaps(traces: Traces, hops: list[Hop]) -> None:
     say_starts((each for each in log_starts(traces.folder) if not each.name.endswith(RAW_OUTPUT)), began_ns)
 
 
-def _say_wrong_clocks(traces: Traces, hops: list[Hop]) -> None:
-    """Warn if a simulated fault has set a clock, or if a message seems to be handled before it was sent."""
-    if any(hit.do in ("step", "wrong_clock") for hit in note_of(traces.folder).hits):
-        say("a fault has set clocks in this simulation, so these times may be wrong; `logs` shows the true times")
-    elif any(hop.sent_ns and hop.handled_ns and hop.sent_ns - hop.handled_ns > EARLY_NS_MAX for hop in hops):
+def _say_wrong_clocks(hops: list[Hop]) -> None:
+    """Warn if a message seems to be handled before it was sent."""
+    if any(hop.sent_ns and hop.handled_ns and hop.sent_ns - hop.handled_ns > EARLY_NS_MAX for hop in hops):
         say("the clocks of the computers differ, so the times between them are wrong; the order of causes is right")
 
 
@@ -234,7 +234,7 @@ def _row(hop: Hop, depth: int, contents: Contents) -> dict[str, Any]:
     }
 
 
-def _show(top: Hop, number: int, contents: Contents) -> None:
+def _show(top: Hop, number: int, traces: Traces) -> None:
     times_ns = (hop.sent_ns or hop.handled_ns for _, hop in _walk(top))
     began_ns = next(filter(None, times_ns), None)
     rows: list[tuple[str, ...]] = []
@@ -242,7 +242,7 @@ def _show(top: Hop, number: int, contents: Contents) -> None:
     for depth, hop, times, skipped in folded[:SHOWN_MAX]:
         if skipped:
             rows.append((f"{'  ' * depth}... {skipped:,} more causes", "", "-", "-", "-", "", ""))
-        head = f"{'  ' * depth}{'> ' if hop.id == number and depth else ''}{_text(hop, contents)}"
+        head = f"{'  ' * depth}{'> ' if hop.id == number and depth else ''}{_text(hop, traces.contents)}"
         head += f" x {times:,}" if times > 1 else ""
         own = form_of(hop.wire).origin or "a timer"
         way = f"{hop.sender or 'nobody'} -> {hop.target}" if not hop.is_timer else f"{hop.target}, {own}"
@@ -259,7 +259,8 @@ def _show(top: Hop, number: int, contents: Contents) -> None:
             )
         )
     if began_ns is not None:
-        sys.stdout.write(f"{clock_of(began_ns)}\n")
+        began = clock_of(began_ns) if traces.trial is None else f"{(began_ns - traces.trial.wall_ns) / 1e9:.6f} s"
+        sys.stdout.write(f"{began}\n")
     columns = terminal.width()
     if columns is not None and max(map(len, table(COLUMNS, rows))) > columns:
         sys.stdout.writelines(f"{line}\n" for row in rows for line in _stacked(row, columns))
