@@ -11,7 +11,10 @@ import pytest
 
 from tests.trials import tanks
 from zactor.cli.campaigns import changes
+from zactor.cli.change_texts import InputTexts
 from zactor.cli.main import run as zactor
+from zactor.debug.changes import Change
+from zactor.debug.watch import WatchedInput
 
 pytestmark = pytest.mark.costly
 
@@ -50,7 +53,9 @@ def test_the_last_changes_end_with_the_input_that_broke_the_invariant(sim, capsy
     assert f"    {at}  Fill(" in said.out
     assert blocks(sim(BUNDLE).out) == found
 
-    (command,) = re.findall(r" (replay .* --changes)", said.err)
+    of_message, command = re.findall(r" (replay .* --changes.*)", said.err)
+    assert zactor(shlex.split(of_message)) == 0
+    assert "  changes  litres: 0 -> 41\n" in capsys.readouterr().out
     assert zactor(shlex.split(command)) == 0
     assert capsys.readouterr().out.endswith(found["tank/0"][-1] + "\n")
 
@@ -65,13 +70,24 @@ def test_an_item_that_the_sentence_names_is_shown_though_others_changed_later(si
     ]
 
 
+def test_a_rare_change_is_shown_before_routine_ones_and_a_deadline_is_not(tmp_path):
+    last = changes._LastChanges(set())
+    for number, name in enumerate(["role", *"abcd" * 2, "until_ns", "a"]):
+        each = WatchedInput("message", "", 0, 0, ids=(1,))
+        last.add(changes.ChangedBy(0, number, each, [Change((name,), 0, 1)]))
+
+    lines = last.lines(InputTexts(tmp_path), has_latest=True)
+
+    assert [line.rpartition("  ")[2].partition(":")[0] for line in lines] == ["role", "b", "c", "a"]
+
+
 def test_only_the_first_failure_and_some_actors_are_replayed(sim, monkeypatch):
     monkeypatch.setattr(changes, "ACTORS_MAX", 1)
     said = sim("tanks.yaml", "--seeds", "1..2", **RUSTY)
 
     assert said.out.count("the last changes of") == 1
     assert "  and 2 further actors\n" in said.out
-    assert said.err.count("--changes") == 2
+    assert said.err.count("--changes\n") == 2
 
 
 @pytest.mark.parametrize("flags", [["--json"], ["--record", "off"]])

@@ -10,9 +10,9 @@ import re
 import shlex
 import sys
 import tempfile
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -49,7 +49,7 @@ STORY_ACTORS_MAX = 30
 """The most actors whose changes a story has, for the same reason."""
 
 LAST_LINES = 4
-"""So many of the inputs that were the last to change an attribute are shown of each actor."""
+"""So many of the inputs that were the last to change an attribute are shown of each actor: those of the rarest."""
 
 NAMED_LINES = 4
 """So many further inputs are shown because they changed an item whose key the invariant's sentence has."""
@@ -124,7 +124,7 @@ def print_last_changes(result: SeedResult, folder: Path) -> None:
     for actor in ordered[:ACTORS_MAX]:
         last = _LastChanges(keys)
         _follow(folder, actor, result.wrong_ns, last.add)
-        if lines := last.lines(InputTexts(folder)):
+        if lines := last.lines(InputTexts(folder), has_latest=actor == ordered[0]):
             sys.stdout.write(f"  the last changes of {one_line(actor)}:\n")
             sys.stdout.writelines(f"    {line}\n" for line in lines)
     if len(ordered) > ACTORS_MAX:
@@ -132,9 +132,11 @@ def print_last_changes(result: SeedResult, folder: Path) -> None:
 
 
 def say_changes_command(result: SeedResult, folder: Path) -> None:
-    """Say how to list all changes of the actor at which a recorded run went wrong."""
+    """Say how to list the changes of the actor at which a recorded run went wrong: by that message, and all."""
     actor = "NODE" if result.place is None else result.place.replay or "NODE"
     command = f"{command_name()} replay {shlex.quote(actor)} -r {shlex.quote(shown(folder))} --changes"
+    if result.place is not None and result.place.stop_at:
+        say(f"seed {result.seed}: see what that message changed with: {command} --message {result.place.stop_at}")
     say(f"seed {result.seed}: list the changes of an actor with: {command}")
 
 
@@ -144,6 +146,7 @@ class _LastChanges:
     def __init__(self, words: set[str]) -> None:
         self._words = words
         self._by_attribute: dict[str, ChangedBy] = {}
+        self._counts: Counter[str] = Counter()  # of the changes of each attribute
         self._by_item: defaultdict[tuple[str, str], list[ChangedBy]] = defaultdict(list)
         self._restart: list[ChangedBy] = []
 
@@ -154,16 +157,23 @@ class _LastChanges:
             attribute = attribute_of(change)
             if changed.each.ids:  # the first start sets each attribute, which says nothing
                 self._by_attribute[attribute] = changed
+                self._counts[attribute] += 1
             for key in self._words.intersection(_keys_in(change)):
                 if len(self._by_item[attribute, key]) <= RARE:
                     self._by_item[attribute, key].append(changed)
 
-    def lines(self, texts: InputTexts) -> list[str]:
-        """Return the last restart, the last change of some attributes, and the last ones of the items with a word."""
-        last = {each.number: each for each in self._by_attribute.values()}
+    def lines(self, texts: InputTexts, *, has_latest: bool) -> list[str]:
+        """Return the last restart, the last change of some attributes, and the last ones of the items with a word.
+
+        An attribute that changes seldom, as a role does, says more than one that changes with each request.
+        """
+        names = [name for name in self._counts if not name.endswith("_ns")] or list(self._counts)
+        rarest = [self._by_attribute[name] for name in sorted(names, key=self._counts.__getitem__)]
+        latest = sorted(self._by_attribute.values(), key=attrgetter("number"))[-1:] if has_latest else []
+        last = {each.number: each for each in (*latest, *rarest)}
         named = {each.number: each for own in self._by_item.values() if len(own) <= RARE for each in own}
         chosen = {each.number: each for each in self._restart}
-        chosen |= {number: last[number] for number in sorted(last)[-LAST_LINES:]}
+        chosen |= {number: last[number] for number in list(last)[:LAST_LINES]}
         chosen |= {number: named[number] for number in sorted(named)[-NAMED_LINES:]}
         lines = []
         for _, changed in sorted(chosen.items()):
