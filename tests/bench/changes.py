@@ -17,6 +17,7 @@ VALUES = 1000
 
 FLAGS = {
     "--changes count": ["--changes", "count"],
+    "--changes values": ["--changes", "values"],
     "--stop-when": ["--stop-when", "self.count < old.count"],
     "--changes": ["--changes"],
 }

@@ -108,6 +108,39 @@ class Board(Actor):
         self.points = []
 
 
+class Nap(Message[None]):
+    pass
+
+
+class Sleeper(Actor):
+    __slots__ = ("step",)
+    naps = 0
+
+    def on_start(self) -> None:
+        self.step = "start"
+
+    @on(concurrency=2)
+    async def nap(self, _message: Nap) -> None:
+        try:
+            await self.sleep(0.5)
+            self.step = "rested"
+        finally:
+            self.step += "!"
+
+    @on
+    def hold(self, _message: Hold) -> Later[int]:
+        self.kept: Later[int] = self.later()
+        return self.kept
+
+    def on_given_up(self, _message_id: int) -> None:
+        self.step = "given up"
+
+    @on
+    def tick(self, _message: Tick) -> None:
+        self.after(0.1, Nap())
+        Sleeper.naps += 1
+
+
 class Adder(Actor):
     def on_start(self) -> None:
         self.sum = 0

@@ -21,7 +21,7 @@ import pydantic
 import pytest
 
 from zactor import Later, Ref, Secret, Table, UserError
-from zactor.debug import changes
+from zactor.debug import changes, differing
 from zactor.debug.attributes import StopCondition, nearest_paths, parse_path, value_at
 from zactor.debug.changes import ChangeFinder
 from zactor.debug.snapshot_texts import path_text, value_text
@@ -44,6 +44,12 @@ class Entry:
 class Ballot:
     number: int
     node: str
+
+
+@dataclass(frozen=True)
+class Lease:
+    holder: str
+    until: int = field(compare=False)
 
 
 class Point(NamedTuple):
@@ -84,6 +90,15 @@ class Room:
 class Role(enum.Enum):
     FOLLOWER = 1
     LEADER = 2
+
+
+@pytest.fixture(params=["C", "Python"])
+def _either_language(request, monkeypatch):
+    if request.param == "C":
+        assert changes.differing_items is not differing.items_in_python, "python -m zactor.recording.compile"
+    else:
+        monkeypatch.setattr(changes, "differing_items", differing.items_in_python)
+        monkeypatch.setattr(changes, "differing_keys", differing.keys_in_python)
 
 
 def texts(finder, **live):
@@ -130,7 +145,18 @@ def stored(**rows):
         ({Ballot(1, "a"): 1}, "x[Ballot(1, 'a')] = 2", ["x[Ballot(number=1, node='a')]: 1 -> 2"]),
         (defaultdict(list), "x['a'].append(1)", ["x['a']: nothing -> [1]"]),
         (Counter(a=1), "x['a'] += 1", ["x['a']: 1 -> 2"]),
-        (OrderedDict(a=1, b=2), "x.move_to_end('a')", ["x.order[0]: 'a' -> 'b'", "x.order[1]: 'b' -> 'a'"]),
+        (OrderedDict(a=1, b=2), "x.move_to_end('a')", ["x.keys()[0:2]: ['a', 'b'] -> ['b', 'a']"]),
+        (dict.fromkeys("abc"), "x['b'] = x.pop('b')", ["x.keys()[1:3]: ['b', 'c'] -> ['c', 'b']"]),
+        ({1: "a"}, "x = {True: 'a'}", ["x.keys()[0:1]: [1] -> [True]"]),
+        ({1000: [1.5, 1000]}, "x = eval(repr(x))", []),
+        (1, "x = True", ["x: 1 -> True"]),
+        ([0.0, (1, 2)], "x[:] = -0.0, (1.0, 2)", ["x[0]: 0.0 -> -0.0", "x[1]: (1, 2) -> (1.0, 2)"]),
+        (np.float32("nan"), "x = x + 1", []),
+        (Lease("a", 1), "x = Lease('a', 2)", ["x.until: 1 -> 2"]),
+        ((1, 2), "x = Point(1, 2)", ["x: (1, 2) -> Point(x=1, y=2)"]),
+        (ValueError("a"), "x = ValueError('b')", ["x.args: ('a',) -> ('b',)"]),
+        (deque([1], 2), "x = deque(x, 3)", ["x.maxlen: 2 -> 3"]),
+        ({"a": [0] * 500, "b": {}}, "x['b'][1] = 2", ["x['b'][1]: nothing -> 2"]),
         ({"a"}, "x.add('b')", ["x: {'a'} -> {'a', 'b'}"]),
         (set(range(500)), "x ^= {3, 700}", ["x: {..., 3} -> {..., 700}"]),
         ("a" * 500, "x += 'b'", ["x[500:]: '' -> 'b'"]),
@@ -200,8 +226,32 @@ def test_objects_that_hold_each_other_are_followed_once():
     assert texts(finder, rooms=[hall], attic=None) == ["rooms[0].guests[0].name: 'loft' -> 'roof'"]
 
 
+def test_an_object_that_holds_itself_can_lose_the_place_at_which_it_was_followed():
+    room = Room("a")
+    room.guests += [room, room]
+    finder = ChangeFinder()
+    finder.look({"first": room, "rooms": [room]})
+
+    assert texts(finder, first=None, rooms=[room])[1:] == []
+    assert not finder.unfollowed
+    room.name = "b"
+    assert texts(finder, first=None, rooms=[room]) == ["rooms[0].name: 'a' -> 'b'"]
+
+
+def test_an_object_that_a_list_holds_twice_stays_followed_when_the_list_moves():
+    room = Room("a")
+    finder = ChangeFinder()
+    for rooms in ([0, room, room], [room, room], [5, room]):
+        finder.look({"rooms": rooms})
+
+    room.name = "b"
+
+    assert texts(finder, rooms=rooms) == ["rooms[1].name: 'a' -> 'b'"]
+
+
 def random_value(rng, depth):
     makers = [lambda: rng.randrange(4), lambda: rng.choice("ab"), lambda: Ballot(rng.randrange(2), "a")]
+    makers.append(lambda: rng.choice([True, float("1"), (1, float("nan"))]))
     if depth:
         makers += 2 * [
             lambda: [random_value(rng, depth - 1) for _ in range(rng.randrange(6))],
@@ -230,21 +280,38 @@ def change_a_part(rng, value):
     return value
 
 
-@pytest.mark.parametrize("seed", range(5))
-def test_a_change_is_found_exactly_if_the_value_differs_from_a_deep_copy(seed):
+@pytest.mark.usefixtures("_either_language")
+@pytest.mark.parametrize(("seed", "items_max"), [(0, 0), (1, 2), (2, 256)])
+def test_a_change_is_found_exactly_if_the_value_has_another_repr(monkeypatch, seed, items_max):
+    monkeypatch.setattr(changes, "ITEMS_MAX", items_max)
     rng = random.Random(seed)
     value = [random_value(rng, 3) for _ in range(4)]
     finder = ChangeFinder()
     finder.look({"x": value})
     for _ in range(150):
-        earlier = copy.deepcopy(value)
+        earlier = repr(value)
         snapshot = finder.snapshot
         for _ in range(rng.randint(1, 2)):
             value = change_a_part(rng, value)
 
-        assert bool(finder.look({"x": value})) == (value != earlier)
-        assert Restorer(snapshot).restored(snapshot["x"]) == earlier
-        assert Restorer(finder.snapshot).restored(finder.snapshot["x"]) == value
+        assert bool(finder.look({"x": value})) == (repr(value) != earlier)
+        assert repr(Restorer(snapshot).restored(snapshot["x"])) == earlier
+        assert repr(Restorer(finder.snapshot).restored(finder.snapshot["x"])) == repr(value)
+
+
+def test_a_long_list_grows_without_copies_and_its_earlier_snapshots_stay():
+    finder = ChangeFinder()
+    log = list(range(1000))
+    snapshots = []
+    for _ in range(3):
+        log.append(-1)
+        finder.look({"x": log})
+        snapshots.append(finder.snapshot)
+
+    assert snapshots[1]["x"].items is snapshots[2]["x"].items
+    assert [len(Restorer(each).restored(each["x"])) for each in snapshots] == [1001, 1002, 1003]
+    assert value_at(snapshots[1], parse_path("x[1002]")) is MISSING
+    assert texts(finder, x=None)[0].startswith("x: [0, 1, 2, ")
 
 
 @pytest.mark.parametrize("make", [int, lambda number: (number, "a"), lambda number: {"a": [number]}])
@@ -279,6 +346,7 @@ class Owner:
         (np.array([[], 1], object), "a ndarray cannot be copied"),
         (np.zeros((8 << 20) + 1, np.uint8), "it has more than 8 MiB"),
         (range(100_001), "its attribute has more than 100,000 values"),
+        (lambda: 0, "one <<lambda>> is not told from another"),
         ({Room("a")}, "it has objects that can change as its keys or members"),
     ],
 )
@@ -360,6 +428,8 @@ def test_a_path_adds_no_key_and_opens_no_row():
         (stored(ada=[1]), "self.x.pop('ada') == [1]"),
         (Point(1, Order(["a"])), "self.x.y.items.pop() == 'a'"),
         (Customer(name="a"), "self.x.model_dump()['name'] == 'a' and self.x == old.x"),
+        (deque([1], 1), "self.x.append(2) or list(self.x) == [2]"),
+        (OSError(2, "gone"), "isinstance(self.x, FileNotFoundError) and self.x.args[0] == 2"),
         (OrderedDict(a=1), "self.x.popitem(last=False) == ('a', 1)"),
     ],
 )

@@ -135,6 +135,30 @@ def test_batches_and_hooks_are_inputs(tmp_path, replay):
     assert rows(replay(board, "--changes", "points", "--json", "--message", last))[0][1].endswith("[3, 4]")
 
 
+def test_a_cancel_is_an_input_and_a_resumed_timer_stays_a_timer(tmp_path, replay, monkeypatch):
+    monkeypatch.setattr(kinds.Sleeper, "naps", 0)
+    sleeper = Recorded(tmp_path, kinds.Sleeper)
+    for message in (kinds.Nap(), Hold()):
+        ask = sleeper.outside.ask(sleeper.outside.to("a"), message, 20)
+        sleeper.virtual.run(seconds=0.1)
+        sleeper.outside.cancel(ask)
+        sleeper.virtual.run(seconds=0.1)
+    sleeper.send(kinds.Tick())
+    sleeper.end()
+
+    lines = [line.split("  ") for line in replay(sleeper, "--changes", "step", "naps").out.splitlines()]
+
+    assert [(what, changes) for _, what, _, changes in lines[1:]] == [
+        (f"cancel of Nap() from {CLIENT}", "step: 'start' -> 'start!'"),
+        ("cancel", "step: 'start!' -> 'given up'"),
+        (f"Tick() from {CLIENT}", "naps: 1 -> 2"),
+        (
+            f"timer Nap(), resumed at changing_kinds.py:{line_of(kinds.Sleeper.nap, 'await')}",
+            "step: 'given up' -> 'rested!'",
+        ),
+    ]
+
+
 def test_looking_at_all_attributes_changes_no_output_and_shows_no_secret(till, replay):
     printed = replay(till, "--changes")
 
@@ -164,7 +188,7 @@ def test_stop_when_names_the_input_its_changes_its_handler_and_the_trace(till, r
         "  changes  payments: 2 -> 3",
         "           accounts['ada']: 5 -> 3",
         "  failed   a: ValueError: no refunds",
-        f"  handler  {kinds.__file__}:{line_of(kinds.Till.pay)} Till.pay",
+        f"  handler  {kinds.__file__}:{line_of(kinds.Till.pay, 'def pay')} Till.pay",
         f"  trace    zactor trace {till.refund} -r {till.folder}",
     ]
 

@@ -53,7 +53,7 @@ class InputTexts:
     def heading(self, each: WatchedInput, length_max: int = LINE_LENGTH_MAX) -> str:
         """Return the time of an input, the message with its sender, and the id."""
         what = "" if each.message is None else message_text(each.message, length_max)
-        if each.sort == "timer":
+        if each.sort == "timer" or each.is_of_timer:
             what = f"timer {what}"
         elif each.sender:
             what += f" from {each.sender}"
@@ -61,6 +61,8 @@ class InputTexts:
             what = what or getattr(each.function, "__name__", "a callback")
             places = [f"resumed at {os.path.basename(code.co_filename)}:{line}" for code, line in each.resumes[:1]]
             what = f"{what}, {' '.join([*places, each.after]).strip() or 'resumed'}"
+        elif each.sort == "cancel":
+            what = f"cancel of {what}" if what else "cancel"
         elif each.sort not in ("message", "timer"):
             what = f"{each.sort} after {what}" if what else each.sort
         return f"{self.time(each)}  {what}  {format_id(each.ids[0]) if each.ids else '-'}"

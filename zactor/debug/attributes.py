@@ -8,13 +8,24 @@ from __future__ import annotations
 import ast
 import difflib
 import inspect
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from zactor.actor import Actor
 from zactor.debug.changes import Change, ChangeFinder
 from zactor.debug.snapshot_texts import path_text
-from zactor.debug.snapshots import ITEMS, MISSING, Field, HandleMark, Restorer, ValuePath, by_class, fields_of, part_at
+from zactor.debug.snapshots import (
+    ITEMS,
+    MISSING,
+    Field,
+    HandleMark,
+    Restorer,
+    ValuePath,
+    by_class,
+    fields_of,
+    own_reader_of,
+    part_at,
+)
 from zactor.errors import UserError
 from zactor.values.classes import is_shipped
 
@@ -28,7 +39,9 @@ def attributes_of(actor: Any) -> dict[str, Any]:
     """Return the attributes of an actor's object. A dict stands for itself, and None has no attributes."""
     if actor is None or type(actor) is dict:
         return actor or {}
-    attributes: dict[str, Any] = _defaults_of(type(actor)) | vars(actor)
+    kind = type(actor)
+    attributes = {name: body[name] for name, body in _bodies_of(kind) if name in body}
+    attributes |= own_reader_of(kind)(actor)
     attributes.pop("_cell", None)
     if CORE in attributes and _computes_role(type(attributes[CORE])):
         attributes.setdefault("role", attributes[CORE].role)
@@ -36,16 +49,16 @@ def attributes_of(actor: Any) -> dict[str, Any]:
 
 
 @by_class
-def _defaults_of(kind: type) -> dict[str, Any]:
-    """Return the values in the bodies of a user's classes. An object has these until it sets its own."""
+def _bodies_of(kind: type) -> list[tuple[str, Mapping[str, Any]]]:
+    """Return the name and the class body of each default in a user's classes. The values themselves can change."""
     bodies = (vars(base) for base in reversed(kind.__mro__[:-1]) if not is_shipped(base))
-    members = {name: value for body in bodies for name, value in body.items()}
-    own = (
-        name
-        for name in members
+    members = {name: body for body in bodies for name in body}
+    return [
+        (name, body)
+        for name, body in members.items()
         if name[:2] != "__" and name not in ("_abc_impl", "_is_protocol") and not hasattr(Actor, name)
-    )
-    return {name: members[name] for name in own if not (callable(members[name]) or hasattr(members[name], "__get__"))}
+        if not (callable(body[name]) or hasattr(body[name], "__get__"))
+    ]
 
 
 @by_class

@@ -7,11 +7,12 @@ changes, and the snapshot from before an input is still there afterwards.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable
-from itertools import repeat
+from itertools import chain
 from typing import Any, NamedTuple
 
+from zactor.context import Later
+from zactor.debug.differing import ITEMS_MAX, differing_items, differing_keys, is_unchanged
 from zactor.debug.snapshot_texts import SetPart
 from zactor.debug.snapshots import (
     COPIES,
@@ -20,6 +21,7 @@ from zactor.debug.snapshots import (
     AliasMark,
     ArrayCopy,
     Field,
+    GrownList,
     HandleMark,
     ObjectCopy,
     ValuePath,
@@ -29,9 +31,11 @@ from zactor.debug.snapshots import (
     is_frozen,
     is_handle,
     part_at,
+    plain,
     reader_of,
 )
 from zactor.recording.objects import Needed
+from zactor.recording.values import ElidedBytes
 from zactor.table import Table, value_in
 from zactor.values.comparing import same
 from zactor.values.secret import BLANK, hidden, hidden_in_bytes
@@ -45,9 +49,6 @@ ARRAY_BYTES_MAX = 8 << 20
 
 SHORT = 8
 """A tuple or a set of up to so many items is shown whole. Of an array, so many changed items are shown."""
-
-FEW = 30
-"""The most keys of a dict that are compared one by one. For more, the way through C is faster."""
 
 SHORT_TEXT = 60
 """Two texts that begin with more equal characters are shown from the first difference on."""
@@ -78,17 +79,31 @@ class ChangeFinder:
         self._live: dict[str, Any] = {}
         self._changes: list[Change] = []
         self._places: dict[int, ValuePath] = {}  # by the identity of an object: the path at which it is followed
+        self._aliased: set[ValuePath] = set()  # the paths that an `AliasMark` has
         self._has_claimed = False  # in this look
         self._values_left = 0
 
     def look(self, live: dict[str, Any]) -> list[Change]:
         """Return how the values differ from those of the last look."""
         self._live = live
+        changes = self._renew_all()
+        if changes and not all(map(self._is_followed, self._aliased)):  # as when a list has moved such an object
+            self.snapshot = {}
+            self._places = {}
+            self._aliased = set()
+            self._renew_all()
+            self._aliased = set(filter(self._is_followed, self._aliased))  # the others are named as not followed
+        self._live = {}
+        return changes
+
+    def _renew_all(self) -> list[Change]:
         self._changes = []
         self._has_claimed = False
-        self.snapshot = self._dict(self.snapshot, live, ())
-        self._live = {}
+        self.snapshot = self._dict(self.snapshot, self._live, ())
         return self._changes
+
+    def _is_followed(self, path: ValuePath) -> bool:
+        return type(part_at(self.snapshot, path)) is ObjectCopy
 
     def _live_at(self, path: ValuePath) -> object:
         return part_at(self._live, path)
@@ -96,11 +111,17 @@ class ChangeFinder:
     # --- values that differ from their snapshots
     def _renewed(self, before: Any, live: Any, path: ValuePath) -> Any:
         """Note the changes of a value, and return its new snapshot."""
-        if type(before) is int and type(live) is int:  # the usual case
-            self._changes.append(Change(path, before, live))
+        if type(before) is type(live) is int:  # the usual case
+            if before != live:
+                self._changes.append(Change(path, before, live))
             return live
         if type(before) is AliasMark:
+            is_same = before.number == id(live)
             before = part_at(self.snapshot, before.path)
+            if _is_copy_of(before, type(live)) and self._claim(live, path) != path:  # a cycle would never end otherwise
+                after = self._copy(live, path)
+                self._changes += [] if is_same else [Change(path, before, after)]
+                return after
         try:
             after = self._renewed_parts(before, live, path)
         except (Exception, Needed):  # `_copy` names the cause
@@ -114,13 +135,15 @@ class ChangeFinder:
     def _renewed_parts(self, before: Any, live: Any, path: ValuePath) -> Any:
         """Do `_renewed` part by part. Return None if the two values are not of one sort that has parts."""
         kind: Any = type(live)
-        if kind is list and type(before) is list and len(live) <= VALUES_MAX:
+        if kind is list and type(before) in (list, GrownList) and len(live) <= VALUES_MAX:
             return self._list(before, live, path)
         if kind is dict and type(before) is dict and len(live) <= VALUES_MAX:
             return self._dict(before, live, path)
-        earlier = before.kind if type(before) is ObjectCopy else type(before)
-        is_short_tuple = type(before) is tuple and len(before) <= SHORT
-        if earlier.__qualname__ != kind.__qualname__ or is_short_tuple or not (fields := fields_of(before)):
+        fields = fields_of(before)
+        is_shared = (
+            type(before).__qualname__ == kind.__qualname__ and fields and not (kind is tuple and len(before) <= SHORT)
+        )
+        if not (is_shared or _is_copy_of(before, kind)):
             return None
         self._claim(live, path)
         if kind is not Table:
@@ -128,36 +151,61 @@ class ChangeFinder:
         rows = fields_of(live)[ITEMS]
         if len(rows) > VALUES_MAX:
             return None
-        for key in _differing_keys(fields[ITEMS], rows):
-            old, new = (value_in(each[key]) if key in each else MISSING for each in (fields[ITEMS], rows))
-            self._values_left = VALUES_MAX
-            if not _equal(row := self._copy(old, (*path, key)), new):
-                self._renewed(row, new, (*path, key))
-        return ObjectCopy(Table, {ITEMS: dict(rows)})
+        keys = dict.fromkeys(chain(*differing_keys(fields[ITEMS], rows)))
+        for key in keys:
+            if fields[ITEMS].get(key) != rows.get(key):
+                old, new = (value_in(each[key]) if key in each else MISSING for each in (fields[ITEMS], rows))
+                self._values_left = VALUES_MAX
+                self._renewed(self._copy(old, (*path, key)), new, (*path, key))
+        return _as_object(live, {ITEMS: dict(rows)}) if keys else before
 
     def _dict(
         self, before: dict[Any, Any], live: dict[Any, Any], path: ValuePath, *, are_fields: bool = False
     ) -> dict[Any, Any]:
-        after = dict(before)
-        for key in _differing_keys(before, live):
-            if key not in before:
-                _check_keys((key,))
-            inner = _inside(path, key, are_fields=are_fields)
-            after[key] = self._renewed(before.get(key, MISSING), live.get(key, MISSING), inner)
+        changed, gone, added = differing_keys(before, live)
+        if not (changed or gone or added):
+            return before
+        after = before.copy()
+        for key in changed:
+            after[key] = self._renewed(before[key], live[key], _inside(path, key, are_fields=are_fields))
+        for key in gone:
+            del after[key]
             if key not in live:
-                del after[key]
+                self._renewed(before[key], MISSING, _inside(path, key, are_fields=are_fields))
+        has_moved = False
+        for key in added:
+            _check_keys((key,))
+            has_moved = has_moved or key in before
+            after[key] = before.get(key, MISSING)
+            if not is_unchanged(after[key], live[key]):
+                after[key] = self._renewed(after[key], live[key], _inside(path, key, are_fields=are_fields))
+        if has_moved and path and not are_fields:
+            self._note_order(list(filter(live.__contains__, before)), list(filter(before.__contains__, live)), path)
         return after
 
-    def _list(self, before: list[Any], live: list[Any], path: ValuePath) -> list[Any]:
-        differing = _differing(before, live)
+    def _note_order(self, old: list[Any], new: list[Any], path: ValuePath) -> None:
+        """Note the stretch within which the keys of a dict have another order, or are others such as 1 and True."""
+        if differing := [at for at in differing_items(old, new) if not same(old[at], new[at])]:
+            stretch = slice(differing[0], differing[-1] + 1)
+            self._changes.append(Change((*path, Field("keys()"), stretch), old[stretch], new[stretch]))
+
+    def _list(self, snapshot: list[Any] | GrownList, live: list[Any], path: ValuePath) -> list[Any] | GrownList:
+        before: list[Any] = plain(snapshot)
+        differing = differing_items(before, live)
         surplus = len(before) - len(live)
+        if not (differing or surplus):
+            return snapshot
+        if not differing and ITEMS_MAX < len(before) < len(live):
+            items = before if type(snapshot) is GrownList else before.copy()
+            items += self._added(live[len(before) :], len(before), path)
+            return GrownList(items, len(items))
         if differing and (surplus or len(differing) > 2):  # the items may only have moved
             first = differing[0]
-            if surplus < 0 and _equal(before[first:], live[first - surplus :]):
+            if surplus < 0 and not differing_items(before[first:], live[first - surplus :]):
                 return before[:first] + self._added(live[first : first - surplus], first, path) + before[first:]
             end = first + max(surplus, 1)  # a full queue loses one item, and gains another
             rest = before[end:]
-            if rest and _equal(rest, live[first : first + len(rest)]):
+            if rest and not differing_items(rest, live[first:]):
                 self._changes.append(Change(*_stretch(before[first:end], first, path), MISSING))
                 before = before[:first] + rest
                 differing = []
@@ -186,6 +234,8 @@ class ChangeFinder:
             mark = HandleMark(live)
             if mark.text == BLANK:
                 self._note_unfollowed(path, "no recording has a secret")
+            elif type(live) not in (Later, ElidedBytes):  # the texts of these two tell one from another
+                self._note_unfollowed(path, f"one {mark.text} is not told from another")
             return mark
         try:
             return self._copy_parts(live, path)
@@ -209,7 +259,7 @@ class ChangeFinder:
                 raise _NotFollowed(f"its attribute has more than {VALUES_MAX:,} values")
             self._values_left -= len(live)
             if kind is Table:
-                return ObjectCopy(Table, {ITEMS: dict(fields_of(live)[ITEMS])})
+                return _as_object(live, {ITEMS: dict(fields_of(live)[ITEMS])})
             if kind is list:
                 is_flat = _SCALARS.issuperset(map(type, live))
                 return live.copy() if is_flat else [self._copy(each, (*path, at)) for at, each in enumerate(live)]
@@ -224,7 +274,8 @@ class ChangeFinder:
         if reader_of(kind) is None:
             raise _NotFollowed(f"a {kind.__name__} cannot be copied")
         if (place := self._claim(live, path)) != path:
-            return AliasMark(place, self._live_at)
+            self._aliased.add(place)
+            return AliasMark(live, place, self._live_at)
         return _as_object(live, self._copy_parts(fields_of(live), path, are_fields=True))
 
     def _claim(self, live: object, path: ValuePath) -> ValuePath:
@@ -238,6 +289,11 @@ class ChangeFinder:
         if place is None or self._live_at(place) is not live:
             place = self._places[id(live)] = path
         return place
+
+
+def _is_copy_of(snapshot: Any, kind: type) -> bool:
+    """Return whether a snapshot is that of an object of a class, which may have been defined anew at a restart."""
+    return type(snapshot) is ObjectCopy and snapshot.kind.__qualname__ == kind.__qualname__
 
 
 def _check_keys(keys: Iterable[Any]) -> None:
@@ -254,10 +310,10 @@ def _is_constant(value: Any) -> bool:
 
 def _as_object(live: object, fields: dict[str, Any]) -> Any:
     """Return the snapshot of an object with these snapshots of its fields: the object itself, if nothing can change."""
-    parts = fields.get(ITEMS, fields.values())
+    parts = plain(fields.get(ITEMS, fields.values()))
     if is_frozen(type(live)) and type(parts) is not HandleMark and COPIES.isdisjoint(map(type, parts)):
         return live
-    return ObjectCopy(type(live), fields)
+    return ObjectCopy(type(live), fields, reader_of(type(live)))
 
 
 def _inside(path: ValuePath, key: Any, *, are_fields: bool) -> ValuePath:
@@ -272,55 +328,6 @@ def _stretch(items: list[Any], start: int, path: ValuePath) -> tuple[ValuePath, 
 
 
 # --- comparing
-def _equal(snapshot: Any, live: Any) -> bool:
-    try:
-        return snapshot is live or (snapshot == live) is True
-    except (Exception, Needed):  # as an array does, which has taken the place of a number
-        return False
-
-
-def _may_differ(snapshot: Any, live: Any) -> bool:
-    """Return whether a value differs. For many objects, just say yes: to find the changes costs as much as `==`."""
-    if snapshot is live:
-        return False
-    if type(snapshot) in (list, dict) and len(snapshot) > FEW:
-        items = snapshot if type(snapshot) is list else snapshot.values()
-        if type(next(reversed(items))) is ObjectCopy:
-            return True
-    return not _equal(snapshot, live)
-
-
-def _differing(before: list[Any], live: list[Any]) -> list[int]:
-    """Return the indices at which both lists have items, and these differ. Most items are compared only in C."""
-    count = min(len(before), len(live))
-    if len(before) < len(live) and _equal(before, live[:count]):
-        return []
-    size = 2 * math.isqrt(count) + SHORT
-    found = []
-    for start in range(0, count, size):
-        end = min(start + size, count)
-        if count <= size or not _equal(before[start:end], live[start:end]):
-            found += [at for at in range(start, end) if before[at] is not live[at] and not _equal(before[at], live[at])]
-    return found
-
-
-def _differing_keys(before: dict[Any, Any], live: dict[Any, Any]) -> list[Any]:
-    """Return the keys whose values differ, or that only one of two dicts has, and perhaps some more."""
-    if len(before) <= FEW:
-        found = [key for key, old in before.items() if _may_differ(old, live.get(key, MISSING))]
-        return found if before.keys() == live.keys() else found + [key for key in live if key not in before]
-    keys = list(before)
-    live_keys = list(live)
-    added = live_keys[len(keys) :]
-    del live_keys[len(keys) :]
-    if _equal(keys, live_keys):
-        values = list(live.values())
-    else:
-        values = list(map(live.get, keys, repeat(MISSING)))
-        added = [key for key in live if key not in before]
-    return [keys[at] for at in _differing(list(before.values()), values)] + added
-
-
 def _whole_changes(before: Any, after: Any, path: ValuePath) -> list[Change]:
     """Return the changes between two snapshots that were not compared part by part."""
     kind = type(after)
@@ -330,7 +337,9 @@ def _whole_changes(before: Any, after: Any, path: ValuePath) -> list[Change]:
         return _array_changes(before, after, path)
     if kind is HandleMark:
         return [] if before.text == after.text else [Change(path, before, after)]
-    if kind not in COPIES and same(before, after):
+    if (kind not in COPIES or kind in (set, bytearray)) and same(before, after):
+        return []
+    if (kind is complex or kind.__module__ == "numpy") and repr(before) == repr(after):  # NaN differs from itself
         return []
     if kind is set and max(len(before), len(after)) > SHORT:
         return [Change(path, SetPart(before - after), SetPart(after - before))]

@@ -170,6 +170,8 @@ class Replay(IdleTap):
                 self._comparison.timer(self._cell, known, mail)
         elif kind == "stop" and self._watched is not None and cell is self._cell:
             self._watched.stopping()
+        elif kind == "cancel" and self._watched is not None and cell is self._cell:
+            self._watched.cancelling(*values)
 
     def reading(self, _cell: Cell, value: Any) -> Any:
         told: Any = self._surroundings.next_answer("clock")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import linecache
 import os
 import sysconfig
 import traceback
@@ -128,11 +129,15 @@ def place_at(code: CodeType, line: int) -> str:
 
 
 def place_of_function(function: Any) -> str:
-    """Return the place at which a handler begins, or "" for None."""
+    """Return the place of a handler's `def`, or "" for None."""
     if function is None:
         return ""
     code = code_of(function)
-    return place_at(code, code.co_firstlineno)
+    line = code.co_firstlineno  # that of the first decorator
+    if linecache.getline(code.co_filename, line).lstrip().startswith("@"):
+        texts = enumerate(linecache.getlines(code.co_filename)[line:], line + 1)
+        line = next((number for number, text in texts if text.lstrip().startswith(("def ", "async def "))), line)
+    return place_at(code, line)
 
 
 def code_of(function: Any) -> CodeType:

@@ -6,7 +6,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import repeat
 from typing import Any
 
-from zactor.debug.snapshots import ITEMS, AliasMark, ArrayCopy, Field, ObjectCopy, ValuePath, fields_of
+from zactor.debug.snapshots import (
+    ITEMS,
+    AliasMark,
+    ArrayCopy,
+    Field,
+    GrownList,
+    ObjectCopy,
+    ValuePath,
+    fields_of,
+    plain,
+)
 from zactor.table import Table, value_in
 from zactor.values.secret import hidden, hidden_in_bytes
 
@@ -48,7 +58,7 @@ def value_text(snapshot: Any, length_max: int) -> str:
 def _pieces(snapshot: Any) -> Iterator[str]:
     kind = snapshot.kind if type(snapshot) is ObjectCopy else type(snapshot)
     fields = {} if kind is SetPart else fields_of(snapshot)
-    items = fields.get(ITEMS, snapshot)
+    items = plain(fields.get(ITEMS, snapshot))
     if kind is AliasMark:
         yield f"<the same as {path_text(snapshot.path)}>"
     elif kind is ArrayCopy:
@@ -60,7 +70,8 @@ def _pieces(snapshot: Any) -> Iterator[str]:
         )
     elif type(items) is list:
         closing = ",)" if len(items) == 1 else ")"
-        yield from _listed(("(", closing) if issubclass(kind, tuple) else "[]", zip(repeat(""), items))
+        is_tuple = issubclass(kind, tuple) and kind is not GrownList
+        yield from _listed(("(", closing) if is_tuple else "[]", zip(repeat(""), items))
     elif isinstance(items, set):
         members = sorted(value_text(each, KEY_LENGTH_MAX) for each in items)
         members = ["...", *members] if kind is SetPart else members

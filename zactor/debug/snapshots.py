@@ -1,8 +1,8 @@
-"""Snapshots: copies of an actor's values that stay as they are, and are compared with the live values by `==`.
+"""Snapshots: copies of an actor's values that stay as they are, to be compared with the live values.
 
 A replay compares all attributes after each input. `copy.deepcopy` and a walk in Python would take a thousand times as
 long as the input. So the snapshot of a list, a dict or a set is again one, and shares all values that cannot change.
-`snapshot == live` then runs in C, and calls Python only for the stand-ins of this file.
+`differing.py` then has to compare little more than addresses.
 
 Looking must not change the replay. So no code of the user runs here, and a snapshot holds no live object that can
 change: a `Later` that it kept alive would fail its ask too late. `changes.py` makes and renews the snapshots.
@@ -20,7 +20,7 @@ import uuid
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from pathlib import PurePath
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
@@ -54,7 +54,7 @@ _FIXED = (
     *(datetime.date, datetime.time, datetime.timedelta, datetime.tzinfo, msgspec.Raw),
 )
 _HANDLES = (
-    *(Actor, BaseException, ElidedBytes, functools.partial),
+    *(Actor, ElidedBytes, functools.partial),
     *(types.FunctionType, types.MethodType, types.BuiltinFunctionType, types.ModuleType),
 )
 _HANDLE_MODULES = ("zactor.kernel.", "zactor.context.", "zactor.storage.", "logging.", "structlog.")
@@ -75,19 +75,32 @@ MISSING = _Missing()
 """Stands for an attribute, a key or an item that is not there."""
 
 
-class ObjectCopy:
-    """The snapshot of an object: its class, and the snapshots of its fields."""
+class ObjectCopy(NamedTuple):
+    """The snapshot of an object: its class, the snapshots of its fields, and `reader_of` that class.
 
-    __slots__ = ("fields", "kind", "read")
-    __hash__ = None  # type: ignore[assignment]
+    `_differing.c` reads the three by their places.
+    """
 
-    def __init__(self, kind: type, fields: dict[str, Any]) -> None:
-        self.kind = kind
-        self.fields = fields
-        self.read: Any = reader_of(kind)
+    kind: type
+    fields: dict[str, Any]
+    read: Any
 
-    def __eq__(self, live: object) -> bool:
-        return type(live) is self.kind and self.fields == self.read(live)
+
+class GrownList(NamedTuple):
+    """The snapshot of a long list that has grown: the first `length` of `items`. Later snapshots append to `items`.
+
+    With a copy for each input, the time of a replay would grow with the square of a log's length.
+    """
+
+    items: list[Any]
+    length: int
+
+
+def plain(snapshot: Any) -> Any:
+    """Return the items of a `GrownList` as a list, for use until the next look. Return any other value as it is."""
+    if type(snapshot) is not GrownList:
+        return snapshot
+    return snapshot.items if len(snapshot.items) == snapshot.length else snapshot.items[: snapshot.length]
 
 
 class ArrayCopy:
@@ -131,7 +144,8 @@ class AliasMark:
 
     __hash__ = None  # type: ignore[assignment]
 
-    def __init__(self, path: ValuePath, live_at: Callable[[ValuePath], object]) -> None:
+    def __init__(self, live: object, path: ValuePath, live_at: Callable[[ValuePath], object]) -> None:
+        self.number = id(live)
         self.path = path
         self._live_at = live_at
 
@@ -139,7 +153,7 @@ class AliasMark:
         return self._live_at(self.path) is live
 
 
-COPIES = frozenset((list, dict, set, bytearray, ObjectCopy, ArrayCopy, HandleMark, AliasMark))
+COPIES = frozenset((list, dict, set, bytearray, GrownList, ObjectCopy, ArrayCopy, HandleMark, AliasMark))
 """The classes of all snapshots that are not the live value itself."""
 
 
@@ -209,12 +223,20 @@ def reader_of(kind: Any) -> Callable[[Any], dict[str, Any]] | None:
         return _container_fields
     if kind is types.SimpleNamespace:
         return vars
+    if issubclass(kind, BaseException):  # without the traceback, which would keep frames alive
+        return lambda error: {"args": error.args} | vars(error)
     if kind is Placeholder or hasattr(kind, "__del__"):  # a copy of the latter would free what the object owns
         return None
     try:
         object.__new__(kind)
     except TypeError:  # a class of C, such as a lock or a generator
         return None
+    return own_reader_of(kind)
+
+
+@by_class
+def own_reader_of(kind: Any) -> Callable[[Any], dict[str, Any]]:
+    """Return a function that gives what an object has in its `__dict__` and in its slots."""
     members = (each for base in kind.__mro__ for each in vars(base).values())
     slots = [each for each in members if isinstance(each, types.MemberDescriptorType)]
     return vars if kind.__dictoffset__ and not slots else functools.partial(_slot_fields, slots)
@@ -223,10 +245,10 @@ def reader_of(kind: Any) -> Callable[[Any], dict[str, Any]] | None:
 def _container_fields(live: Any) -> dict[str, Any]:
     base = _base_of(type(live))
     fields = dict(getattr(live, "__dict__", ()))
+    if isinstance(live, deque) and live.maxlen is not None:
+        fields["maxlen"] = live.maxlen
     if isinstance(live, defaultdict):
         fields["default_factory"] = live.default_factory
-    if base is OrderedDict:
-        fields["order"] = list(OrderedDict.__iter__(live))
     if issubclass(base, dict):
         return fields | {ITEMS: dict(base.items(live))}
     return fields | {ITEMS: (set if base in (set, frozenset) else list)(base.__iter__(live))}
@@ -262,8 +284,7 @@ def part_at(value: Any, path: ValuePath) -> Any:
         if type(step) is Field:
             value = fields_of(value).get(step, MISSING)
             continue
-        if type(value) is ObjectCopy:
-            value = value.fields.get(ITEMS)
+        value = plain(value.fields.get(ITEMS) if type(value) is ObjectCopy else value)
         try:
             if type(value) is Table:
                 value = value_in(current_rows(value)[step])
@@ -289,8 +310,8 @@ class Restorer:
     def restored(self, snapshot: Any) -> Any:
         """Return a value like the one of which a snapshot was made. A handle stays its mark."""
         kind = type(snapshot)
-        if kind is list:
-            return [self.restored(each) if type(each) in COPIES else each for each in snapshot]
+        if kind is list or kind is GrownList:
+            return [self.restored(each) if type(each) in COPIES else each for each in plain(snapshot)]
         if kind is dict:
             return {key: self.restored(each) if type(each) in COPIES else each for key, each in snapshot.items()}
         if kind is set or kind is bytearray:
@@ -312,10 +333,12 @@ class Restorer:
         if issubclass(kind, tuple | frozenset):
             return _base_of(kind).__new__(kind, self.restored(snapshot.fields[ITEMS]))
         base: Any = next((each for each in (*_CONTAINERS, types.SimpleNamespace) if issubclass(kind, each)), object)
-        value = base.__new__(kind)
+        value = kind.__new__(kind) if issubclass(kind, BaseException) else base.__new__(kind)
         self._objects[id(snapshot)] = value  # before its fields, which may lead back to it
         for name, each in self.restored(snapshot.fields).items():
-            if name == ITEMS:
+            if name == "maxlen" and base is deque:
+                deque.__init__(value, maxlen=each)
+            elif name == ITEMS:
                 (base.extend if base in (list, deque) else base.update)(value, each)
             else:
                 base.__setattr__(value, name, each)

@@ -19,7 +19,7 @@ from zactor.debug.alone import break_at
 from zactor.debug.outcome import Failures, Stopped
 from zactor.debug.shown import is_users, own_handler, own_message
 from zactor.debug.watch import ChangeWatch, InputSort, WatchedInput
-from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Wait, mails_of, sender_name
+from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Task, Wait, mails_of, sender_name
 
 _id_of = attrgetter("id")
 
@@ -38,7 +38,7 @@ class TurnInputs:
         self._actor: Actor | None = None  # a failure takes the object from the cell, with the changes of its handler
         self._is_restarting = False
         self._mail = NOTHING  # of the last input
-        self._timer_id = 0
+        self._timer_ids: set[int] = set()
         self.error: Exception | None = None
         """The exception of the watch that has ended the replay."""
 
@@ -87,12 +87,13 @@ class TurnInputs:
 
     def timer_due(self, mail: Mail) -> None:
         """Note that the next message is a timer or a notice."""
-        self._timer_id = mail.id
+        if sender_name(mail) == self.cell.name:
+            self._timer_ids.add(mail.id)
 
     def handling(self, handler: Handler) -> None:
         """Note that a handler is about to get the kernel's current mail."""
         mail = self.cell.kernel.current
-        is_timer = mail.id == self._timer_id and sender_name(mail) == self.cell.name
+        is_timer = mail.id in self._timer_ids
         self._begin("timer" if is_timer else "message", own_handler(self.cell, mail.message, handler).function, mail)
 
     def resuming(self, wait: Wait | None) -> None:
@@ -103,13 +104,28 @@ class TurnInputs:
             return
         after = "" if wait.target is None else f"with the answer of {wait.target.name}"
         if wait.task is None:
-            self._begin("result", None, wait.mail or NOTHING, after=after)
-            return
-        mail = wait.task.mail
-        handler = self.cell.handlers.get(type(mail.message))
-        hook = self.cell.kind.on_stop if mail is ON_STOP else self.cell.kind.on_start
-        resumes = _places_in(wait.task.coroutine)
-        self._begin("result", hook if handler is None else handler.function, mail, after=after, resumes=resumes)
+            self._go_on("result", None, wait.mail or NOTHING, after=after)
+        else:
+            self._resume("result", wait.task, after)
+
+    def cancelling(self, number: int) -> None:
+        """Note that the asker of a message no longer waits, and that the actor is about to learn of it."""
+        asked = (each for each in self.cell.tasks or () if each.mail.ask is not None and each.mail.ask.id == number)
+        task = next(asked, None)
+        if task is not None:
+            self._resume("cancel", task)
+        elif self.cell.dispatcher is None or self.cell.dispatcher.queued(number) is None:
+            hook = None if number == ON_STOP.id else self.cell.kind.on_given_up
+            self._begin("cancel", hook, Mail(None, number, 0, 0, 0, None))
+
+    def _resume(self, sort: InputSort, task: Task, after: str = "") -> None:
+        handler = self.cell.handlers.get(type(task.mail.message))
+        hook = self.cell.kind.on_stop if task.mail is ON_STOP else self.cell.kind.on_start
+        function = hook if handler is None else handler.function
+        self._go_on(sort, function, task.mail, after=after, resumes=_places_in(task.coroutine))
+
+    def _go_on(self, sort: InputSort, function: Any, mail: Mail, **more: Any) -> None:
+        self._begin(sort, function, mail, is_of_timer=mail.id in self._timer_ids, **more)
 
     def ending_turn(self) -> None:
         """Note that `on_turn_end` is about to run."""

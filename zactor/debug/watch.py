@@ -19,9 +19,11 @@ from zactor.debug.snapshot_texts import path_text
 from zactor.debug.snapshots import ValuePath
 
 InputSort: TypeAlias = Literal[
-    "message", "timer", "result", "start", "restart", "checkpoint", "on_turn_end", "on_synced", "stop"
+    "message", "timer", "result", "cancel", "start", "restart", "checkpoint", "on_turn_end", "on_synced", "stop"
 ]
-"""A "result" resumes a handler, or calls a callback. A "checkpoint" is the state from which a replay begins."""
+"""A "result" resumes a handler, or calls a callback. A "cancel" raises `Cancelled` in a handler, or calls
+`on_given_up`. A "checkpoint" is the state from which a replay begins.
+"""
 
 UNCHANGED = object()
 """Stands for the actor after an input whose changes were dropped together with the object."""
@@ -44,6 +46,8 @@ class WatchedInput(msgspec.Struct, gc=False):
     """For the result of an ask: the words that say who has answered."""
     resumes: Sequence[tuple[CodeType, int]] = ()
     """For a result: the lines at which the user's coroutines have waited, from the handler inwards."""
+    is_of_timer: bool = False
+    """For a result: whether `message` is a timer."""
     failure: str = ""
     began: int = 0
     """The number of the input with which the handler began. The first input has number 1."""

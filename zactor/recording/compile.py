@@ -1,4 +1,4 @@
-"""Compiles `_tape.c` and `_scan.c` for the running Python. Without a compiler, zactor uses its Python versions.
+"""Compiles the C files beside it for the running Python. Without a compiler, zactor uses its Python versions.
 
 The name of a compiled file has a checksum of the source, the Python version and the machine, so a stale or foreign
 file is never loaded. Installing zactor compiles the files; `python -m zactor.recording.compile` does so by hand.
@@ -19,8 +19,8 @@ from pathlib import Path
 
 SOURCE = Path(__file__).with_name("_tape.c")
 
-NAMES = ("_tape", "_scan")
-"""The C modules. `_scan.c` includes `_tape.c`, so `_TRY` can test both."""
+NAMES = ("_tape", "_scan", "_differing")
+"""The C modules. The others include `_tape.c`, so `_TRY` can test each."""
 
 FLAGS: tuple[str, ...] = ("-std=gnu11", "-O2", "-fPIC", "-shared")
 
