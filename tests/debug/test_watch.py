@@ -362,6 +362,8 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
         (["--stop-when", "self.lock.locked()"], 1, "lock is not followed"),
         (["--stop-when", "self.now_ns()"], 1, "the expression raised each time"),
         (["--stop-when", "self.a ="], 2, "invalid syntax at column 8"),
+        (["--stop-when", "await self.a"], 2, "'await' outside function at column 1"),
+        (["--changes", "log[1:3]"], 2, "takes no slice"),
         (["payments"], 2, "add --changes"),
         (["--changes", "--from", "Pay"], 2, "take no --from"),
     ],

@@ -90,6 +90,8 @@ def parse_path(text: str) -> ValuePath:
     while isinstance(node, ast.Attribute | ast.Subscript):
         if isinstance(node, ast.Attribute):
             steps.append(Field(node.attr))
+        elif isinstance(node.slice, ast.Slice) and not isinstance(node.slice.lower, ast.Name):
+            raise UserError(f"--changes takes no slice as in {text}: name one item, or the whole list")
         else:
             try:
                 steps.append(ast.literal_eval(node.slice))
@@ -103,6 +105,7 @@ def parse_path(text: str) -> ValuePath:
 
 def _parsed(text: str, flag: str) -> ast.Expression:
     try:
+        compile(text, flag, "eval")  # finds more errors than the parser, such as an `await`
         return ast.parse(text, mode="eval")
     except SyntaxError as problem:
         column = problem.offset or len(text) + 1
