@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.protocols.bugs import CORRECT, Case
+from zactor.cli.campaigns.summary import summary
 from zactor.cli.main import run as zactor
 from zactor.errors import UserError
 from zactor.sim import runner
@@ -338,6 +339,17 @@ def test_the_bundle_of_a_short_run_repeats_it(trial, tmp_path, capsys):
 
     assert (code, found["verdict"], found["short_run"] > 0) == (3, "violation", True)
     assert again == found | {"short_runs": 0}
+
+
+def test_the_summary_has_the_figures_of_the_long_runs_also_if_a_short_run_fails(trial, tmp_path, capsys):
+    topology = trial("Once", sim="")
+    long_runs = [runner.run(topology, runner.plan_of(topology, seed)) for seed in (1, 2)]
+
+    zactor(["sim", topology.file, "--seeds", "1..2", "--record", "off", "--dir", str(tmp_path / "home")])
+    printed = capsys.readouterr().out
+
+    assert "in short run" in printed
+    assert set(list(summary(long_runs))[1:6]) <= set(printed.splitlines())
 
 
 def test_novelty_counts_what_the_last_quarter_of_the_seeds_has_added():

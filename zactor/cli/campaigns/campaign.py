@@ -53,7 +53,7 @@ class Campaign:
     def add_report(self, report: SeedReport) -> None:
         """Print a seed's result, and keep its bundle if the seed failed."""
         result = report.result
-        self.summary.add(result)
+        self.summary.add(result, report.long_run)
         self.summary.tally.merge(report.tally)
         self.summary.coverage.merge(report.coverage)
         self.summary.novelty.add(report.reached)

@@ -56,7 +56,8 @@ class SeedOptions(msgspec.Struct, frozen=True, kw_only=True):
 class SeedReport(msgspec.Struct, frozen=True):
     """The outcome of a seed. `plan` is that of the run which has failed, if any.
 
-    `tally` is of the long run, `reached` of the short runs, and `coverage` of all.
+    `long_run` is the result of the long run, whatever the short runs have found. `tally` is of the long run, `reached`
+    of the short runs, and `coverage` of all.
     """
 
     plan: SeedPlan
@@ -65,6 +66,7 @@ class SeedReport(msgspec.Struct, frozen=True):
     coverage: CodeCoverage = msgspec.field(default_factory=CodeCoverage)
     reached: frozenset[CuePair] = frozenset()
     warning: str = ""
+    long_run: SeedResult | None = None
 
 
 def name_of(seed: int) -> str:
@@ -90,12 +92,13 @@ def run_seed(
     tally = Tally()
     depth = DEEPER if options.deeper_from is not None and number >= options.deeper_from else 1
     with covering(topology, has_lines=options.has_lines) as coverage:
-        plan, result, reached, warning = search(topology, long_plan, run_shown(long_plan, tally), depth)
+        long_run = run_shown(long_plan, tally)
+        plan, result, reached, warning = search(topology, long_plan, long_run, depth)
     if plan.short_run and (listen or options.kept):
         if listen:
             listen((START_NS, "info", "search", "short_run", {"number": plan.short_run}))
         run_shown(plan)
-    return SeedReport(plan, located(topology, plan, result), tally, coverage, reached, warning)
+    return SeedReport(plan, located(topology, plan, result), tally, coverage, reached, warning, long_run)
 
 
 def in_this_process(

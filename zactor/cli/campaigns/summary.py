@@ -64,16 +64,17 @@ class CampaignSummary:
         """The number of seeds."""
         return self.verdicts.total()
 
-    def add(self, result: SeedResult) -> None:
-        """Count the result of a seed."""
+    def add(self, result: SeedResult, long_run: SeedResult | None = None) -> None:
+        """Count the verdict of a seed, and the figures of its long run, which by default is `result` itself."""
+        long_run = long_run or result
         self.verdicts[result.verdict] += 1
         self._short_runs += result.short_runs
-        self._operations.add(result.operations)
-        self._in_flight.add(result.in_flight)
-        self._spans_s.add(round(result.simulated_s))
-        self._faults.update(result.faults)
-        self._acted.update(result.acted)
-        self._marks.update(result.marks)
+        self._operations.add(long_run.operations)
+        self._in_flight.add(long_run.in_flight)
+        self._spans_s.add(round(long_run.simulated_s))
+        self._faults.update(long_run.faults)
+        self._acted.update(long_run.acted)
+        self._marks.update(long_run.marks)
 
     def never_seen(self) -> list[str]:
         """Return the log events that the trial lists under `sometimes`, and that no seed has logged."""
