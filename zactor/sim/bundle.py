@@ -11,6 +11,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.storage.atomic import write_output
 from zactor.topology.compose import present_path
 from zactor.topology.model import Topology
 from zactor.topology.read import read
@@ -45,9 +46,9 @@ class Bundle(msgspec.Struct, frozen=True, kw_only=True):
         return read(self.text, present_path(file))
 
     def write(self, path: Path) -> None:
-        """Write the bundle as readable JSON."""
+        """Write the bundle as readable JSON. If that fails, as on a full disk, an earlier bundle stays whole."""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        path.write_bytes(msgspec.json.format(msgspec.json.encode(self), indent=1) + b"\n")
+        write_output(path, (msgspec.json.format(msgspec.json.encode(self), indent=1), b"\n"), mode=0o666)
 
 
 def is_bundle(path: Path) -> bool:

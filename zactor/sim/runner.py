@@ -129,7 +129,8 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
         (LONGEST - 1) * trial.for_ns,
         clocks,
     )
-    if trial.away and not topology.nemesis and (away := may_stay_away(topology, trial.away)):
+    away = [name for name in may_stay_away(topology, trial.away) if name in (*targets.nodes, *targets.places)]
+    if away and not topology.nemesis:
         faults = (*faults, *swarm.draw_stop(streams.stream("away"), away, trial.for_ns))
     if not topology.nemesis:
         stream = streams.stream("operators")
