@@ -175,8 +175,12 @@ class Snapshots(Generic[H]):
 
         Without `keeps_entries`, `keep_bytes` counts as 0. A new peer then gets the snapshot, and not the commands.
         """
-        if not self._actor.has_group or self._is_busy:
-            raise Refused("a snapshot is being taken or sent here already, or there is no group, or the disk is full")
+        if not self._actor.has_group:
+            raise Refused("this peer has no group yet; try again when it has joined one")
+        if self._actor.saving.is_full:
+            raise Refused("the disk of this peer is full; free some space first")
+        if self._is_busy:
+            raise Refused("a snapshot is being taken, sent or installed here already; try again when it is done")
         self._is_taking = True
         self._is_asked_for = True
         self._keeps_entries = keeps_entries
