@@ -6,9 +6,13 @@ from collections.abc import Iterator
 
 import pytest
 
+from nodes.paxos.admin import PaxosAdmin
+from nodes.raft.admin import RaftAdmin
 from tests.nodes.paxos.peers import Peers as PaxosPeers
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
+from zactor.errors import AskTimeout
+from zactor.replication.admin import STATUS_S
 from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_SIZE_MAX, LATE_NS, SIZE_MIN, SendWindow
 from zactor.replication.laggards import OUTRUN
 from zactor.sim.world import Knobs
@@ -169,3 +173,16 @@ def test_the_window_follows_the_time_of_the_acknowledgements(took_ns: int, size_
         window.acknowledged(index, took_ns)
 
     assert window.size_max == size_max
+
+
+def test_a_follower_gives_its_status_in_time_while_it_catches_up(stage: Simulated, kind: type[Peers]) -> None:
+    far = FarPeer(stage, kind)
+    far.miss([500_000] * 6)
+    stage.run(2)
+    status = RaftAdmin.status_query if kind is Peers else PaxosAdmin.status_query
+
+    with pytest.raises(AskTimeout):  # that second does not suffice to connect, too
+        stage.ask(far.name, status, STATUS_S)
+    stage.run(1)
+
+    assert stage.ask(far.name, status, STATUS_S).applied < 7
