@@ -17,7 +17,6 @@ sim:
   paths:
     - {between: [kv/2, "*"], delay: 75ms, bandwidth: 2Mbit/s}
   also: [far, narrow]
-  away: kv/2
   sometimes: [snapshot_installed]
   judges: [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.once, kv.leases]
   settles: [paxos.agree, kv.leases_end]

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from nodes.hello import Greeter
 from zactor.errors import UserError
 from zactor.kernel.formats.wire import BULK, MAIL
 from zactor.sim import swarm
@@ -15,6 +16,7 @@ from zactor.sim.launcher import SimLauncher
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.network import HANDSHAKE_TRIPS
 from zactor.sim.world import Knobs, Simulation
+from zactor.testing.faults import Simulated
 from zactor.topology.read import read
 
 TEXT = """name: t
@@ -153,6 +155,13 @@ def test_a_wrong_path_is_named_with_its_line(paths: str, text: str) -> None:
         Wires(paths)
 
     assert text in str(raised.value)
+
+
+def test_a_test_that_names_no_bandwidth_is_told_how(simulated: Simulated) -> None:
+    simulated.add("a", Greeter)
+
+    with pytest.raises(UserError, match="bits_per_s=2_000_000"):
+        simulated.do("narrow", "a", others=("*",))
 
 
 def test_seeds_draw_such_paths_for_a_while_or_for_the_whole_run_and_keep_their_other_faults() -> None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from zactor.errors import UserError
 from zactor.sim.heap import SECOND_NS
 from zactor.topology.trials import SteadyPath
 
@@ -46,6 +47,8 @@ class Bottleneck:
     """
 
     def __init__(self, sim: Simulation, bits_per_s: int, fault: str = "") -> None:
+        if bits_per_s <= 0:
+            raise UserError(f"narrow: expected a bandwidth such as bits_per_s=2_000_000, found {bits_per_s}")
         self._sim = sim
         self._bits_per_s = bits_per_s
         self.fault = fault
