@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Iterator
 
 import pytest
 
@@ -91,12 +91,16 @@ def test_a_server_that_is_down_holds_a_transfer_up_for_seconds(stage: Simulated,
 def test_a_server_that_answers_probes_and_no_frame_is_left_in_the_end(
     stage: Simulated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def never(*_values: object) -> None:
-        await server.sleep(10 * ASK_S)
-
     server = stage.actor("store/0")
-    monkeypatch.setattr(server._store.files, "settled", never)
-    monkeypatch.setattr(server._space, "written", never)
+    written = server._space.written
+
+    async def blocking_for_chunks(write: Awaitable[object], *chunk: int) -> object:
+        outcome = await written(write, *chunk)
+        if chunk:
+            await server.sleep(10 * ASK_S)
+        return outcome
+
+    monkeypatch.setattr(server._space, "written", blocking_for_chunks)
 
     stage.ask("user", DoPut(path="/f", content=CONTENT), ASK_S)
 
