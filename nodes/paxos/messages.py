@@ -134,7 +134,8 @@ class Heartbeat(Message[None], repeated=True):
     digests: tuple[DigestReport, ...] = ()
     first_free: Slot = 0
 
-    _former_mark: ClassVar[str] = "#61b339c6"  # without `first_free`, for recordings of 0.4.0 and 0.5.0
+    # Without `first_free`, for recordings of 0.4.0 and 0.5.0; and also without `digests`, for those of 0.3.0.
+    _former_mark: ClassVar[str] = "#61b339c6 #35805264"
 
 
 class HeartbeatReply(Message[None], repeated=True):

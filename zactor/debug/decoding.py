@@ -59,8 +59,8 @@ class InputDecoder:
             own = layout_of(handler.message)
             mark, text = self._layouts.get(fed.wire, ("", b""))
             mark = MARK + fed.mark if fed.mark else mark  # a letter has the mark of its sender's version
-            # A shipped message that has grown by a field with a default names the mark that it had before.
-            if mark and mark not in (own.mark, getattr(handler.message, "_former_mark", "")):
+            # A shipped message that has grown by a field with a default names the marks that it had before.
+            if mark and mark not in (own.mark, *getattr(handler.message, "_former_mark", "").split()):
                 recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"
                 raise Differs("an input", recorded, f"{own} in this source: replay it with the recorded code")
             return read_for(handler, fed.body, blobs)

@@ -21,6 +21,7 @@ ENDINGS = (*dead_letters.ENDINGS, "process_killed")
 
 _SORTS: dict[str, Sort] = {"down": "down"}
 _SORTS |= dict.fromkeys(("cut", "partition", "refuse", "sends", "hears"), "cut")
+_SORTS |= dict.fromkeys(("far", "narrow"), "slow")
 _SORTS |= dict.fromkeys(("slow", "slow_disk", "stall_disk", "busy", "slowed", "pause", "paused"), "slow")
 """The sorts of faults, by their names in a simulation and by their first words in the log of a real run."""
 
