@@ -54,6 +54,7 @@ def test_a_pod_answers_its_two_probes_with_a_word_and_keeps_the_reason_to_itself
         _agent=SimpleNamespace(processes={}),
         _process=SimpleNamespace(name="a"),
         _has_tried=False,
+        _is_hung=lambda: False,
         _watch_readiness=lambda: "a reason",
     )
 

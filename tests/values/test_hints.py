@@ -208,13 +208,15 @@ class Order(Workflow):
 
 
 def test_one_module_reads_the_annotations_of_users():
-    """The other three read those of zactor's own functions, which are texts."""
+    """The others read those of zactor's own functions, which are texts."""
     reads = re.compile(r"__annotations__|get_type_hints|get_annotations|inspect\.signature|annotationlib")
     files = [path for package in ("zactor", "nodes") for path in (ROOT / package).rglob("*.py")]
 
     assert {str(path.relative_to(ROOT / "zactor")) for path in files if reads.search(path.read_text())} == {
         "values/hints.py",
         "classes/method_messages.py",  # it only writes those of a new class
+        "classes/class_line.py",  # it reads only the names of parameters
+        "values/class_options.py",
         "cli/flags.py",
         "plugins/apart.py",
         "stateful/workflows/agents/steps.py",

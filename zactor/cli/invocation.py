@@ -40,7 +40,7 @@ def _commands(*lines: str) -> frozenset[str]:
 DESTRUCTIVE = _commands(
     "down stop restart kill",
     "hold: release",
-    "key: revoke",
+    "key: revoke rotate",
     "state: erase purge-former-values recover drain upgrade restore adopt",
     "workflow: cancel pause",
     "runs: rm prune",
