@@ -123,7 +123,7 @@ WORDS = {
     "fs put": "topology.yaml /",
     "fs cp": "/a /b",
     "fs mv": "/a /b",
-    **dict.fromkeys(("runs prune", "kv load", "paxos resign", "hold release"), ""),
+    **dict.fromkeys(("runs prune", "kv load", "paxos resign", "hold release", "key rotate"), ""),
     "down": "--delete-state --yes",
 }
 

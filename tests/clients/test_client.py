@@ -215,15 +215,13 @@ def test_more_clients_come_and_go_than_a_node_has_room_for_at_once(tmp_path: Pat
 def test_clients_that_went_without_a_goodbye_make_room_for_others(
     tmp_path: Path, runtime: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        "zactor.kernel.delivery.greetings.CLIENTS_MAX", 3
-    )  # with the process itself there are 4 peers then
+    monkeypatch.setattr("zactor.kernel.delivery.greetings.CLIENTS_MAX", 3)
 
     async def main() -> str:
         async with service(tmp_path, runtime) as made:
             peers = made.world.kernel.peers.links
             async with contextlib.AsyncExitStack() as others:
-                while len(peers) < 4:
+                while len(peers) < 3:
                     other = await others.enter_async_context(AsyncClient(made.path))
                     assert await other.ask("server", Greet(name="x")) == "Hello, x!"
                 async with AsyncClient(made.path) as client:
@@ -231,7 +229,7 @@ def test_clients_that_went_without_a_goodbye_make_room_for_others(
                         await client.ask("server", Greet(name="x"))
                 assert other._joined is not None
                 other._joined.kernel.peers.links.clear()  # it cannot say goodbye
-            await eventually_in_loop(lambda: len(peers) < 4)
+            await eventually_in_loop(lambda: len(peers) < 3)
             async with AsyncClient(made.path) as client:
                 return await client.ask("server", Greet(name="last"))
 

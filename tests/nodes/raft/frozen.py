@@ -18,7 +18,6 @@ from nodes.raft.core import HardState, PendingSave, Raft, RaftReady, RaftSave, R
 from nodes.raft.log import RaftLog
 from nodes.raft.members import Members
 from nodes.raft.messages import LogEntry
-from nodes.raft.progress import Progress
 
 NAMES = ("p0", "p1", "p2")
 MEMBERS = Members(NAMES)
@@ -68,7 +67,7 @@ def freeze(value: Any, core: Raft) -> Frozen:
         return value
     if isinstance(value, msgspec.Struct) and type(value).__struct_config__.frozen:
         return value
-    names = Progress.__struct_fields__ if isinstance(value, Progress) else sorted(vars(value))
+    names = value.__struct_fields__ if isinstance(value, msgspec.Struct) else sorted(vars(value))
     fields = [(name, getattr(value, name)) for name in names if name not in LEFT_OUT]
     return type(value), tuple((name, ITSELF if field is core else freeze(field, core)) for name, field in fields)
 
@@ -82,8 +81,8 @@ def thaw(frozen: Frozen, core: Raft | None = None) -> Any:
         return kind(thaw(each, core) for each in content)
     if kind is dict:
         return {key: thaw(each, core) for key, each in content}
-    if kind is Progress:
-        return Progress(**{name: thaw(each, core) for name, each in content})
+    if issubclass(kind, msgspec.Struct):
+        return kind(**{name: thaw(each, core) for name, each in content})
     made = kind.__new__(kind)
     core = made if kind is Raft else core
     left_out = {name: list(value) if isinstance(value, list) else value for name, value in _LEFT_OUT_OF[kind.__name__]}

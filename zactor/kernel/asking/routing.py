@@ -157,6 +157,11 @@ class Routing:
             return
         (self._router or self.router()).take_bundle(link, names, letter, take_letter)
 
+    def report_change(self) -> None:
+        """Call the functions of `on_change`."""
+        for function in list(self.on_change.values()):
+            function()
+
     def flush(self) -> None:
         """Send the calls of this pass."""
         routes = list(self.due)

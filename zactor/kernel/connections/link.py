@@ -404,7 +404,7 @@ class PeerLink:
     # --- goodbye
     def needs_goodbye(self) -> bool:
         """Return whether a stop has to wait for this link: the link is open, or letters wait for a WELCOME."""
-        return self.is_open or (self.ours == GREETING and self.has_letters)
+        return self.is_open or (self.ours == GREETING and not all(lane.empty() for lane in self.lanes))
 
     def say_bye(self, stamp: int) -> bool:
         """Post a BYE if all messages have left. Return whether this call has posted the BYE."""
@@ -450,11 +450,6 @@ class PeerLink:
     def outbox_messages(self) -> int:
         """Messages that were not sent yet."""
         return sum(lane.messages for lane in self.lanes)
-
-    @property
-    def has_letters(self) -> bool:
-        """Whether any letter was not sent yet, also one between kernels."""
-        return not all(lane.empty() for lane in self.lanes)
 
     def control(self, kind: str, target: str, sender: str, stamp: int, body: object, number: int = 0) -> None:
         """Post a letter between kernels, unless this side has said goodbye."""

@@ -167,7 +167,8 @@ class Greetings:
     ) -> PeerLink | None:
         """Return a link for a client that greets. If there are too many clients, refuse the HELLO and return None."""
         because = self._kernel.hooks.crowded()
-        if not because and len(self._peers.clients()) >= CLIENTS_MAX:
+        clients = self._peers.links.keys() - self._peers.entries.keys()
+        if not because and len(clients) >= CLIENTS_MAX:
             because = f"it has {CLIENTS_MAX:,} clients"
         if because:
             self._peers.note_rejection(source, "no room for a client", because)

@@ -153,7 +153,7 @@ class Peers:
         self._kernel.publishing.on_book()
         self._kernel.subscribing.renew()
         self._kernel.watching.on_book()
-        self._report_change()
+        self._kernel.routing.report_change()
         if links:
             self._kernel.following.on_book(links)
         self.greetings.on_book()
@@ -169,10 +169,6 @@ class Peers:
             if process in entries and process != self.us.process and process not in self.links:
                 self._add_link(process, self.entries.get(process) or entries[process])
 
-    def _report_change(self) -> None:
-        for function in list(self._kernel.routing.on_change.values()):
-            function()
-
     def _read_entry(self, link: PeerLink, entry: ProcessEntry, was: ProcessEntry | None) -> None:
         """Bring the link with a process in line with the new book. `was` is the entry of the book before."""
         process = link.process
@@ -185,7 +181,9 @@ class Peers:
             if final or was.reachable:
                 self.lose(link, entry.gone or f"{process} has ended", final=final, again=False)
         link.read_book(entry.gone, is_reachable=entry.reachable)
-        if link.ours == CLOSED and (self._kernel.watching.looks_at(process) or link.has_letters):
+        if link.ours != CLOSED:
+            return
+        if self._kernel.watching.looks_at(process) or not all(lane.empty() for lane in link.lanes):
             self.greet(process)
 
     def process_of(self, name: str) -> str:
@@ -230,14 +228,9 @@ class Peers:
         return link
 
     def _add_link(self, process: str, entry: ProcessEntry) -> PeerLink:
-        link = self._unused_link(process, entry)
+        link = _unused_link(self.us, process, entry)
         self.links[process] = link
         self._has_new_links = True
-        return link
-
-    def _unused_link(self, process: str, entry: ProcessEntry) -> PeerLink:
-        link = PeerLink(self.us, process, entry.incarnation)
-        link.read_book(entry.gone, is_reachable=entry.reachable)
         return link
 
     def add_client(self, link: PeerLink) -> None:
@@ -252,16 +245,6 @@ class Peers:
             for process in [*filter(self.links.__contains__, (*self.entries, *self._latecomers))]:
                 self.links[process] = self.links.pop(process)  # a latecomer of the book moves twice
         return list(self.links.values())
-
-    def clients(self) -> list[str]:
-        """Return the clients that have greeted."""
-        return list(filterfalse(self.entries.__contains__, self.links))
-
-    def reports(self, now_ns: int) -> list[LinkReport]:
-        """Return the state of the link with each other process and each client, also of a link that was never used."""
-        others = [(process, entry) for process, entry in self.entries.items() if process != self.us.process]
-        links = [self.links.get(process) or self._unused_link(process, entry) for process, entry in others]
-        return [link.about(now_ns) for link in (*links, *map(self.links.__getitem__, self.clients()))]
 
     # --- frames in
     def receive(self, source: str, data: bytes, blobs: Sequence[bytes] = ()) -> bool:
@@ -532,7 +515,7 @@ class Peers:
             process_gone(kernel, process)
         kernel.watching.lost(process, because, final=final)
         if not link.is_client:
-            self._report_change()
+            self._kernel.routing.report_change()
         kernel.world.disconnect(process)
         if again:
             self.greet(process)
@@ -683,6 +666,20 @@ GIL_ADVICE = (
 )
 
 _late_ns = decoder(int)
+
+
+def link_reports(peers: Peers, now_ns: int) -> list[LinkReport]:
+    """Return the state of the link with each other process and each client, also of a link that was never used."""
+    others = [(process, entry) for process, entry in peers.entries.items() if process != peers.us.process]
+    links = [peers.links.get(process) or _unused_link(peers.us, process, entry) for process, entry in others]
+    links += [link for process, link in peers.links.items() if process not in peers.entries]
+    return [link.about(now_ns) for link in links]
+
+
+def _unused_link(us: LocalIdentity, process: str, entry: ProcessEntry) -> PeerLink:
+    link = PeerLink(us, process, entry.incarnation)
+    link.read_book(entry.gone, is_reachable=entry.reachable)
+    return link
 
 
 class FailureDetector:

@@ -14,6 +14,7 @@ from zactor.actor import Actor
 from zactor.classes.callables import check_result
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.delivery.peers import link_reports
 from zactor.kernel.formats.reports import ActorReport, ProcessInspection, TotalsReport
 from zactor.message import BUILT_IN, format_id
 from zactor.values.phrases import shortened
@@ -73,7 +74,7 @@ def inspect(kernel: Kernel) -> ProcessInspection:
         "bytes_received": kernel.bytes_received,
         "late_ms": kernel.peers.heartbeats.late_ns() / 1e6,
         **busy_peers,
-        "peers": kernel.peers.reports(kernel.world.now_ns()),
+        "peers": link_reports(kernel.peers, kernel.world.now_ns()),
         "actors": [_about(cell) for cell in cells[:INSPECTED_MAX]],
         "actors_in_all": len(cells),
     }
