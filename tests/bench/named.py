@@ -51,7 +51,7 @@ BENCHES = {
     "raft": NamedBench(raft.BENCH, 24, 2.5),
     "remote": NamedBench(remote.BENCH, 5.5, 1),
     "s3": NamedBench(s3.BENCH, 5, 1),
-    "sim": NamedBench(sim.BENCH, 20, 2),
+    "sim": NamedBench(sim.BENCH, 25, 2),
     "starts": NamedBench(starts.BENCH, 4, 1),
     "time": NamedBench(clocks.BENCH, 6, 1.5),
     "view": NamedBench(view.BENCH, 8, 1.5),
