@@ -82,7 +82,6 @@ Said: TypeAlias = (
     | BallotPreempted
     | Heartbeat
     | HeartbeatReply
-    | ReminderReply
     | Resigned
     | SnapshotChunk
     | Hello
@@ -90,7 +89,11 @@ Said: TypeAlias = (
     | Full
     | Superseded
 )
-"""All messages between peers, of all roles."""
+"""The messages that a peer of any role may get from another.
+
+`ReminderReply` is left out, since it goes only to a leader that has asked for it. With it in the link, `restart` would
+refuse to upgrade one peer beside peers of 0.5.0, which have no handler for it.
+"""
 
 
 class PaxosMember(member.Member[MultiPaxos]):
