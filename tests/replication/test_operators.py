@@ -134,10 +134,14 @@ def test_peers_that_were_given_up_set_their_logs_aside_and_get_everything(peers:
 @pytest.mark.extra
 def test_a_peer_that_loses_power_while_it_gives_up_its_log_never_takes_part_with_it(peers: Peers) -> None:
     stage = peers.stage
-    _, (name, _) = recover_without_the_others(peers)
+    survivor, (name, _) = recover_without_the_others(peers)
     old, machine = copy(peers, name), stage.sim.machines[name]
+    alone = copy(peers, survivor)
     for steps in range(100):  # one more operation of the disk each time
         put_back(peers, name, old)
+        stop(peers, survivor)
+        put_back(peers, survivor, alone)  # it may have made the peer a voter, and one of two cannot lose its folder
+        start(peers, survivor)
         times = len(stage.logged("log_given_up", name))
         stage.start(name)
         stage.until(lambda: len(stage.logged("log_given_up", name)) > times)  # noqa: B023

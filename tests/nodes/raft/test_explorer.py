@@ -13,7 +13,7 @@ from tests.support.mutants import Mutant
 
 pytestmark = pytest.mark.costly
 
-STATES_MAX = 5_000
+STATES_MAX = 7_000
 
 SEEN_SOON = [
     mutant
