@@ -39,7 +39,6 @@ function ofMessage(run, row) {
     h("p", {}, way(row)),
     run.endingOf(row) && h("p.banner", {}, own(run.endingOf(row))),
     part("Content", content),
-    part("Changes", isHandled && changes(run, row)),
     part(
       "Times",
       facts({
@@ -59,6 +58,7 @@ function ofMessage(run, row) {
     ),
     part(`Effects (${number(effects.length)})`, list(effects, messageRow, 8)),
     part("Log", list(lines, lineRow, 8)),
+    part("Changes", isHandled && changes(run, row)),
     part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback)?.fields.traceback ?? "")),
     part(
       "Replay to just before it",
