@@ -36,14 +36,12 @@ MUTANTS = (
         "            with contextlib.suppress(Cancelled):  # the error of the handler is still to be reported\n",
         "            self._send_part()\n            self._large_parts = 0\n"
         "            with contextlib.suppress(Cancelled):\n",
-        may_survive=True,
     ),
     Mutant(
         "a balancer knows only of a first part, and repeats a stream after the second",
         STREAMS,
         "        self.has_parts = True\n",
         "        self.has_parts = part.number == 0\n",
-        may_survive=True,
     ),
     Mutant(
         "a reader that has waited in vain for a further item leaves the handler running",

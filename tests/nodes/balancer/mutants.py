@@ -31,21 +31,18 @@ MUTANTS = (
         LINKED,
         "is_begun = not (isinstance(error, ConnectionLost) and not error.sent)",
         "is_begun = not isinstance(error, ConnectionLost)",
-        may_survive=True,
     ),
     Mutant(
         "a request that fails is always sent again",
         LINKED,
         "is_begun = not isinstance(error, Overloaded)",
         "is_begun = False",
-        may_survive=True,
     ),
     Mutant(
         "each request is idempotent",
         ACTOR,
         "request.is_idempotent = message.is_idempotent",
         "request.is_idempotent = True",
-        may_survive=True,
     ),
     # --- what is lost, or ends twice
     Mutant(
@@ -67,7 +64,6 @@ MUTANTS = (
         CORE,
         "if not (request.has_ended or request.holders):",
         "if not request.holders:",
-        may_survive=True,
     ),
     Mutant(
         "a request that is given back waits again, though another worker has it",
@@ -88,7 +84,6 @@ MUTANTS = (
         CORE,
         "            self._on_response(worker)\n        if request.has_ended:\n            return False\n",
         "            self._on_response(worker)\n",
-        may_survive=True,
     ),
     Mutant(
         "a request that all have failed at waits for a new worker",
@@ -102,7 +97,6 @@ MUTANTS = (
         LINKED,
         "if linked is not None and linked.is_down:",
         "if linked is not None and not linked.is_down:",
-        may_survive=True,
     ),
     Mutant("an ejection never ends", CORE, "worker.ejected_until_ns <= now_ns or", "worker.ejected_until_ns <= 0 or"),
     Mutant(
@@ -118,7 +112,6 @@ MUTANTS = (
         "worker.held.pop(request.number)\n        request.holders -= 1\n",
         "worker.held[request.number] if request.has_ended else worker.held.pop(request.number)\n"
         "        request.holders -= 1\n",
-        may_survive=True,
     ),
     Mutant(
         "the time is not checked while all workers are busy",
@@ -132,7 +125,6 @@ MUTANTS = (
         CORE,
         "        self.policy.on_gone(worker)\n        self._on_health_changed(worker)\n",
         "        self.policy.on_gone(worker)\n        self.workers.health_changed()\n",
-        may_survive=True,
     ),
     Mutant(
         "a timeout ends a request that has ended",
@@ -146,7 +138,6 @@ MUTANTS = (
         LINKED,
         "            queue.gone(linked.ref.name)\n",
         "            pass\n",
-        may_survive=True,
     ),
     Mutant(
         "a worker that has failed at a request gets it again",
@@ -163,7 +154,6 @@ MUTANTS = (
         CORE,
         "        self.withdraw(request)\n        self.decisions.ended",
         "        self.backlog._queue_of(request).take(request)\n        self.decisions.ended",
-        may_survive=True,
     ),
     Mutant(
         "a request that is given back is not counted",
@@ -184,7 +174,6 @@ MUTANTS = (
         CORE,
         "for worker in (*self.workers.all.values(), *self._leaving):",
         "for worker in self.workers.all.values():",
-        may_survive=True,
     ),
     Mutant(
         "only the last worker that has gone is remembered",
@@ -198,21 +187,18 @@ MUTANTS = (
         BACKLOG,
         "*self.tasks, *self.retries.values(), *",
         "*self.tasks, *",
-        may_survive=True,
     ),
     Mutant(
         "a hanging request is shared with busy workers",
         CORE,
         "idle = [worker for worker in self.workers if not worker.held and worker.name not in request.tried]",
         "idle = [worker for worker in self.workers.all.values() if worker.name not in request.tried]",
-        may_survive=True,
     ),
     Mutant(
         "the balancer checks the time once",
         ACTOR,
         'checks the time."""\n        self._is_ticking = False\n',
         'checks the time."""\n',
-        may_survive=True,
     ),
     Mutant(
         "a hanging worker is not asked to give requests back",
@@ -222,7 +208,7 @@ MUTANTS = (
         may_survive=True,
     ),
     # --- pools: cancellation
-    Mutant("pool: a cancelled request is not counted", ACTOR, "            self.given_up += 1\n", "", may_survive=True),
+    Mutant("pool: a cancelled request is not counted", ACTOR, "            self.given_up += 1\n", ""),
     Mutant(
         "pool: a cancelled retry is still sent",
         BACKLOG,
@@ -234,7 +220,6 @@ MUTANTS = (
         CORE,
         "is_only = request.holders == 1 and request.number in last.held",
         "is_only = True",
-        may_survive=True,
     ),
     Mutant(
         "pool: a worker that restarts is not told to cancel",
@@ -249,7 +234,6 @@ MUTANTS = (
         BACKLOG,
         "else:\n            self._queue_of(request).take(request)",
         "else:\n            self.queue.take(request)",
-        may_survive=True,
     ),
     Mutant(
         "pool: a handler outlives its caller if the request was sent again",
@@ -336,7 +320,6 @@ MUTANTS = (
         LINKED,
         "        if linked.capacity is not None:\n            for queue",
         "        if True:\n            for queue",
-        may_survive=True,
     ),
     Mutant(
         "pool: the notice of a removed worker is taken",

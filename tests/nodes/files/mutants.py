@@ -201,7 +201,6 @@ MUTANTS = (
         CHUNKS,
         "            await renamed\n            await self._disk.sync_folder()\n        finally:\n",
         "            await renamed\n        finally:\n",
-        may_survive=True,
     ),
     # --- the log
     Mutant(
@@ -277,7 +276,6 @@ MUTANTS = (
         LIFETIMES,
         "        if inode in self._pins.counts:\n",
         "        if False:\n",
-        may_survive=True,
     ),
     Mutant(
         "a copy that the namespace does not know of yet is garbage",
@@ -305,7 +303,6 @@ MUTANTS = (
         INODES,
         "number in place.given",
         "number == place.servers[0]",
-        may_survive=True,
     ),
     Mutant(
         "a copy that was not made stays in progress",

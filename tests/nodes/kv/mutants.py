@@ -195,7 +195,6 @@ MUTANTS = (
         JOURNAL,
         "                await self._disk.write(self.file, self.size, rest[: found.size])\n",
         "                pass\n",
-        may_survive=True,
     ),
     Mutant(
         "a torn record stays where it is",
@@ -390,7 +389,6 @@ MUTANTS = (
         READS,
         "            self._fail(self._rounds.pop(token))\n",
         "            self.answer([(token, self._actor.applied_index)])\n",
-        may_survive=True,
     ),
     Mutant(
         "a follower answers before it has what the leader named",
@@ -436,7 +434,6 @@ MUTANTS = (
         SESSIONS,
         "        if sequence >= self.acknowledged_below:\n            self.answers[sequence] = answers\n",
         "        if sequence > self.acknowledged_below:\n            self.answers[sequence] = answers\n",
-        may_survive=True,
     ),
     Mutant(
         "snapshots forget which changes were made",
@@ -457,14 +454,12 @@ MUTANTS = (
         WATCHER,
         "self.start = answer.revision + 1",
         "self.start = answer.revision + 2",
-        may_survive=True,
     ),
     Mutant(
         "a watch begins again at the revision that it showed",
         WATCHER,
         "self.start = answer.revision + 1",
         "self.start = answer.revision",
-        may_survive=True,
     ),
     Mutant(
         "who stands before one is looked for in an old state",
@@ -491,7 +486,6 @@ MUTANTS = (
         SERVICE,
         "time_ns = max(self.time_ns, batch.time_ns)",
         "time_ns = max(self.time_ns, batch.time_ns, self._actor.wall_ns())",
-        may_survive=True,
     ),
     Mutant(
         "a resource forgets the highest token in a crash",

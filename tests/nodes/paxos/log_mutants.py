@@ -64,7 +64,6 @@ MUTANTS = (
         LEADER,
         "[-self.quorums.phase2]",
         "[1 - self.quorums.phase2]",
-        may_survive=True,
     ),
     Mutant(
         "a promise for an earlier ballot counts",
@@ -78,7 +77,6 @@ MUTANTS = (
         CORE,
         "slots.range(message.first_slot, slots.last)",
         "slots.range(max(message.first_slot, slots.chosen + 1), slots.last)",
-        may_survive=True,
     ),
     # --- reads, other acceptors
     Mutant(
@@ -115,21 +113,18 @@ MUTANTS = (
         SNAPSHOTS,
         "        index = actor.applied_index\n",
         "        index = actor.core.slots.chosen\n",
-        may_survive=True,
     ),
     Mutant(
         "a snapshot forgets how many commands it stands for",
         SNAPSHOTS,
         "self._storage.head(index, actor.applied, self._parts.log_service.time_ns",
         "self._storage.head(index, 0, self._parts.log_service.time_ns",
-        may_survive=True,
     ),
     Mutant(
         "a snapshot is as late as the time of day, not as the log",
         SNAPSHOTS,
         "actor.applied, self._parts.log_service.time_ns, configs",
         "actor.applied, actor.wall_ns(), configs",
-        may_survive=True,
     ),
     Mutant(
         "a journal that begins again forgets the promise",
@@ -156,7 +151,6 @@ MUTANTS = (
         SNAPSHOTS,
         "            actor.sessions.restore(parts)\n",
         "",
-        may_survive=True,
     ),
     # --- what is there after a start
     Mutant(
@@ -164,21 +158,18 @@ MUTANTS = (
         SLOTS,
         " and accepted[slot].ballot == self.promised",
         "",
-        may_survive=True,
     ),
     Mutant(
         "after a start the first value of a slot counts, not the last",
         STORAGE,
         "accepted.update({each.slot: each for each in written.accepted})",
         "accepted = {each.slot: each for each in written.accepted} | accepted",
-        may_survive=True,
     ),
     Mutant(
         "after a start all that was accepted counts as chosen",
         MEMBER,
         "Slots(found.promised, found.chosen, ",
         "Slots(found.promised, max([found.chosen, *[each.slot for each in found.accepted]]), ",
-        may_survive=True,
     ),
     Mutant(
         "what is accepted is saved as chosen",
@@ -199,28 +190,24 @@ MUTANTS = (
         MEMBER,
         "self._storage.recover(self.sessions.restore)",
         "self._storage.recover(lambda _parts: None)",
-        may_survive=True,
     ),
     Mutant(
         "after a start commands are counted from the beginning",
         MEMBER,
         "self._member_parts.log_service.start(head.index, head.applied, head.time_ns)",
         "self._member_parts.log_service.start(head.index, 0, head.time_ns)",
-        may_survive=True,
     ),
     Mutant(
         "after a start what follows on the snapshot is counted twice",
         MEMBER,
         "start(head.index, head.applied, head.time_ns)",
         "start(head.index, head.applied + len(found.accepted), head.time_ns)",
-        may_survive=True,
     ),
     Mutant(
         "after a start the log is as late as the time of day",
         MEMBER,
         "self._member_parts.log_service.start(head.index, head.applied, head.time_ns)",
         "self._member_parts.log_service.start(head.index, head.applied, self.wall_ns())",
-        may_survive=True,
     ),
     Mutant(
         "after a start slots that are in the snapshot are open again",

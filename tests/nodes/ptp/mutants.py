@@ -98,6 +98,5 @@ MUTANTS = (
         "        return Steering(raw_ns, time_ns, earliest_ns, latest_ns, ",
         "        most_ns = exchange.delay_ns // 2\n"
         "        return Steering(raw_ns, time_ns, time_ns - most_ns, time_ns + most_ns, ",
-        may_survive=True,
     ),
 )

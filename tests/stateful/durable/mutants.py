@@ -18,7 +18,7 @@ MUTANTS = (
         "shell.hold(self.tell_once, sender, address, message)",
         "self.tell_once(sender, address, message)",
     ),
-    Mutant("all of an outbox may leave", OUTBOX, " if each.number <= self.synced]", "]", may_survive=True),
+    Mutant("all of an outbox may leave", OUTBOX, " if each.number <= self.synced]", "]"),
     Mutant(
         "what was heard is in memory alone",
         INBOX,
