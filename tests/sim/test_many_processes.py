@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from zactor.kernel.delivery.peers import Peers, link_reports
+from zactor.kernel.delivery.peers import Peers
 from zactor.sim import swarm
 from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher
@@ -38,7 +38,7 @@ def test_processes_that_never_talk_have_no_links_and_end_together_in_a_few_books
     assert len(books) < 10 * COUNT
     assert not any(world.kernel.peers.links for world in sim.worlds)
     peers = sim.processes["a/1"].kernel.peers
-    assert (peers.link_to("a/0").incarnation, len(link_reports(peers, sim.now_ns))) == (2, COUNT - 1)
+    assert (peers.link_to("a/0").incarnation, len(sim.processes["a/1"].kernel.inspect()["peers"])) == (2, COUNT - 1)
 
 
 def test_a_drawn_fault_of_the_network_has_a_small_side() -> None:

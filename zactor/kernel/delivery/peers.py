@@ -47,7 +47,6 @@ from zactor.kernel.delivery.busy import BusyPeers
 from zactor.kernel.delivery.greetings import Greetings
 from zactor.kernel.delivery.ledger import reason_of_unsent, sent_again
 from zactor.kernel.delivery.mailroom import PROCESS_BYTES
-from zactor.kernel.formats.reports import LinkReport
 from zactor.kernel.formats.wire import (
     BULK,
     CONTROL,
@@ -83,6 +82,12 @@ class ProcessEntry(msgspec.Struct, frozen=True):
     incarnation: int
     reachable: bool
     gone: str | None = None
+
+    def unused_link(self, us: LocalIdentity, process: str) -> PeerLink:
+        """Return a new link from `us` to the process that has this entry."""
+        link = PeerLink(us, process, self.incarnation)
+        link.read_book(self.gone, is_reachable=self.reachable)
+        return link
 
 
 class Peers:
@@ -228,7 +233,7 @@ class Peers:
         return link
 
     def _add_link(self, process: str, entry: ProcessEntry) -> PeerLink:
-        link = _unused_link(self.us, process, entry)
+        link = entry.unused_link(self.us, process)
         self.links[process] = link
         self._has_new_links = True
         return link
@@ -666,20 +671,6 @@ GIL_ADVICE = (
 )
 
 _late_ns = decoder(int)
-
-
-def link_reports(peers: Peers, now_ns: int) -> list[LinkReport]:
-    """Return the state of the link with each other process and each client, also of a link that was never used."""
-    others = [(process, entry) for process, entry in peers.entries.items() if process != peers.us.process]
-    links = [peers.links.get(process) or _unused_link(peers.us, process, entry) for process, entry in others]
-    links += [link for process, link in peers.links.items() if process not in peers.entries]
-    return [link.about(now_ns) for link in links]
-
-
-def _unused_link(us: LocalIdentity, process: str, entry: ProcessEntry) -> PeerLink:
-    link = PeerLink(us, process, entry.incarnation)
-    link.read_book(entry.gone, is_reachable=entry.reachable)
-    return link
 
 
 class FailureDetector:

@@ -14,8 +14,7 @@ from zactor.actor import Actor
 from zactor.classes.callables import check_result
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
-from zactor.kernel.delivery.peers import link_reports
-from zactor.kernel.formats.reports import ActorReport, ProcessInspection, TotalsReport
+from zactor.kernel.formats.reports import ActorReport, LinkReport, ProcessInspection, TotalsReport
 from zactor.message import BUILT_IN, format_id
 from zactor.values.phrases import shortened
 from zactor.values.text import readable
@@ -74,10 +73,20 @@ def inspect(kernel: Kernel) -> ProcessInspection:
         "bytes_received": kernel.bytes_received,
         "late_ms": kernel.peers.heartbeats.late_ns() / 1e6,
         **busy_peers,
-        "peers": link_reports(kernel.peers, kernel.world.now_ns()),
+        "peers": _link_reports(kernel),
         "actors": [_about(cell) for cell in cells[:INSPECTED_MAX]],
         "actors_in_all": len(cells),
     }
+
+
+def _link_reports(kernel: Kernel) -> list[LinkReport]:
+    """Return the state of the link with each other process and each client, also of a link that was never used."""
+    peers = kernel.peers
+    others = [(process, entry) for process, entry in peers.entries.items() if process != peers.us.process]
+    links = [peers.links.get(process) or entry.unused_link(peers.us, process) for process, entry in others]
+    links += [link for process, link in peers.links.items() if process not in peers.entries]
+    now_ns = kernel.world.now_ns()
+    return [link.about(now_ns) for link in links]
 
 
 def inspect_for(kernel: Kernel, rights: Rights) -> ProcessInspection:
