@@ -1,0 +1,254 @@
+"""`bin/mutate` on a small project with an editable install, in real sandboxes."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import sysconfig
+import time
+import venv
+from pathlib import Path
+
+import pytest
+
+from tests.mutate.command import ROOT, main
+from tests.mutate.sandbox import Project
+
+EMPTY_SANDBOX = ["bwrap", "--unshare-all", "--ro-bind", "/", "/", "true"]
+HAS_SANDBOX = bool(shutil.which("bwrap")) and subprocess.call(EMPTY_SANDBOX) == 0
+
+pytestmark = [
+    pytest.mark.costly,
+    pytest.mark.linux,
+    pytest.mark.skipif(not HAS_SANDBOX, reason="needs user namespaces, and: apt-get install bubblewrap"),
+]
+
+PRICES = """\
+def price(count):
+    return 9 * count if count >= 10 else 10 * count
+"""
+TEST_PRICES = """\
+from shop.prices import price
+def test_few(): assert price(1) == 10
+def test_many(): assert price(20) == 180
+"""
+
+
+class Shop:
+    """A checkout with the package `shop`."""
+
+    def __init__(self, root, capsys):
+        self.root = root
+        self.project = Project(root, root / ".venv/mutate", ("shop",))
+        self._capsys = capsys
+        venv.create(root / ".venv", symlinks=True)
+        libraries = sysconfig.get_path("purelib", vars={"base": root / ".venv"})
+        Path(libraries, "shop.pth").write_text(f"{root}\n{sysconfig.get_path('purelib')}\n")
+        self.write({".gitignore": ".venv\n", "shop/__init__.py": ""})
+        self.write({"pytest.ini": "[pytest]\naddopts = --disable-plugin-autoload\n"})
+        self.project.git("init", "--quiet")
+        self.commit()
+
+    def write(self, files):
+        for name, text in files.items():
+            (self.root / name).parent.mkdir(exist_ok=True)
+            (self.root / name).write_text(text)
+
+    def commit(self):
+        self.project.git("add", ".")
+        self.project.git("-c", "user.name=test", "-c", "user.email=test@example.org", "commit", "-qm", "shop")
+
+    def mutate(self, *words):
+        code = main(["-j1", *words], self.project)
+        output = self._capsys.readouterr()
+        return code, output.out if code < 2 else output.err
+
+
+@pytest.fixture
+def shop(tmp_path, capsys):
+    return Shop(tmp_path / "shop", capsys)
+
+
+def test_a_survivor_is_listed_until_a_test_finds_it(shop):
+    shop.write({"shop/prices.py": PRICES, "tests/test_prices.py": TEST_PRICES})
+    shop.commit()
+
+    code, first = shop.mutate()
+    assert code == 1
+    assert "shop/prices.py\n     2  count >= 10  ->  `> 10`  (not reached)\n" in first
+    assert "3 mutants: 2 found, 0 survived, 1 not reached" in first
+    assert shop.project.git("status", "--porcelain", "--ignored") == "!! .venv/\n"
+
+    shop.write({"tests/test_ten.py": "from shop.prices import price\ndef test_ten(): assert price(10) == 90\n"})
+    code, second = shop.mutate("--survivors")
+    assert (code, "1 mutants: 1 found" in second) == (0, True)
+    assert shop.mutate("--untried") == shop.mutate("--since", "HEAD") == (0, "0 mutants: nothing is left to try\n")
+
+
+STARTING = """\
+import subprocess, sys
+from pathlib import Path
+def test_in_a_process_that_is_killed(tmp_path):
+    program = "import os; from shop.prices import price; print(price(1), flush=True); os.kill(os.getpid(), 9)"
+    assert subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env={}, capture_output=True).stdout == b"10\\n"
+def test_always_fails():
+    from shop.prices import price
+    assert price(20) == 0
+def test_text():
+    from shop.prices import price
+    price(10)
+    assert "if count >= 10" in Path("shop/prices.py").read_text()
+"""
+
+
+def test_a_started_process_has_the_mutant_and_neither_a_failing_test_nor_a_reader_of_text_finds_one(shop):
+    shop.write({"shop/prices.py": PRICES, "tests/test_prices.py": STARTING})
+
+    _, output = shop.mutate()
+
+    assert "->  always true" not in output
+    assert "count >= 10  ->  never true  (passes 1 of 1 tests)" in output
+    assert "find nothing, such as:\n  tests/test_prices.py::test_always_fails\n" in output
+    assert "3 mutants: 1 found, 2 survived" in output
+
+
+@pytest.mark.extra
+def test_since_takes_the_changed_lines_and_runs_the_old_tests_that_came_near_them(shop):
+    shop.write({"shop/prices.py": PRICES, "tests/test_prices.py": TEST_PRICES})
+    shop.commit()
+    shop.mutate()
+    changed = PRICES.replace(":\n", ":\n    if not count:\n        return 1\n")
+    shop.write({"shop/prices.py": changed, "shop/new.py": "def f(a):\n    return a > 1\n"})
+
+    _, output = shop.mutate("--since", "HEAD")
+
+    assert "3 mutants: 1 found, 0 survived, 2 not reached" in output
+
+
+@pytest.mark.extra
+def test_a_test_that_fails_when_it_runs_alone_finds_nothing(shop):
+    tests = "from shop.prices import price\nseen = []\n"
+    tests += "def test_first(): seen.append(1)\ndef test_second(): assert price(1) and seen\n"
+    shop.write({"shop/prices.py": PRICES, "tests/test_prices.py": tests})
+
+    _, output = shop.mutate()
+
+    assert "3 mutants: 0 found" in output
+
+
+@pytest.mark.extra
+def test_a_mutant_that_hangs_ends_its_process_or_acts_in_an_import_is_found(shop):
+    source = """\
+import os
+LIMIT = 1 if os.sep else 2
+def wait(left):
+    while left:
+        left = 0
+    if left:
+        os._exit(0)
+    return left
+"""
+    tests = "from shop.loops import *\ndef test_wait(): assert (wait(1), LIMIT) == (0, 1)\n"
+    shop.write({"shop/loops.py": source, "tests/test_loops.py": tests})
+
+    _, output = shop.mutate()
+
+    assert "6 mutants: 4 found, 0 survived, 2 not reached" in output
+
+
+@pytest.mark.extra
+def test_a_mutant_without_a_guard_harms_nothing_outside_its_sandbox(shop, tmp_path):
+    (tmp_path / "precious").write_text("stays")
+    source = f"""\
+import contextlib, os
+def clean(is_own):
+    if is_own:
+        for path in {str(tmp_path / "precious")!r}, {str(shop.root / "pytest.ini")!r}:
+            with contextlib.suppress(OSError):
+                os.unlink(path)
+    return os.getppid(), os.path.expanduser("~")
+"""
+    tests = "from shop.cleaning import clean\ndef test_clean(): assert clean(False) == (2, '/tmp/home')\n"
+    shop.write({"shop/cleaning.py": source, "tests/test_cleaning.py": tests})
+
+    _, output = shop.mutate()
+
+    assert "always true  (passes 1 of 1 tests)" in output
+    assert (tmp_path / "precious").exists()
+    assert (shop.root / "pytest.ini").exists()
+
+
+def _has_process_with(word):
+    for each in Path("/proc").glob("[0-9]*/cmdline"):
+        with contextlib.suppress(OSError):
+            if word.encode() in each.read_bytes():
+                return True
+    return False
+
+
+def _wait_until(condition):
+    for _ in range(1200):
+        if condition():
+            return
+        time.sleep(0.05)
+    raise AssertionError("it did not happen within a minute")
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=["ctrl-c", "kill-9"])
+def test_a_run_that_is_stopped_leaves_no_process_and_the_next_one_goes_on(shop, number):
+    word = f"sleeper-{time.time_ns()}"
+    sleeping = f"""\
+import subprocess, sys
+def test_sleep():
+    subprocess.run([sys.executable, "-c", "import time; time.sleep(100)", "{word}"], start_new_session=True)
+"""
+    shop.write({"shop/prices.py": PRICES, "tests/test_prices.py": TEST_PRICES, "tests/test_sleep.py": sleeping})
+    shop.commit()
+    program = "from tests.mutate.command import *; root = Path(sys.argv[1]); "
+    program += "sys.exit(main(['-j1'], Project(root, root / '.venv/mutate', ('shop',))))"
+
+    with subprocess.Popen([sys.executable, "-c", program, shop.root], cwd=ROOT, stderr=subprocess.PIPE) as first:
+        _wait_until(lambda: _has_process_with(word))
+        second = shop.mutate()
+        first.send_signal(number)
+        errors = first.stderr.read()
+    _wait_until(lambda: not _has_process_with(word))
+
+    assert second == (2, "bin/mutate: another run uses this checkout: wait for it, or stop it\n")
+    assert (first.returncode, b"Traceback" in errors) == (130 if number == signal.SIGINT else -number, False)
+    assert shop.project.git("status", "--porcelain") == ""
+    (shop.root / "tests/test_sleep.py").unlink()
+    assert "3 mutants: 2 found" in shop.mutate()[1]
+
+
+@pytest.mark.parametrize(
+    ("words", "cause"),
+    [
+        (["shop/missing"], "shop/missing is no file or folder in shop"),
+        (["pytest.ini"], "pytest.ini is no file or folder in shop"),
+        (["--since", "yesterday"], "git knows no commit 'yesterday'"),
+        (["--tests", "shop"], "shop is no file or folder in tests"),
+        ([], "shop/broken.py:1: "),
+    ],
+)
+def test_a_wrong_command_names_its_cause(shop, words, cause):
+    shop.write({"shop/broken.py": "def f(:\n", "tests/test_prices.py": TEST_PRICES})
+
+    code, output = shop.mutate(*words)
+
+    assert (code, cause in output) == (2, True), output
+
+
+@pytest.mark.extra
+def test_the_processes_of_a_real_topology_have_the_probes(tmp_path, capsys):
+    """Only a process that `up` starts runs this file."""
+    words = ["zactor/live/process.py", "--tests", "tests/nodes/kv/test_holding.py", "--sample", "8", "--seconds", "1"]
+
+    main(words, Project(ROOT, tmp_path))
+
+    assert re.match(r"8 mutants: [1-8] found", capsys.readouterr().out.splitlines()[-1])
