@@ -10,12 +10,11 @@ Damage (`scrubbing.py`) and erased entities (`reclaiming.py`) ask for a merge ea
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from nodes.raft.snapshots import RaftSnapshots
 from nodes.raft.storage import RaftHead
-from zactor.errors import Corrupt, DiskFull, Refused
-from zactor.replication.snapshot_transfer import SnapshotPart, Snapshots, TakeSnapshot
+from zactor.errors import Corrupt, DiskFull
+from zactor.replication.snapshot_transfer import Snapshots
 from zactor.stateful.entities.store import Residue
 
 from .interfaces import CopyHost
@@ -25,17 +24,6 @@ SHARE = 16
 
 ENTRIES_MAX = 4096
 """Entries after which a journal is merged, even if they are small: a start takes 10 µs for each."""
-
-
-class DamagedSnapshot(Refused):
-    """The file that a copy has received fails its checks, so the file of its sender may be damaged."""
-
-
-class _Refusal(NamedTuple):
-    """The reason why a snapshot was not installed. `identity` is the snapshot's sender, number and size."""
-
-    identity: tuple[str, int, int]
-    error: Refused
 
 
 class ShardCutting(RaftSnapshots):
@@ -61,23 +49,13 @@ class ShardSnapshots(Snapshots[RaftHead]):
     """Merges, sends and receives the sorted files of one copy."""
 
     _actor: CopyHost
-    _must_rewrite = False  # a file is damaged, or has erased entities
-    _refused: _Refusal | None = None
 
     def look(self) -> None:
         """Begin a merge if the journal is long or a rewrite is wanted, unless a snapshot is in progress."""
         watcher = self._actor.storage.watcher
         if watcher is not None:
             watcher.on_applied()
-        if (self._must_rewrite or self._is_long) and not self._is_busy:
-            self._must_rewrite = False
-            self._is_taking = True
-            self._actor.after(0.0, TakeSnapshot())
-
-    def rewrite(self) -> None:
-        """Merge as soon as possible, however short the journal is."""
-        self._must_rewrite = True
-        self.look()
+        super().look()
 
     @property
     def _is_long(self) -> bool:
@@ -141,33 +119,3 @@ class ShardSnapshots(Snapshots[RaftHead]):
         rule = self._log.rule
         actor.log.info("snapshot_taken", index=head.index, bytes=storage.snapshot_size, because=because, rule=rule)
         return head.index
-
-    async def send_to(self, name: str) -> None:
-        """Send the sorted file. If the receiver finds damage, merge: a merge reads and repairs each block."""
-        await super().send_to(name)
-        if self._must_rewrite:
-            self.look()
-
-    async def _send_chunks(self, name: str) -> None:
-        try:
-            await super()._send_chunks(name)
-        except DamagedSnapshot:
-            self._must_rewrite = True
-            raise
-
-    async def take_chunk(self, chunk: SnapshotPart, source: str) -> int:
-        """Store a chunk, and return the offset of the next one. Raises `Refused`, `DiskFull`.
-
-        The check of a large file may outlast the sender's timeout. So the sender's next attempt gets the refusal, too.
-        """
-        identity = source, chunk.number, chunk.size
-        refused = self._refused
-        self._refused = None
-        if refused is not None and refused.identity == identity:
-            raise refused.error
-        try:
-            return await super().take_chunk(chunk, source)
-        except Refused as error:
-            kind = DamagedSnapshot if isinstance(error.__cause__, Corrupt) else Refused
-            self._refused = _Refusal(identity, kind(str(error)))
-            raise kind(str(error)) from None

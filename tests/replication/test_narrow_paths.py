@@ -117,6 +117,36 @@ def test_a_snapshot_goes_on_where_its_connection_broke(stage: Simulated, kind: t
     assert far.carried_bytes < 1.3 * size
 
 
+@pytest.mark.parametrize("side", ["sender", "receiver"])
+def test_reads_that_go_wrong_do_not_cost_the_transfer_of_a_snapshot(
+    stage: Simulated, kind: type[Peers], side: str
+) -> None:
+    far = FarPeer(stage, kind, snapshot_bytes=1 << 20, keep_bytes=0)
+    size = far.miss([100_000] * 24)
+    stage.until(lambda: far.carried_bytes > size // 8)
+
+    stage.do("misdirect", far.leader if side == "sender" else far.name, times=3)
+
+    stage.until(lambda: far.has_caught_up)
+    assert stage.sim.acted["misdirect"] == 3
+    assert far.carried_bytes < 1.1 * size
+
+
+def test_a_leader_replaces_a_snapshot_that_arrives_damaged(stage: Simulated, kind: type[Peers]) -> None:
+    far = FarPeer(stage, kind, snapshot_bytes=1 << 18, keep_bytes=0)
+    size = far.miss([100_000] * 8)
+    stage.until(lambda: bool(stage.logged("snapshot_sent")))
+    stage.run(0.01)
+
+    machine = stage.sim.machines[far.leader]
+    (snapshot,) = (key for key in machine.files if key[1].startswith("snapshot."))
+    machine.flip(snapshot, 8 * 300_000)
+
+    stage.until(lambda: far.has_caught_up)
+    assert "of no use here" in stage.logged("snapshot_not_sent")[0]["because"]
+    assert far.carried_bytes < 2.2 * size
+
+
 def test_entries_that_were_lost_on_the_bulk_lane_are_sent_again(stage: Simulated, kind: type[Peers]) -> None:
     far = FarPeer(stage, kind)
     size = far.miss([100_000] * 30)

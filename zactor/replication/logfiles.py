@@ -359,7 +359,10 @@ class LogFiles(Generic[H]):
         Raises `Corrupt` if the file is no whole snapshot of this machine.
         """
         self._incoming.end()
-        snapshot = await read_snapshot(self._disk, TAKEN)
+        try:
+            snapshot = await read_snapshot(self._disk, TAKEN)
+        except Corrupt:  # a read that went wrong must not cost the whole transfer
+            snapshot = await read_snapshot(self._disk, TAKEN, is_careful=True)
         head = self._check_head(snapshot, TAKEN)
         await self._disk.synced()
         self._incoming_size = snapshot.size

@@ -11,6 +11,9 @@ checking the file and replacing the state. The parts that differ between Raft an
 
 A transfer begins with an empty chunk, whose answer says where to go on. So nothing is sent to a receiver that refuses,
 and a transfer that broke off goes on where it was. The size of the chunks follows the speed of the path.
+
+The receiver checks the file only at its end, so one wrong byte costs the whole transfer. On a slow path the sender
+therefore reads each chunk twice. If the file is damaged all the same, the sender writes a new one from its state.
 """
 
 from __future__ import annotations
@@ -18,17 +21,19 @@ from __future__ import annotations
 import contextlib
 from collections import deque
 from collections.abc import Generator, Iterator
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
 from zactor.context import ClusterClock
-from zactor.errors import DiskFull, Failure, Refused
+from zactor.errors import Corrupt, DiskFull, Failure, Refused
 from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Message, Ref
 
 from .inflight import slowest_ns
 from .logfiles import LogFiles, SnapshotHead
 from .machine_guard import MachineBug
+from .snapshots import read_until_alike
 
 if TYPE_CHECKING:
     from .member import Member
@@ -62,6 +67,14 @@ SLICE_PAUSE_S = 0.001
 """The pause between two slices, in which the process reads its sockets."""
 
 H = TypeVar("H", bound=SnapshotHead)
+
+
+class DamagedSnapshot(Refused):
+    """The file that a member has received fails its checks, so the file of its sender may be damaged."""
+
+
+DamagedSnapshot.wire = "entities.DamagedSnapshot"  # zactor 0.5.0 knows it by this name
+Failure.by_wire[DamagedSnapshot.wire] = DamagedSnapshot
 
 
 class TakeSnapshot(Message[None]):
@@ -139,17 +152,28 @@ class Snapshots(Generic[H]):
         self._sending: dict[str, bool] = {}  # by peer: whether the core has asked again during the transfer
         self._is_asked_for = False  # an operator wants the snapshot that is being taken
         self._keeps_entries = True
+        self._must_rewrite = False
+        self._damaged: dict[tuple[str, int, int], str] = {}  # the last refusal, by sender, number and size
         self.is_reading = False
         self.is_installing = False
 
     # --- taking
     def look(self) -> None:
         """Begin a snapshot if the journal is long. Wait while the last snapshot is being sent: its file would go."""
-        usual = max(self._actor.snapshot_bytes, self._storage.snapshot_size // SHARE)
-        due = max(self._due, min(usual, JOURNAL_SIZE_MAX))
-        if self._storage.grown > due and not self._is_busy and self._actor.sessions.guard.halt is None:
+        if (self._must_rewrite or self._is_long) and not self._is_busy and self._actor.sessions.guard.halt is None:
+            self._must_rewrite = False
             self._is_taking = True
             self._actor.after(0.0, TakeSnapshot())
+
+    def rewrite(self) -> None:
+        """Take a snapshot as soon as possible, however short the journal is."""
+        self._must_rewrite = True
+        self.look()
+
+    @property
+    def _is_long(self) -> bool:
+        usual = max(self._actor.snapshot_bytes, self._storage.snapshot_size // SHARE)
+        return self._storage.grown > max(self._due, min(usual, JOURNAL_SIZE_MAX))
 
     @property
     def is_active(self) -> bool:
@@ -274,16 +298,19 @@ class Snapshots(Generic[H]):
             self._actor.after(0.0, SendSnapshot(peer=name))
 
     async def send_to(self, name: str) -> None:
-        """Send the snapshot to a peer, with one chunk in flight at a time."""
+        """Send the snapshot to a peer, with one chunk in flight at a time. Replace a file that arrives damaged."""
         try:
             await self._send_chunks(name)
         except Failure as error:
             self._actor.log.info("snapshot_not_sent", to=name, because=str(error))
             self._log.ended(name, is_sent=False)
+            self._must_rewrite |= isinstance(error, DamagedSnapshot)
         else:
             self._log.ended(name, is_sent=not self._sending[name])
         finally:
             del self._sending[name]
+        if self._must_rewrite:
+            self.look()
 
     async def _send_chunks(self, name: str) -> None:
         actor = self._actor
@@ -298,7 +325,9 @@ class Snapshots(Generic[H]):
             if storage.grown > 2 * JOURNAL_SIZE_MAX:
                 raise Refused("the log grows faster than the snapshot travels, and needs a new snapshot")
             began_ns = actor.now_ns()
-            data = await storage.read_chunk(number, offset, chunk_size)
+            read = partial(storage.read_chunk, number, offset, chunk_size)
+            is_path_fast = chunk_size == CHUNK_SIZE
+            data = await (read() if is_path_fast else read_until_alike(read))
             chunk = self._log.chunk(number, offset, size, data) if data else None
             offset = await self._send_chunk(target, chunk, len(data))
             chunk_size = _next_chunk_size(chunk_size, actor.now_ns() - began_ns)
@@ -321,11 +350,15 @@ class Snapshots(Generic[H]):
     async def take_chunk(self, chunk: SnapshotPart, source: str) -> int:
         """Store a chunk from a leader that this peer follows. Return the offset of the next one.
 
-        Raises `Refused`, `DiskFull`.
+        Raises `Refused`, `DiskFull`. The check of a large file may outlast the sender's timeout. So the sender's next
+        attempt gets the refusal, too.
         """
+        identity = source, chunk.number, chunk.size
+        if identity in self._damaged:
+            raise DamagedSnapshot(self._damaged.pop(identity))
         self._storing += 1
         try:
-            wanted = await self._storage.take_chunk((source, chunk.number, chunk.size), chunk.offset, chunk.data)
+            wanted = await self._storage.take_chunk(identity, chunk.offset, chunk.data)
         finally:
             self._storing -= 1
         if wanted == chunk.size and not self.is_installing and not self._is_taking:
@@ -333,6 +366,11 @@ class Snapshots(Generic[H]):
             finish_anyway(self._actor._cell.kernel)  # a large state takes longer than its sender waits
             try:
                 await self._log.install(source)
+            except Refused as error:
+                if not isinstance(error.__cause__, Corrupt):
+                    raise
+                self._damaged = {identity: str(error)}
+                raise DamagedSnapshot(str(error)) from None
             finally:
                 self.is_installing = False
         return wanted

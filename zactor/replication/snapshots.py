@@ -9,7 +9,8 @@ a crash.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from functools import partial
 
 import msgspec
 
@@ -22,6 +23,9 @@ READ_SIZE = 1 << 20
 JOURNAL = "journal."
 SNAPSHOT = "snapshot."
 UNFINISHED = "snapshot.tmp"
+
+REREADS_MAX = 16
+"""Most further reads of the same bytes. After so many, the checksums must decide."""
 
 # The first byte of each record says what the record is.
 _HEAD = b"h"
@@ -93,12 +97,27 @@ class Incoming:
         await self._disk.remove(self._file)
 
 
-async def read_snapshot(disk: Disk, file: str) -> Snapshot:
-    """Read a whole snapshot. Raises `Corrupt`."""
+async def read_until_alike(read: Callable[[], Awaitable[bytes]]) -> bytes:
+    """Read until two reads in a row agree. Damage reads alike each time, and reads that go wrong do not."""
+    content = await read()
+    for _ in range(REREADS_MAX):
+        before = content
+        content = await read()
+        if content == before:
+            break
+    return content
+
+
+async def read_snapshot(disk: Disk, file: str, *, is_careful: bool = False) -> Snapshot:
+    """Read a whole snapshot; if `is_careful`, by `read_until_alike`. Raises `Corrupt`."""
     payloads: deque[bytes] = deque()
     rest = b""
     size = 0
-    while more := await disk.read(file, size + len(rest), READ_SIZE):
+    while True:
+        read = partial(disk.read, file, size + len(rest), READ_SIZE)
+        more = await (read_until_alike(read) if is_careful else read())
+        if not more:
+            break
         found = scan(rest + more)
         payloads += found.records
         rest = (rest + more)[found.size :]
