@@ -59,6 +59,9 @@ Sent: TypeAlias = tuple[str, Message[None]]
 YIELD_TIMEOUTS = 10
 """Election timeouts without a leader, after which a proposer also promises to a scout that is far behind."""
 
+ACCEPT_SIZE_MAX = 1 << 20
+"""Most bytes of values in one message, unless a single value is larger."""
+
 _PHASE_1B = "Made Simple 2.2, phase 1 (b)"
 
 
@@ -75,7 +78,7 @@ class PaxosSettings(msgspec.Struct, frozen=True):
 
     heartbeat_ns: int = 30_000_000
     election_timeout_ns: int = 200_000_000
-    accept_size_max: int = 1 << 20  # bytes of values in one message
+    accept_size_max: int = msgspec.field(default_factory=lambda: ACCEPT_SIZE_MAX)
     unchosen_size_max: int = 16 << 20  # bytes of values that are proposed and not chosen
     promise_size_max: int = 32 << 20  # bytes of values in all parts of one promise
 

@@ -53,7 +53,7 @@ class SendWindow(msgspec.Struct, eq=False):
 
     messages: deque[SentEntries] = msgspec.field(default_factory=deque)
     size: int = 0
-    size_max: int = FIRST_SIZE
+    size_max: int = msgspec.field(default_factory=lambda: FIRST_SIZE)
     is_bulk: bool = False
     reminded_ns: int = 0
 
