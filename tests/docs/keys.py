@@ -197,6 +197,11 @@ KEYS: dict[str, dict[str, Key]] = {
             "`{carts: {copies: [1, 3]}}`.",
             "-",
         ),
+        "bounds": Key(
+            "bounds: {zactor.storage.journal.READ_SIZE: [100, 1000]}",
+            "Lists from which even seeds draw [tiny values](simulation.md#tiny-bounds) for zactor's internal bounds.",
+            "-",
+        ),
         "ppm": Key("ppm: 25", "The largest drift of a clock, in parts per million."),
     },
 }

@@ -14,6 +14,7 @@ from zactor.actor import Actor, on
 from zactor.errors import Failure
 from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
+from zactor.replication.inflight import SendWindow
 from zactor.sim import runner
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.world import Log
@@ -91,6 +92,25 @@ class Diary(Register):
     async def on_start(self) -> None:
         await self.disk.append("pages", b"a new page")
         await super().on_start()
+
+
+class Cramped(Actor):
+    """A register that forgets a write unless a send window has room for three messages, as the real window has."""
+
+    value: int | None = None
+
+    @on
+    def write(self, message: Write) -> None:
+        window = SendWindow()
+        for index in range(2):
+            window.add(index, 1, 0)
+        if window.is_open:
+            self.value = message.value
+            self.log.info("written")
+
+    @on
+    def read(self, message: Read) -> int | None:
+        return self.value
 
 
 class Put(Message[None]):

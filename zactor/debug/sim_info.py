@@ -50,6 +50,8 @@ class TrialNote(msgspec.Struct):
     wrong_ns: int | None = None
     """The time at which an invariant was first broken."""
     trace: str = ""
+    bounds: dict[str, int] = {}
+    """The tiny values that internal bounds had in the run. A replay needs the same values."""
 
     def true_ns(self, process: str, reading_ns: int) -> int:
         """Return the true time at which the monotonic clock of a process showed a reading."""

@@ -28,6 +28,7 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, Opaque
 from zactor.plugins import registry
 from zactor.sim import swarm
+from zactor.sim.bounds import constant_of, draw_bounds, tiny
 from zactor.sim.departures import Departures
 from zactor.sim.escapes import guarded
 from zactor.sim.failure import FailurePlace, OperationEnd, ends_of
@@ -79,6 +80,7 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     operations: dict[int, int] = {}  # by client: after how many operations it leaves; only shrinking sets this
     short_run: int = 0
     joins_ns: dict[int, int] = {}  # by client: when it starts, if not at once; at the latest when the faults end
+    bounds: dict[str, int] = {}  # the tiny values of internal bounds, by their full names
 
 
 class SeedResult(msgspec.Struct, kw_only=True):
@@ -145,6 +147,7 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
         faults=faults,
         for_ns=trial.for_ns,
         sharding=sharding,
+        bounds=draw_bounds(streams.stream("bounds"), trial.bounds, seed),
     )
 
 
@@ -201,6 +204,11 @@ def check(topology: Topology) -> None:
         settles_of(topology)
     except UserError as problem:
         raise UserError(f"{topology.file}: sim.settles: {problem}") from None
+    try:
+        for bound in trial.bounds:
+            constant_of(bound)
+    except UserError as problem:
+        raise UserError(f"{topology.file}: sim.bounds: {problem}") from None
 
 
 Booted = Callable[[Kernel, Sequence[Instance]], None]
@@ -237,7 +245,7 @@ def run(
     enabled = gc.isenabled()
     gc.disable()  # a cycle with a Later would be freed at another moment in each run
     try:
-        with guarded(now_ns=whole.now_ns, seed=streams_of(plan.seed, plan.short_run)) as escapes:
+        with tiny(plan.bounds), guarded(now_ns=whole.now_ns, seed=streams_of(plan.seed, plan.short_run)) as escapes:
             return whole.run(escapes, tally)
     finally:
         whole.close()

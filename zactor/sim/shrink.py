@@ -1,6 +1,6 @@
 """Shrinking: finds a small and short run that still fails the same way.
 
-Faults and clients are removed by delta debugging (Zeller and Hildebrandt 2002, "Simplifying and Isolating
+Faults, clients and tiny bounds are removed by delta debugging (Zeller and Hildebrandt 2002, "Simplifying and Isolating
 Failure-Inducing Input"). The remaining faults are moved to earlier times and shortened, the end is cut, and clients
 leave after fewer operations. Each change alters all later timing, so each is tried in a run.
 
@@ -64,6 +64,7 @@ def shrink(
     while idle_rounds < IDLE_ROUNDS_MAX and shrinker.has_runs_left:  # one cut can make another possible
         before = shrinker.plan
         shrinker.cut_end()
+        shrinker.remove_bounds()
         shrinker.remove_faults()
         shrinker.remove_clients()
         shrinker.close_gaps([percent - idle_rounds for percent in PERCENTS_CUT])
@@ -125,6 +126,10 @@ class _Shrinker:
         if end_ns < SPAN_NS_MIN:
             return False
         return self._accepts(for_ns=end_ns, faults=tuple(each for each in self.plan.faults if each.at_ns <= end_ns))
+
+    def remove_bounds(self) -> None:
+        """Give their real values back to the bounds that the failure does not need tiny."""
+        _minimize(list(self.plan.bounds.items()), lambda bounds: self._accepts(bounds=dict(bounds)))
 
     def remove_faults(self) -> None:
         """Remove the faults that the failure does not need."""

@@ -29,6 +29,7 @@ CLIENTS_MAX = 64
 FAULTS_MAX = 10_000
 TIMES_MAX = 1_000
 PPM_MAX = 100_000
+BOUND_MAX = 1 << 30
 
 Reader = Callable[[SourceTree, str], Any]
 
@@ -74,6 +75,7 @@ class TrialReader:
             "operators_every": ("operators_every_ns", self._duration),
             "sharding": ("sharding", self._sharding),
             "paths": ("paths", self._paths),
+            "bounds": ("bounds", self._bounds),
             "ppm": ("ppm", lambda each, path: self._number(each, path, 1, PPM_MAX)),
             "settings": ("settings", self._settings),
         }
@@ -132,10 +134,17 @@ class TrialReader:
                 continue
             written = {"copies": node.sharding.copies, "shards": node.sharding.shards}
             for key, numbers in self._values.mapping(entry, join(path, name), written).items():
-                items = numbers.value if isinstance(numbers.value, list) and numbers.value else [numbers]
-                drawn = [self._number(each, join(path, name, key), 1, written[key]) for each in items]
-                found.setdefault(name, {})[key] = tuple(drawn)
+                found.setdefault(name, {})[key] = self._choices(numbers, join(path, name, key), 1, written[key])
         return found
+
+    def _bounds(self, tree: SourceTree, path: str) -> dict[str, tuple[int, ...]]:
+        entries = self._values.mapping(tree, path)
+        return {name: self._choices(entry, join(path, name), 0, BOUND_MAX) for name, entry in entries.items()}
+
+    def _choices(self, tree: SourceTree, path: str, first: int, last: int) -> tuple[int, ...]:
+        """Read a number, or a list of numbers from which a seed draws one."""
+        items = tree.value if isinstance(tree.value, list) and tree.value else [tree]
+        return tuple(self._number(each, path, first, last) for each in items)
 
     def _paths(self, tree: SourceTree, path: str) -> tuple[SteadyPath, ...]:
         if not isinstance(tree.value, list):

@@ -174,6 +174,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     - `operators`: the `OPERATIONS` that are drawn for a node, one in each `operators_every_ns`.
     - `sharding`: the lists from which a node's `copies` and `shards` are drawn.
     - `paths`: long and narrow links. They are no faults, and so stay after the healing.
+    - `bounds`: the lists from which tiny values are drawn for internal bounds of zactor, by their full names.
     """
 
     workload: str
@@ -197,3 +198,4 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     operators_every_ns: int = 5 * SECOND_NS
     sharding: dict[str, dict[str, tuple[int, ...]]] = {}
     paths: tuple[SteadyPath, ...] = ()
+    bounds: dict[str, tuple[int, ...]] = {}

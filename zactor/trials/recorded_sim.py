@@ -96,11 +96,11 @@ def _run_into(
         memory.write(folder / name)
     if boots:
         drawn = runner.as_drawn(topology, plan.replicas, plan.sharding)
-        (folder / FILE).write_bytes(encode(_trial_note(drawn, result, boots)))
+        (folder / FILE).write_bytes(encode(_trial_note(drawn, plan, result, boots)))
     return result
 
 
-def _trial_note(topology: Topology, result: SeedResult, boots: list[_Boot]) -> TrialNote:
+def _trial_note(topology: Topology, plan: SeedPlan, result: SeedResult, boots: list[_Boot]) -> TrialNote:
     """Return the facts that only the simulator knows: the faults, the downtimes, and the drifts of the clocks."""
     sim = boots[0].world.sim
     end_ns = sim.now_ns + 1
@@ -126,4 +126,5 @@ def _trial_note(topology: Topology, result: SeedResult, boots: list[_Boot]) -> T
         drifts={process: clock.drifts for process, clock in sim.clocks.items()},
         wrong_ns=sim.wrong_ns,
         trace=result.trace,
+        bounds=plan.bounds,
     )

@@ -119,6 +119,8 @@ def print_shrunk(plan: SeedPlan, result: SeedResult, found: Shrunk) -> None:
     sys.stdout.write(f"  shrunk from {faults} and from {clients} in {found.runs} runs:\n")
     for fault in found.plan.faults:
         sys.stdout.write(f"    {fault}\n")
+    for bound, value in found.plan.bounds.items():
+        sys.stdout.write(f"    with {bound} = {value}\n")
     for client, at_ns in found.plan.joins_ns.items():
         if client in found.plan.clients:
             sys.stdout.write(f"    {min(at_ns, found.plan.for_ns) / SECOND_NS:.3f} s @client-{client} joins\n")
@@ -179,5 +181,7 @@ def run_again(
 
 def _print_story(topology: Topology, plan: SeedPlan, result: SeedResult, *, changes: bool) -> None:
     changes_by = StoryChanges(topology, plan).text_for if changes else None
+    for bound, value in plan.bounds.items():
+        sys.stdout.write(f"{'with':>10}  {bound} = {value}\n")
     for line in story_of(examine(topology, plan, result), result.because, changes_by):
         sys.stdout.write(f"{line}\n")

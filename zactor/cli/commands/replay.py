@@ -32,6 +32,7 @@ from zactor.cli.replaying import (
     say_start,
     show_what_if,
 )
+from zactor.cli.selection import note_of
 from zactor.debug.alone import OnLog
 from zactor.debug.log_fields import LogFieldComparison
 from zactor.debug.outcome import ReplayOutcome
@@ -47,6 +48,7 @@ from zactor.live.logs import as_logged
 from zactor.message import check_key, format_id, parse_id
 from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, read
 from zactor.recording.firstfailure import is_first, mark_seen
+from zactor.sim.bounds import tiny
 from zactor.topology.model import Instance
 from zactor.values.text import did_you_mean, harmless, one_line
 
@@ -165,9 +167,10 @@ def _break_once_begun(debugger: pdb.Pdb | None, *_values: object, **_named: obje
 
 def _replay(request: ReplayRequest) -> int:
     """Replay an actor or an entity, print the report, and return the exit code."""
-    if _is_entity(request.where, request.node):
-        return ENTITY_REPLAYS.get(f"the replay of {one_line(request.node)}")(request)
-    return _replay_all(request) if request.changed_message is None else _what_if(request, request.changed_message)
+    with tiny(note_of(request.where).bounds):
+        if _is_entity(request.where, request.node):
+            return ENTITY_REPLAYS.get(f"the replay of {one_line(request.node)}")(request)
+        return _replay_all(request) if request.changed_message is None else _what_if(request, request.changed_message)
 
 
 def watch_replay(where: Path, node: str, watch: ChangeWatch) -> int:

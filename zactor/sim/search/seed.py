@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from zactor.errors import UserError
 from zactor.sim import runner, swarm
+from zactor.sim.bounds import draw_bounds
 from zactor.sim.heap import MILLISECOND_NS, Heap, IntegerRng
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.search.set_up import has_set_up
@@ -188,6 +189,7 @@ def run_short(topology: Topology, seed: int, number: int, events_max: int, *, se
         sharding=sharding,
         faults=faults,
         for_ns=weather.span_ns,
+        bounds=draw_bounds(streams.stream("bounds"), trial.bounds, seed),
     )
     storm = Storm(drawn, targets, weather, rng, joins_ns.count(0), events_max)
     result = runner.run(topology, plan, adversary=storm)
