@@ -1,5 +1,6 @@
 # Durable accounts that tell each change to a durable ledger and to a plain witness, with snapshots all the time.
 # For trials. Run with: zactor sim configs/trials/durable-trial.yaml
+include: bounds/durable.yaml
 name: durable-trial
 nodes:
   account:

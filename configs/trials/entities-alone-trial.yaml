@@ -1,5 +1,6 @@
 # The actors and judges of entities-trial.yaml with one copy of each shard, on processes that do not change.
 # For trials. Run with: zactor sim configs/trials/entities-alone-trial.yaml
+include: bounds/entities.yaml
 name: entities-alone-trial
 nodes:
   accounts:

@@ -1,5 +1,6 @@
 # Registers with three copies, whose groups sleep between the visits of their clients. For trials.
 # Run with: zactor sim configs/trials/entities-sleep-trial.yaml
+include: bounds/entities.yaml
 name: entities-sleep-trial
 nodes:
   registers:

@@ -1,6 +1,7 @@
 # Accounts as entities that pay each other, with three copies and with one; transfers as workflows; a ledger with
 # copies; a plain durable post. Entities are passivated and snapshots are merged all the time. For trials.
 # Run with: zactor sim configs/trials/entities-trial.yaml
+include: bounds/entities.yaml
 name: entities-trial
 hosts:
   a: {address: 10.0.0.1}

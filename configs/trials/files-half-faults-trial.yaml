@@ -1,6 +1,7 @@
 # A small file system under half faults: a busy loop, a slow and a stalled disk, a clock that is wrong for a moment, and
 # at the metadata servers a journal that is cut short and a flipped bit in each. For trials.
 # Run with: zactor sim configs/trials/files-half-faults-trial.yaml
+include: bounds/files.yaml
 name: files-half-faults-trial
 nodes:
   metadata:

@@ -1,6 +1,7 @@
 # A small file system in the hands of operators: folders are lost or replaced by older copies, servers are drained and
 # come back, replicas go up and down, one metadata server is recovered, saves are restored. For trials.
 # Run with: zactor sim configs/trials/files-operators-trial.yaml
+include: bounds/files.yaml
 name: files-operators-trial
 nodes:
   metadata:

@@ -1,5 +1,6 @@
 # A small file system in which everything happens often: servers go and come, leases run out, copies are made again. For
 # trials. Run with: zactor sim configs/trials/files-trial.yaml
+include: bounds/files.yaml
 name: files-trial
 nodes:
   metadata:

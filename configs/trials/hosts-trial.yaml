@@ -1,5 +1,6 @@
 # A file system on three hosts. What fails with host b fails for three file servers at once, and their disk is ruined twice;
 # no file is lost, since each has a copy on another host. For trials. Run with: zactor sim configs/trials/hosts-trial.yaml
+include: bounds/files.yaml
 name: hosts-trial
 hosts:
   a: {address: 10.0.0.1}

@@ -1,5 +1,6 @@
 # A small file system whose servers are unequally full, since a host is away for so long that its copies are made elsewhere:
 # when it is back, copies move to it. For trials. Run with: zactor sim configs/trials/moving-trial.yaml
+include: bounds/files.yaml
 name: moving-trial
 hosts:
   a: {address: 10.0.0.1}

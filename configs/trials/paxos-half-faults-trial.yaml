@@ -1,6 +1,7 @@
 # A key-value store on Paxos under half faults: a busy loop, a slow and a stalled disk, a clock that is wrong for a moment,
 # a journal that is cut short, and a flipped bit in each peer. For trials.
 # Run with: zactor sim configs/trials/paxos-half-faults-trial.yaml
+include: [bounds/kv.yaml, bounds/paxos.yaml]
 name: paxos-half-faults-trial
 nodes:
   kv:

@@ -1,5 +1,6 @@
 # A key-value store on three to seven peers of Paxos in which everything happens often: leaders duel, slots stay empty
 # and are filled, snapshots are small. For trials. Run with: zactor sim configs/trials/paxos-kv-trial.yaml
+include: [bounds/kv.yaml, bounds/paxos.yaml]
 name: paxos-kv-trial
 nodes:
   kv:

@@ -1,6 +1,7 @@
 # A key-value store on Paxos in the hands of operators: folders are lost or replaced by older copies, peers are removed,
 # replicas go up and down, one peer is recovered and the others return, saves are restored. For trials.
 # Run with: zactor sim configs/trials/paxos-operators-trial.yaml
+include: [bounds/kv.yaml, bounds/paxos.yaml]
 name: paxos-operators-trial
 nodes:
   kv:

@@ -1,5 +1,6 @@
 # The roles of Paxos as nodes of their own, in which everything happens often: acceptors remember, replicas of the store
 # lead, and what most of them keep is forgotten. For trials. Run with: zactor sim configs/trials/paxos-roles-trial.yaml
+include: [bounds/kv.yaml, bounds/paxos.yaml]
 name: paxos-roles-trial
 nodes:
   acceptor:

@@ -1,5 +1,6 @@
 # A key-value store on Paxos whose people slip: an operator aims commands at peers that are away, and users ask twice
 # for a lock with one lease. For trials. Run with: zactor sim configs/trials/paxos-slips-trial.yaml
+include: [bounds/kv.yaml, bounds/paxos.yaml]
 name: paxos-slips-trial
 nodes:
   kv:

@@ -1,6 +1,7 @@
 # A key-value store on Raft under half faults: a busy loop, a slow and a stalled disk, a clock that is wrong for a moment,
 # a journal that is cut short, and a flipped bit in each peer. For trials.
 # Run with: zactor sim configs/trials/raft-half-faults-trial.yaml
+include: [bounds/kv.yaml, bounds/raft.yaml]
 name: raft-half-faults-trial
 nodes:
   kv:

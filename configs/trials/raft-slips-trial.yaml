@@ -1,5 +1,6 @@
 # A key-value store on Raft whose people slip: an operator aims commands at peers that are away, and users ask twice
 # for a lock with one lease. For trials. Run with: zactor sim configs/trials/raft-slips-trial.yaml
+include: [bounds/kv.yaml, bounds/raft.yaml]
 name: raft-slips-trial
 nodes:
   kv:

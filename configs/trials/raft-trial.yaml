@@ -1,5 +1,6 @@
 # A key-value store on three, five or seven peers in which everything happens often: leaders go and come, so do members,
 # snapshots are small, and an operator leaves nothing alone. For trials. Run with: zactor sim configs/trials/raft-trial.yaml
+include: [bounds/kv.yaml, bounds/raft.yaml]
 name: raft-trial
 nodes:
   kv:

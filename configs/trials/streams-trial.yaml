@@ -1,6 +1,7 @@
 # Streams from workers, through a balancer and through another actor, with readers that check each item and often leave.
 # Some read slowly, and one asks for a burst of large items.
 # For trials. Run with: zactor sim configs/trials/streams-trial.yaml
+include: bounds/kernel.yaml
 name: streams-trial
 nodes:
   worker:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import importlib
 import traceback
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import nullcontext
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
 
@@ -15,6 +14,7 @@ import msgspec
 from tests.support.mutants import ROOT, Mutant
 from zactor.plugins import registry
 from zactor.sim import runner
+from zactor.sim.bounds import tiny
 from zactor.sim.runner import SeedResult
 from zactor.sim.search.seed import search
 from zactor.topology.read import load
@@ -87,11 +87,11 @@ def failed(seed: int, rule: str, because: str) -> SeedResult:
 class Trial(Campaign):
     """`zactor sim` of the topology `source`.
 
-    `calm`: settings with which the nodes cause no trouble themselves. `patch`: a change of the code that is no bug.
+    `calm`: settings with which the nodes cause no trouble themselves. `bounds`: bounds that are tiny in each seed.
     """
 
     calm: Sequence[str] = ()
-    patch: Mutant | None = None
+    bounds: Mapping[str, int] = field(default_factory=dict)
 
     has_faults = True
 
@@ -99,12 +99,12 @@ class Trial(Campaign):
         registry.names()
 
     def hint(self, seed: int) -> str:
-        return "" if self.patch else f"bin/zactor sim {self.source} --seed {seed} --shrink"
+        return "" if self.bounds else f"bin/zactor sim {self.source} --seed {seed} --shrink"
 
     def run(self, order: Order, mutant: Mutant | None = None) -> SeedResult:
         topology = load(ROOT / self.source, overrides=self.calm if order.is_calm else ())
         plan = runner.plan_of(topology, order.seed)
-        with nullcontext() if self.patch is None else self.patch.applied():
+        with tiny(self.bounds):
             if order.is_calm:
                 return runner.run(topology, msgspec.structs.replace(plan, faults=()))
             return search(topology, plan, runner.run(topology, plan)).result

@@ -17,7 +17,7 @@ from tests.nodes.paxos import mutants as paxos
 from tests.nodes.ptp import mutants as ptp
 from tests.nodes.raft import mutants as raft
 from tests.replication import founder_mutants, half_fault_mutants
-from tests.sim import start_mutants
+from tests.sim import bound_mutants, start_mutants
 from tests.stateful.deploys.campaign import RandomDeploys
 from tests.stateful.durable import mutants as durable
 from tests.stateful.entities import mutants as entities
@@ -129,8 +129,8 @@ REPLICATION = (
 _RAFT_UNITS = ("nodes/raft", "nodes/kv", "replication", "storage")
 
 RAFT = (
-    Trial("raft/trial", _trial("raft"), kv.MUTANTS, _RAFT_UNITS),
-    Trial("raft/anew", _trial("raft"), kv_origins.RAFT, _RAFT_UNITS, patch=kv_origins.SMALL_ANSWERS),
+    Trial("raft/trial", _trial("raft"), (*kv.MUTANTS, bound_mutants.CUT_ANSWER), _RAFT_UNITS),
+    Trial("raft/anew", _trial("raft"), kv_origins.RAFT, _RAFT_UNITS, bounds=kv_origins.SMALL_ANSWERS),
     Trial("raft/half-faults", _trial("raft-half-faults"), [half_fault_mutants.RAFT], _RAFT_UNITS),
     Trial("raft/paths", _trial("raft-paths")),
     Trial("raft/operators", _trial("raft-operators"), kv_operators.RAFT, _RAFT_UNITS),
@@ -153,7 +153,7 @@ _PAXOS_UNITS = ("nodes/paxos", "nodes/kv", "replication", "storage")
 PAXOS = (
     Trial("paxos/lesson", _trial("paxos")),
     Trial("paxos/kv", _trial("paxos-kv"), paxos_log.MUTANTS, _PAXOS_UNITS),
-    Trial("paxos/anew", _trial("paxos-kv"), kv_origins.SHARED, _PAXOS_UNITS, patch=kv_origins.SMALL_ANSWERS),
+    Trial("paxos/anew", _trial("paxos-kv"), kv_origins.SHARED, _PAXOS_UNITS, bounds=kv_origins.SMALL_ANSWERS),
     Trial("paxos/roles", _trial("paxos-roles")),
     Trial("paxos/half-faults", _trial("paxos-half-faults"), [half_fault_mutants.PAXOS], _PAXOS_UNITS),
     Trial("paxos/paths", _trial("paxos-paths")),
@@ -176,7 +176,7 @@ PAXOS = (
 )
 
 DURABLE = (
-    Trial("durable/trial", _trial("durable"), durable.MUTANTS, ["stateful/durable"]),
+    Trial("durable/trial", _trial("durable"), (*durable.MUTANTS, bound_mutants.SECOND_READ), ["stateful/durable"]),
     SeededTests("durable/programs", ["stateful/durable/test_programs.py::test_a_program_means_the_same_in_each_shape"]),
     SeededTests(
         "durable/continuity", ["stateful/durable/test_continuity.py::test_crashes_and_partitions_degrade_nobody"]
@@ -187,7 +187,7 @@ _ENTITIES_UNITS = ("stateful/entities", "stateful/erasing", "stateful/workflows"
 
 ENTITIES = (
     Trial("entities/trial", _trial("entities"), (*entities.MUTANTS, *entities.APART), _ENTITIES_UNITS),
-    Trial("entities/alone", _trial("entities-alone")),
+    Trial("entities/alone", _trial("entities-alone"), [bound_mutants.FULL_PORTION], _ENTITIES_UNITS),
     Trial(
         "entities/half-faults",
         _trial("half-faults"),
@@ -196,7 +196,6 @@ ENTITIES = (
     ),
     Trial("entities/paths", _trial("entities-paths")),
     Trial("entities/sleep", _trial("entities-sleep"), entities.ASLEEP, _ENTITIES_UNITS),
-    Trial("entities/few-sessions", _trial("entities"), patch=entities.FEW_SESSIONS),
     SeededTests(
         "entities/damage", ["stateful/entities/test_trials.py::test_one_damaged_disk_costs_three_copies_nothing"]
     ),

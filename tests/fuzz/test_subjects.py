@@ -22,7 +22,7 @@ def test_each_trial_is_a_campaign() -> None:
 
 def test_each_mutant_is_hunted() -> None:
     hunted = {mutant for each in CAMPAIGNS for mutant in each.mutants}
-    others = {*OF_MEMBERS, *(each.patch for each in TRIALS)}  # a scripted test finds the first; the others are no bugs
+    others = set(OF_MEMBERS)  # a scripted test finds these
 
     assert {mutant.name for path in FILES for mutant in mutants_of(path) if mutant not in hunted | others} == set()
 

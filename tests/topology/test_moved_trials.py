@@ -44,7 +44,7 @@ def test_a_file_at_the_old_path_comes_first_and_a_missing_one_is_named(tmp_path)
 @pytest.mark.platform
 def test_a_bundle_of_before_the_move_finds_the_files_of_its_trial(tmp_path):
     bundle = json.loads(next((ROOT / "tests" / "seeds").glob("*.json")).read_text())
-    text = (CONFIGS / "trials" / "durable-trial.yaml").read_text()
+    text = (CONFIGS / "trials" / "durable-trial.yaml").read_text().replace("include:", "# include:")
     (tmp_path / "old.json").write_text(json.dumps(bundle | {"file": f"{CONFIGS}/durable-trial.yaml", "text": text}))
 
     assert Path(read_bundle(tmp_path / "old.json").topology(tmp_path).folder) == CONFIGS / "trials"

@@ -39,6 +39,7 @@ def place() -> Iterator[Place]:
     made = Place()
     for name in ("bank.py", "bank.yaml", "trials/raft-trial.yaml"):
         shutil.copy(ROOT / "configs" / name, made.folder)
+    shutil.copytree(ROOT / "configs" / "trials" / "bounds", made.folder / "bounds")
     yield made
     if made.command("zactor ls --json").out:
         made.shell("zactor down")  # not in this thread, whose event loop is the browser's

@@ -237,6 +237,7 @@ def test_one_process_has_pool_streams_and_map():
 def test_a_trial_of_streams_and_a_pool_runs_beside_a_gateway(command):
     with served(None, ROOT / "configs/trials/counting.py") as topology:
         text = (ROOT / "configs/trials/streams-trial.yaml").read_text()
+        text = text.replace("include: ", f"include: {ROOT}/configs/trials/")
         (topology.place.folder / "trial.yaml").write_text(
             text.replace("processes:", f"  api: {json.dumps(gateway('pool.*'))}\nprocesses:")
         )

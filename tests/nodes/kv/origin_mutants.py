@@ -9,13 +9,8 @@ CLIENT, MEMBER, READS, SESSIONS = (
 )
 STORE, WATCHER, WATCHES = (f"nodes/kv/{stem}.py" for stem in ("store", "watcher", "watches"))
 
-SMALL_ANSWERS = Mutant(
-    "a search of the backlog ends after two changes, and a part has one change",
-    WATCHES,
-    "        self._backlog = backlog\n        self._groups",
-    "        globals().update(SCAN_MAX=2, PART_SIZE=1)\n        self._backlog = backlog\n        self._groups",
-)
-"""No mistake: the trial has too few and too small changes to reach these limits. They stay for the whole process."""
+SMALL_ANSWERS = {"nodes.kv.watches.SCAN_MAX": 2, "nodes.kv.watches.PART_SIZE": 1}
+"""The bounds that the mutants need in each seed: a search ends after two changes, and a part has one change."""
 
 SHARED = (
     Mutant("a session is numbered by its index alone", SESSIONS, "number = self.origin + index", "number = index"),

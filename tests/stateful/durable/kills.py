@@ -38,6 +38,7 @@ accounts: Any = sys.modules[registry.find("./accounts.py:Account", TRIALS).__mod
 async def kill_under_load(count: int, folder: Path) -> str:
     """Return a line about what happened. Raises AssertionError for what was lost or done twice."""
     text = (TRIALS / "durable-trial.yaml").read_text().replace("./", f"{TRIALS}/")
+    text = text.replace("include: ", f"include: {TRIALS}/")
     file = folder / "kills.yaml"
     text += "peer_timeout: 60s\n"
     file.write_text(text.replace("50ms..500ms, limit: 100 in 60s", "1ms..1ms, limit: 1000 in 1s"))

@@ -5,15 +5,12 @@ from __future__ import annotations
 from tests.support.mutants import Mutant
 
 RUNTIME, SHARD, TIMERS = (f"zactor/stateful/entities/{stem}.py" for stem in ("runtime", "shard", "timers"))
-DELIVERY, SESSIONS = (f"zactor/stateful/durable/{stem}.py" for stem in ("delivery", "ordered_sessions"))
+DELIVERY = "zactor/stateful/durable/delivery.py"
 REPLICA, COPY, RECORDS, TABLE, BLOCKS, PLACEMENT = (
     f"nodes/entities/{stem}.py" for stem in ("replica", "copy", "records", "table", "blocks", "placement")
 )
 STEPS, EFFECTS = "zactor/stateful/durable/step_runner.py", "zactor/stateful/workflows/effects.py"
 RECEIVING = "zactor/stateful/durable/receiving.py"
-
-FEW_SESSIONS = Mutant("a shard keeps two sessions", SESSIONS, "> SESSIONS_MAX:", "> 2:")
-"""No mistake: the trial has too few callers for a shard to drop a session, unless it keeps so few."""
 
 _LOADED = "        self.is_loaded = True\n"
 _STARTED = "            self.candidacy.begin_wary()\n"

@@ -1,6 +1,7 @@
 # Runs with three copies, entities and a durable actor emit from parallel steps, while two clients read all feeds.
 # The feeds are full most of the time. Shards move, a key is erased and used again, and saves are restored.
 # Run with: zactor sim tests/stateful/feeds/trial/feeds-trial.yaml
+include: ../../../../configs/trials/bounds/entities.yaml
 name: feeds-trial
 nodes:
   talks:

@@ -194,8 +194,13 @@ class Site(Workload):
             for piece in pieces_of(self.exports.pop(run.name)):
                 await self._do(run, piece)
             return "restored"
-        if (answer := await self._do(run, GetCopy(offset=0))) is not None:
-            self.exports[run.name], _ = answer
+        export = b""
+        while (answer := await self._do(run, GetCopy(offset=len(export)))) is not None:
+            piece, size = answer
+            export += piece
+            if len(export) == size:
+                self.exports[run.name] = export
+                break
         return "saved"
 
     def _job(self) -> Job:

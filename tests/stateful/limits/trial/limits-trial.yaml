@@ -1,5 +1,6 @@
 # Runs and a durable actor share one limit, while clients pause it, and cancel, park, erase and restore their jobs.
 # Run with: zactor sim tests/stateful/limits/trial/limits-trial.yaml
+include: ../../../../configs/trials/bounds/entities.yaml
 name: limits-trial
 nodes:
   crm:
