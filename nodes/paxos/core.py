@@ -62,6 +62,9 @@ YIELD_TIMEOUTS = 10
 ACCEPT_SIZE_MAX = 1 << 20
 """Most bytes of values in one message, unless a single value is larger."""
 
+ASKS_PER_TIMEOUT = 3
+"""Questions in each election timeout of a scout that waits for a large promise. They count as signs of life."""
+
 _PHASE_1B = "Made Simple 2.2, phase 1 (b)"
 
 
@@ -81,6 +84,7 @@ class PaxosSettings(msgspec.Struct, frozen=True):
     accept_size_max: int = msgspec.field(default_factory=lambda: ACCEPT_SIZE_MAX)
     unchosen_size_max: int = 16 << 20  # bytes of values that are proposed and not chosen
     promise_size_max: int = 32 << 20  # bytes of values in all parts of one promise
+    unpaced_size_max: int = 8 << 10  # bytes of values in a promise that is sent at once: 0.5 s on the slowest path
 
 
 class PaxosSave(msgspec.Struct, frozen=True):
@@ -162,6 +166,7 @@ class MultiPaxos:
         self._turn_ns = 0  # see `_find_turn`
         self._resigned = ZERO  # the ballot of a leader that wants to be replaced
         self._resigned_until_ns = 0
+        self._values_sent_for = ZERO  # the last ballot for which the values of a paced promise have left
 
         # The learner, and garbage collection.
         self._last_applied = slots.collected  # the last slot that `ready` has given to the actor
@@ -266,8 +271,17 @@ class MultiPaxos:
         self.now_ns = now_ns
         if self.leadership is not None:
             self.leadership.tick()
-        elif now_ns >= self._stand_ns:
+        elif now_ns < self._stand_ns:
+            return
+        elif self.scout is not None and self.scout.is_waiting:
+            self.scout.ask_all()
+            self._stand_ns = self._next_ask_ns
+        else:
             self._stand(because=f"{self.leader} is silent" if self.leader else "nobody leads")
+
+    @property
+    def _next_ask_ns(self) -> int:
+        return self.now_ns + self.settings.election_timeout_ns // ASKS_PER_TIMEOUT
 
     @property
     def deadline_ns(self) -> int:
@@ -345,7 +359,7 @@ class MultiPaxos:
             self._on_prepare(source, message)
         elif isinstance(message, PromiseSlots):
             if self.scout is not None:
-                self.scout.on_promise(message)
+                self._on_promise(self.scout, message)
         elif isinstance(message, AcceptSlots):
             if self._heed(source, message.ballot):
                 self._on_accept(source, message)
@@ -367,6 +381,15 @@ class MultiPaxos:
             self.leader_lost(now_ns)
 
     step = receive  # the name in zactor 0.1.0
+
+    def _on_promise(self, scout: Scout, message: PromiseSlots) -> None:
+        """Give the scout a part of a promise. The election timeout rests while a large promise is on its way."""
+        was_waiting = scout.is_waiting
+        scout.on_promise(message)
+        if scout.is_waiting:
+            self._stand_ns = min(self._stand_ns, self._next_ask_ns)
+        elif was_waiting:
+            self.wait_for_leader()
 
     def propose(self, value: bytes) -> int | None:
         """Propose a value, and return its slot. Return None if this peer does not lead, or takes no value now."""
@@ -483,7 +506,8 @@ class MultiPaxos:
             self._note_silence(source, message)
             return
         accepted = slots.range(message.first_slot, slots.last)
-        if sum([len(each.value) for each in accepted]) > self.settings.promise_size_max or self._outranks(message):
+        size = sum([len(each.value) for each in accepted])
+        if size > self.settings.promise_size_max or self._outranks(message):
             because = f"the proposer is too far behind: it asks from slot {message.first_slot} on"
             self.note_promise(source, message, VoterReason(False, because, "a promise has a bounded size"))
             return  # the scout is far behind, and a better informed proposer will run, too
@@ -497,21 +521,36 @@ class MultiPaxos:
         if message.ballot == slots.promised and source == self.leader:
             return  # a late message: its sender leads already
         slots.promise(message.ballot)
-        self.note_promise(source, message, VoterReason(True, "it has promised no higher ballot", _PHASE_1B))
+        if not message.wants_values:
+            self.note_promise(source, message, VoterReason(True, "it has promised no higher ballot", _PHASE_1B))
         self.follow("", because=f"it promised ballot {shown(message.ballot)}", rule="Made Simple 2.2, phase 1 (b)")
         parts = self._parts(accepted)
-        for number, part in enumerate(parts):
+        if message.is_paced and size > self.settings.unpaced_size_max:
+            parts = [(), *parts, ()]
+            numbers = self._pace(message, len(parts))
+        else:
+            numbers = range(0 if message.wants_values else len(parts))
+        for number in numbers:
             promise = PromiseSlots(
                 ballot=message.ballot,
                 acceptor=self.identity,
                 first_slot=message.first_slot,
-                accepted=part,
+                accepted=parts[number],
                 part=number,
                 parts=len(parts),
             )
             # The promise leaves only after the sync (`Saving.send_after`). An acceptor that forgot its promise in a
             # crash could accept a lower ballot, and two values could be chosen.
             self._send_after.append((source, promise))
+
+    def _pace(self, message: PrepareSlots, count: int) -> range:
+        """Return which of the `count` parts of a large promise to send: the first, then the rest, then the last."""
+        if not message.wants_values:
+            return range(1)
+        if message.ballot == self._values_sent_for:
+            return range(count - 1, count)
+        self._values_sent_for = message.ballot
+        return range(1, count)
 
     def _outranks(self, message: PrepareSlots) -> bool:
         """Return whether this proposer should run itself, and not send a scout the many chosen values that it lacks.

@@ -38,17 +38,26 @@ class PValue(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PrepareSlots(Message[None], repeated=True):
-    """Phase 1 (a), for all slots from `first_slot` on. The scout knows the earlier slots to be chosen."""
+    """Phase 1 (a), for all slots from `first_slot` on. The scout knows the earlier slots to be chosen.
+
+    `is_paced`: a large promise shall only be announced; zactor 0.5.0 takes it at once. `wants_values`: the scout has
+    heard this acceptor, and still waits for a large promise.
+    """
 
     ballot: Ballot
     first_slot: Slot
     lineage: Lineage = ()
+    is_paced: bool = False
+    wants_values: bool = False
+
+    _former_mark: ClassVar[str] = "#7097fbbc"  # without the last two fields, for recordings of 0.5.0 and earlier
 
 
 class PromiseSlots(Message[None], repeated=True):
     """Phase 1 (b): `acceptor` accepts no lower ballot any more, and has `accepted` these values from `first_slot` on.
 
-    A large promise is split into `parts` messages, which `part` numbers from 0.
+    A large promise is split into `parts` messages, which `part` numbers from 0. If it is paced, its first and its
+    last part have no values: see `scout.py`.
     """
 
     ballot: Ballot

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from nodes.paxos.admin import PaxosAdmin
+from nodes.paxos.messages import HeartbeatReply, SlotsAccepted
 from nodes.raft.admin import RaftAdmin
 from tests.nodes.paxos.peers import Peers as PaxosPeers
 from tests.nodes.raft.ledger import Ledger
@@ -190,6 +191,35 @@ def test_a_follower_needs_one_snapshot_while_the_writes_are_slower_than_its_link
         stage.run(0.5)
 
     assert (len(stage.logged("snapshot_installed", far.name)), far.warning) == (1, "")
+
+
+@pytest.mark.parametrize("trouble", ["none", "cut", "restart"])
+def test_a_large_promise_crosses_the_link_once_and_elects_a_leader(stage: Simulated, trouble: str) -> None:
+    peers = PaxosPeers(stage, heartbeat=100_000_000, election_timeout=800_000_000)
+    peers.do(b"x")
+    leader = peers.leader()
+    near, far = (name for name in peers.names if name != leader)
+    size = 3_000_000
+    peers.begin(bytes(size))
+    stage.until(lambda: any(each.window.is_bulk for each in peers.peer(leader).core.leadership.progress.values()))
+    stage.hold("*", leader, SlotsAccepted, HeartbeatReply)  # both others accept the values, and nothing is chosen
+    stage.run(0.2)
+    stage.do("narrow", far, others=(near,), bits_per_s=BITS_PER_S)
+    stage.do("far", far, others=(near,), by_ns=75_000_000)
+    ways = [stage.sim.network.way(*ends).bottlenecks[0] for ends in ((near, far), (far, near))]
+
+    stage.kill(leader, stay=True)
+    stage.kill("user", stay=True)
+    stage.run(3)
+    if trouble == "cut":
+        stage.do("cut", near, others=(far,))
+    elif trouble == "restart":
+        stage.kill(near if peers.peer(far).core.scout else far)
+    stage.until(lambda: len(stage.logged("became_leader")) == 2, within=1.3 * size / BYTES_PER_S + 3)
+
+    assert size < sum(way.passed_bytes for way in ways) < (1.1 if trouble == "none" else 1.4) * size
+    stage.until(lambda: bool(peers.leaders()))
+    assert len(peers.items(peers.leader())[-1]) == size
 
 
 @pytest.mark.parametrize(

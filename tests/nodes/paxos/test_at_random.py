@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from nodes.paxos.core import MultiPaxos
+from nodes.paxos.core import MultiPaxos, PaxosSettings
 from nodes.paxos.quorums import flexible
 from tests.nodes.paxos.group import MS, Group, Peer, all_agree, happened
 
@@ -62,7 +62,9 @@ def at_random(seed: int) -> Group:
     names = [f"p{number}" for number in range(count)]
     phase2 = 1 + (seed // 3) % (count // 2 + 1)
     replicas = 2 + seed % 2 if seed % 4 == 1 else 0
-    group = Group(count, seed, quorums=flexible(names, count + 1 - phase2, phase2), replicas=replicas)
+    settings = PaxosSettings(unpaced_size_max=0) if seed % 5 < 2 else PaxosSettings()
+    quorums = flexible(names, count + 1 - phase2, phase2)
+    group = Group(count, seed, quorums=quorums, settings=settings, replicas=replicas)
     chance = group.rng
     group.doubling = 0.05
     lost = 0.03 * (1 + seed % 8)
