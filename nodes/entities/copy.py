@@ -675,6 +675,8 @@ class ShardCopy(CopyHost):
     def look_at_the_group(self, now_ns: int) -> None:
         """Notice a member that has fallen silent or behind, and a slow disk."""
         self.condition.note_disk(self.saving.pace.trouble(now_ns))
+        lags = self.pilot.lags(now_ns) if self.pilot is not None else {}
+        self.parts.group_health.laggards.look(self.core.commit_index, lags, now_ns)
         if self.pilot is not None:
             self.pilot.check(now_ns)
         elif self.candidacy.is_wary:

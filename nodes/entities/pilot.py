@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from nodes.raft.membership import BEHIND_MAX
 from nodes.raft.progress import ProgressState
+from zactor.replication.regrouping import SILENT_TIMEOUTS
 
 from .census import Census
 from .interfaces import CopyHost
@@ -61,6 +62,16 @@ class GroupPilot:
         lags = {name: lag for name, lag in behind_by.items() if lag > 0}
         committed = raft.term, raft.commit_index
         return LeaderReport(raft.term, committed, members, said.wanted, said.behind, said.is_settled, lags)
+
+    def lags(self, now_ns: int) -> dict[str, int]:
+        """Return how many committed entries each member lacks that answers and lacks any, by its process."""
+        since_ns = now_ns - SILENT_TIMEOUTS * self._copy.election_timeout
+        commit_index = self._raft.commit_index
+        return {
+            self._census.name(number_of(name)): commit_index - each.match_index
+            for name, each in self.leadership.progress.items()
+            if each.heard_ns > since_ns and each.match_index < commit_index
+        }
 
     def check(self, now_ns: int) -> None:
         """Begin to steer if a member has fallen silent or behind, or if the disk of one has become full or free."""

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from zactor.actor import Down, Up, on
 from zactor.errors import Corrupt, DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
+from zactor.replication.laggards import OUTRUN
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, StepAside, Welcome
 from zactor.replication.routine_log import RoutineLog
 from zactor.stateful.entities.copies import Beginning, DescribeShards, DrainProcesses, RecoverShards, ShardStatus
@@ -536,11 +537,17 @@ class ShardPlacement(PlacementHost):
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
         """Name the shards that are stopped, that one more loss would stop, that move, or that are damaged here."""
         found = self.troubles.warnings(self._wary)
+        behind = []
         for shard, copy in self._living().items():
+            if copy.has_group:
+                laggards = copy.parts.group_health.laggards.behind
+                behind += [f"shard {shard}: {process} {lack}" for process, lack in laggards.items()]
             if copy.condition.damage:
                 found.setdefault("state_damaged", f"shard {shard}: {copy.condition.damage}")
             if copy.has_group and copy.condition.oversize:
                 found.setdefault("shard_too_large", copy.condition.oversize)
+        if behind:
+            found["member_behind"] = max(behind, key=lambda text: OUTRUN in text)
         if "starting" in self._due_ns and "state_outdated" in found:
             found["starting"] = found.pop("state_outdated")
         return found

@@ -96,7 +96,7 @@ class CountingRuntime(Actor):
         for shard in sorted(self.numbers.keys() - self.writing) if self.cluster.is_writing else ():
             self.writing.add(shard)
             self.numbers[shard] = number = self.numbers[shard] + 1
-            changes = {b"en": b"%d" % number, b"e%d" % (number % 40): b"x" * 60}
+            changes = {b"en": b"%d" % number, b"e%d" % (number % 40): b"x" * self.cluster.row_size}
             self.stores[shard].keep(changes, partial(self._kept, shard, number))
 
     def _kept(self, shard, number):
@@ -122,6 +122,7 @@ class Cluster:
         self.sim = sim = Simulation(seed, knobs or Knobs(), 2 * SECOND_NS)
         self.shards, self.copies, self.zones, self.write_s, self.repair_s = shards, copies, zones, write_s, repair_s
         self.version, self.snapshot_bytes, self.is_writing = 1, 2048, True
+        self.row_size = 60
         self.counts, self.written, self.answered = Counter(), Counter(), defaultdict(set)
         self.kept_ns, self.pause_ns, self.served, self.wrongs, self.events = {}, 0, [], [], []
         sim.listen.append(self.events.append)
