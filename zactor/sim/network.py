@@ -438,9 +438,13 @@ class Network:
 
 
 def _kinds_in(frame: bytes) -> set[bytes]:
-    """Return the names of the messages in a frame. A frame that cannot be decoded is a bug of zactor itself."""
+    """Return the names of the messages in a frame, with and without their package, as in `hello.Greet` and `Greet`.
+
+    A frame that cannot be decoded is a bug of zactor itself.
+    """
     decoded = decode_frame(frame)
-    return {decoded.names[letter.kind].partition(MARK)[0].encode() for letter in unbundled(decoded.letters)}
+    names = {decoded.names[letter.kind].partition(MARK)[0].encode() for letter in unbundled(decoded.letters)}
+    return names | {name.rpartition(b".")[2] for name in names}
 
 
 # --- UDP between processes. Datagrams have a path's delay and faults, but no bottleneck; a partition loses them
