@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -60,7 +59,8 @@ class TopologyClient(AsyncClient):
             return ""
         if not link.is_open and entry.endpoint in self._unreached:  # the link goes on trying, and nobody waits twice
             return self._unreached[entry.endpoint]
-        began_s = time.monotonic()
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
         taken = asyncio.ensure_future(self.taken(process, 2 * CONNECT_S))  # its lane connects after the greeting
         try:
             await asyncio.wait((taken,), timeout=CONNECT_S)
@@ -68,7 +68,7 @@ class TopologyClient(AsyncClient):
                 return await self._why_unreached(process)
             with suppress(Failure):
                 await taken
-                self._slowest_s = max(self._slowest_s, time.monotonic() - began_s)
+                self._slowest_s = max(self._slowest_s, loop.time() - began_s)
         finally:
             taken.cancel()
         self._reached.add(process)
