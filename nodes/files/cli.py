@@ -32,7 +32,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.flags import Commands
 from zactor.cli.time_limit import time_limit
-from zactor.errors import Refused, UserError
+from zactor.errors import Failure, Refused, UserError
 from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
 from zactor.values.text import harmless, readable
@@ -546,15 +546,23 @@ def _run(
     work: Callable[[FilesClient], Awaitable[int | None]], topology: str | None, folder: Path | None, timeout: str | None
 ) -> None:
     """Connect to the topology's file system, run `work` with the client, and exit with the code that it returns."""
-    from .clients.connect import AsyncFiles  # imported late, so that --help is quick
+    from zactor.cli.client import TopologyClient, say_blocked  # imported late, so that --help is quick
+
+    from .clients.connect import files_of
 
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="surrogateescape")  # a name that is not UTF-8 is written as its bytes
 
     async def connected() -> int:
         home, _ = find_running(topology, folder)
-        async with AsyncFiles(home) as files:
-            return await work(files) or OK
+        async with TopologyClient(home) as client, files_of(client) as files:
+            try:
+                code = await work(files) or OK
+            except (Failure, OSError):
+                await say_blocked(client, has_failed=True)
+                raise
+            await say_blocked(client, has_failed=code != OK)
+            return code
 
     try:
         with time_limit(None if timeout is None else seconds(timeout), TIMEOUT_HINT), no_parts_after_signals():

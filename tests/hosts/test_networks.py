@@ -206,6 +206,18 @@ def test_commands_say_that_this_computer_reaches_only_the_ssh_of_the_hosts(hosts
     hosts.zactor("a", "down")
 
 
+def test_commands_for_files_name_a_host_whose_ports_they_cannot_reach(hosts: Lab) -> None:
+    hosts.only_ssh("b", "a")
+    metadata = "{kind: files.metadata, host: b, links: {servers: store}, settings: {copies: 1}}"
+    nodes = f"{{metadata: {metadata}, store: {{kind: files.server, host: b}}}}"
+    up(hosts, f"name: far\nhosts: {{a: {{address: 10.0.0.1}}, b: {{address: 10.0.0.2}}}}\nnodes: {nodes}\n")
+
+    said = hosts.zactor("a", "fs", "ls", "/", check=False)
+
+    assert "this computer cannot reach host b at 10.0.0.2:" in said.stderr, said
+    hosts.zactor("a", "down")
+
+
 def test_up_and_ps_name_a_host_that_cannot_connect_back(hosts: Lab) -> None:
     hosts.only_ssh("a", "c")
     wanted = "c (10.0.0.3) cannot reach kv/0 at 10.0.0.1:"

@@ -40,12 +40,13 @@ async def connect_to(home: Home) -> AsyncIterator[TopologyClient]:
         try:
             yield client
         except Failure as failure:
-            await _say_blocked(client, has_failed=isinstance(failure, Unavailable) or not isinstance(failure, Refused))
+            await say_blocked(client, has_failed=isinstance(failure, Unavailable) or not isinstance(failure, Refused))
             raise
-        await _say_blocked(client, has_failed=False)
+        await say_blocked(client, has_failed=False)
 
 
-async def _say_blocked(client: TopologyClient, *, has_failed: bool) -> None:
+async def say_blocked(client: TopologyClient, *, has_failed: bool) -> None:
+    """Name the hosts whose ports this computer could not reach. `has_failed`: the command did not do its work."""
     for text in await client.blocked_hosts(has_failed=has_failed):
         say(f"{text}; open the ports of that host, or call this command on a host")
 

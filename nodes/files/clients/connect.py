@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Self, TypeAlias, TypeVar
 
@@ -470,6 +470,16 @@ class GatheringClient(FilesClient):
         self._tasks.discard(task)
         if not task.cancelled():
             task.exception()  # all callers may have been cancelled; any other caller raises the error itself
+
+
+@asynccontextmanager
+async def files_of(client: AsyncClient) -> AsyncIterator[FilesClient]:
+    """Give a `FilesClient` for the only file system of a connected client's topology. Raises `UserError`."""
+    session = _Session(client, None, "linearizable", 0.0)
+    try:
+        yield session.files
+    finally:
+        await session.close()
 
 
 class _Session:
