@@ -8,7 +8,7 @@ import contextlib
 import pytest
 
 from tests.stateful.workflows.kinds import Approve, Go, Note, calls, charge, failures
-from zactor import Actor, ActorFailed, Cancelled, CancelRun, Failure, GetResult, Message, Ref, on
+from zactor import Actor, ActorFailed, Attempt, Cancelled, CancelRun, Failure, GetResult, Message, Ref, on
 from zactor.sim.virtual import VirtualWorld
 from zactor.stateful.durable import step_runner
 from zactor.stateful.durable.step_jobs import StepEnded
@@ -53,6 +53,30 @@ def test_a_run_with_more_turns_than_one_transaction_takes_goes_on_by_itself(runs
     runs.tell(Approve())
 
     assert runs.result(within=0.1) == list("abcdefg")
+
+
+async def fails_twice(number: int, attempt: Attempt) -> None:
+    calls.append(("fails_twice", number, attempt.number))
+    if attempt.number > 1:
+        await asyncio.sleep(5 if number == 0 else 50)
+    raise ConnectionError("the service is away")
+
+
+def test_a_step_keeps_to_its_retries_while_its_passivated_run_has_many_steps_past_their_pauses(runs):
+    async def script(self, go):
+        steps = [self.step(fails_twice, n, retries=1, pause_s=1 if n else 0.1, timeout_s=99) for n in range(go.number)]
+        await self.gather(*steps, self.sleep(1000))
+
+    runs.begin(script, number=driver.TURNS_MAX + 10)
+    runs.stage.run(3)
+    for key in "23":  # the node keeps two runs in memory
+        runs.begin(script, key, number=1)
+
+    runs.stage.run(2.5)
+
+    assert runs.status().status == "parked"
+    runs.stage.run(60)
+    assert calls.count(("fails_twice", 0, 2)) == 3  # once in each run
 
 
 def test_signals_keep_their_order_and_the_time_of_a_run_does_not_go_back_with_the_clock(runs, monkeypatch):

@@ -380,7 +380,9 @@ class RunDriver:
         """Take arrivals, awaited signals and due times, always the earliest."""
         run = self.run
         arrivals = self._arrivals
-        for _ in range(TURNS_MAX):
+        turns_left = TURNS_MAX
+        while turns_left:
+            turns_left -= 1
             due = execution.next_due() if execution.times else None
             due_ns = due.due_ns if due is not None and due.due_ns <= run.now_ns else _NEVER
             if due is not None and due.number in self._overdue:
@@ -398,6 +400,10 @@ class RunDriver:
                 self._turn(execution, RunTurn(run.now_ns, RETURNED, signal.receive.number, body), signal)
             elif due is not None and due_ns != _NEVER:
                 self._elapse(execution, due)
+                if due.command.sort == STEP:
+                    # The end of a pause is no turn, and has no row. Each replay finds all such pauses again, so a run
+                    # that is passivated between its transactions would never get past them to its arrivals.
+                    turns_left += 1
             elif execution.cancelled and (step := self._ended_by_cancel(execution)) is not None:
                 self._turn(execution, cancelled_step_turn(step, run.now_ns))
             else:
