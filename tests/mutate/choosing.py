@@ -76,8 +76,7 @@ def cheapest_first(mutant: Mutant, tests: Sequence[RecordedTest]) -> list[Record
 def _within(tests: Sequence[RecordedTest], cpu_s: float) -> list[RecordedTest]:
     taken = []
     for test in tests:
-        if cpu_s <= 0:
-            break
-        taken.append(test)
-        cpu_s -= test.cpu_s + OVERHEAD_S
+        if test.cpu_s + OVERHEAD_S <= cpu_s:
+            taken.append(test)
+            cpu_s -= test.cpu_s + OVERHEAD_S
     return taken

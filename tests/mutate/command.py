@@ -47,7 +47,7 @@ def _parser() -> argparse.ArgumentParser:
     earlier("--untried", action="store_true", help="only the mutants that no earlier run had")
     earlier("--again", action="store_true", help="forget what earlier runs have found of these mutants")
     add("--tests", nargs="+", default=["tests"], metavar="PATH", help="use only these folders or files of tests")
-    add("--seconds", type=_count, default=10, metavar="N", help="the CPU time after which a mutant has survived: 10")
+    add("--seconds", type=float, default=10, metavar="S", help="the CPU time after which a mutant has survived: 10")
     add("--coverage", action="store_true", help="run no mutant: only say what the tests reach")
     add("-j", type=_count, default=len(os.sched_getaffinity(0)) + 1, metavar="N", help="workers; default: cores + 1")
     return parser

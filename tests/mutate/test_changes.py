@@ -133,11 +133,11 @@ def test_cheap_tests_of_the_own_package_come_first_but_not_all_cases_of_one():
     assert [each.id for each in choosing.cheapest_first(MUTANT, [foreign, other, *cases])] == [1, 4, 2, 3, 5]
 
 
-def test_a_survivor_gets_new_tests_at_once_and_the_old_ones_only_with_more_time():
+def test_a_survivor_gets_its_new_tests_first_and_the_old_ones_with_the_time_that_is_left():
     tests = [recorded(number, f"tests/nodes/raft/test_{number}.py::test_it", number) for number in (1, 2, 3, 4)]
     fate = Fate(tried=frozenset({1}), cpu_s=1, newest_test=3)
 
     def planned(cpu_s_max):
         return [each.id for each in choosing.plan(MUTANT, tests, fate, cpu_s_max)]
 
-    assert (planned(1), planned(2), planned(9)) == ([4], [4, 2], [4, 2, 3])
+    assert (planned(3), planned(5), planned(9)) == ([], [4, 2], [4, 2, 3])

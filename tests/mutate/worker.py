@@ -68,6 +68,7 @@ class Worker:
             gc.freeze()
             results, modules = self._in_fork(request, items)
             _clean_up()
+            self._probe.active[0] = 0
             self._take_usage()
             self._answer({"results": results, "at_import": self._packed(at_import)})
             for name in modules:  # the next fork need not import them again
@@ -116,14 +117,15 @@ class Worker:
         """Run tests until one fails with the mutant. Without a mutant, run all and report what each has reached."""
         known = set(sys.modules)
         self._probe.active[0] = mutant or 0
+        self._take_usage()  # a fork's time of the CPU begins at 0
         for item, following in zip(items, [*items[1:], None], strict=True):
             self._outcome = "passed"
-            self._take_usage()
             self._own = Usage()
             item.ihook.pytest_runtest_protocol(item=item, nextitem=following)
             usage = self._own.plus(self._take_usage())
-            result: dict[str, Any] = {"outcome": self._outcome, "modules": _libraries(set(sys.modules) - known)}
-            known.update(sys.modules)
+            new_modules = sys.modules.keys() - known
+            known |= new_modules
+            result: dict[str, Any] = {"outcome": self._outcome, "modules": _libraries(new_modules)}
             if mutant is None:
                 for name in getattr(item, "fixturenames", ()):
                     usage = usage.plus(self._shared.get(name, Usage()))
@@ -137,8 +139,10 @@ class Worker:
     def _take_usage(self) -> Usage:
         """Return the usage since the last call."""
         probes, first = self._probe.reached, self._probe.FIRST_NUMBER
-        reached = int.from_bytes(bytes(first) + probes[first:], "little")
-        probes[first:] = bytes(len(probes) - first)
+        reached = 0
+        if not self._probe.active[0]:
+            reached = int.from_bytes(probes, "little")
+            probes[first:] = bytes(len(probes) - first)
         before, self._since = self._since, (time.process_time() + _cpu_s_of_others(), time.monotonic())
         return Usage(reached, max(0.0, self._since[0] - before[0]), self._since[1] - before[1])
 
