@@ -28,6 +28,7 @@ sim:
   sometimes:
     [journal_cut, log_full, log_writable, snapshot_taken, snapshot_failed, lease_ended, server_lost, copies_missing,
     chunk_copied, chunks_dropped, block_corrupt, misread, segment_torn, segments_merged, no_room, room_again,
-    reading_ended, dying_put_failed, parts_merged, parts_not_merged, snapshot_brought_back, group_replaced]
+    reading_ended, dying_put_failed, parts_merged, parts_not_merged, snapshot_brought_back, group_replaced,
+    splices_read]
   judges: [linearizable, files.is_sound]
   settles: [files.is_whole]

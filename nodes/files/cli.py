@@ -310,7 +310,10 @@ def stat_(path: PathArgument, flags: FilesFlags = DEFAULT_FLAGS, as_json: JsonOp
         chunks = await check.examine(files, content)
         copies = (await files.space()).copies
         row = cli_output.json_of(content.stat) | {"chunks": [cli_output.json_of_chunk(each) for each in chunks]}
-        _print_either(as_json, row, cli_output.card(content.stat) + cli_output.chunk_lines(chunks))
+        if content.ranges:
+            row["ranges"] = [cli_output.json_of_range(each) for each in content.ranges]
+        lines = cli_output.chunk_lines(chunks) + [cli_output.range_line(each) for each in content.ranges]
+        _print_either(as_json, row, cli_output.card(content.stat) + lines)
         wrong = [f"chunk {each.chunk.chunk:016x}: {text}" for each in chunks for text in each.problems(copies)]
         for text in wrong:
             say(text)

@@ -21,7 +21,7 @@ from zactor.values.phrases import plural
 
 from .clients.client import FilesClient
 from .clients.fsck import CheckReport, ChunkCopies
-from .messages import NotFound
+from .messages import HOLE, FileRange, NotFound
 from .metaserver.health import NEARLY_USED, Health, ServerHealth
 from .operations import ServerSpace, Shares, Snapshot, Space, Stat, Usage
 from .paths import join
@@ -98,6 +98,18 @@ def json_of_chunk(examined: ChunkCopies) -> dict[str, Any]:
     held = {server: _checksum_or_failure(crc) for server, crc in sorted(examined.held.items())}
     chunk = examined.chunk
     return {"chunk": f"{chunk.chunk:016x}", "size": chunk.size, "crc": f"{chunk.crc:08x}", "held": held}
+
+
+def range_line(shown: FileRange) -> str:
+    """Format a range of a file for `zactor fs stat`: where it is in the file, and where its bytes are stored."""
+    source = "hole" if shown.chunk == HOLE else f"chunk {shown.chunk:016x} at {shown.offset}"
+    return f"range at {shown.start}  {shown.size} bytes  {source}"
+
+
+def json_of_range(shown: FileRange) -> dict[str, Any]:
+    """Return the JSON object of a range of a file. A hole has no chunk."""
+    chunk = None if shown.chunk == HOLE else f"{shown.chunk:016x}"
+    return {"start": shown.start, "size": shown.size, "chunk": chunk, "offset": shown.offset}
 
 
 def checked_line(checked: CheckReport) -> str:

@@ -13,10 +13,10 @@ import msgspec
 from zactor.actor import Actor
 
 from .chunkserver.actor import FileServer
-from .messages import BUCKETS, PAGE_SIZE_MAX, bucket_of, chunk_id, held_digest, inode_of
+from .messages import BUCKETS, HOLE, PAGE_SIZE_MAX, bucket_of, chunk_id, held_digest, inode_of
 from .metaserver.actor import Metadata
 from .metaserver.namespace import Namespace
-from .metaserver.tables import PARTS, SharedFileInode, key_of
+from .metaserver.tables import CHUNK_PART, PARTS, RangedFileInode, SharedFileInode, key_of
 from .operations import Chunk
 
 Actors = Mapping[str, Actor]
@@ -114,7 +114,7 @@ class KeepsCopies:
         self._next_inode = 0
         self._chunks: dict[int, Chunk] = {}
         self._inodes: set[int] = set()  # also of puts, which may be committed and removed between two checks
-        self._freed: set[int] = set()  # the inodes that have gone at some time
+        self._freed: set[int] = set()  # the inodes that have gone at some time, or have lost a chunk
         self._states: dict[str, _ServerState] = {}  # as each server was last seen
         self._held: dict[str, set[int]] = {}  # each server's chunks at that time, sealed or damaged
 
@@ -143,7 +143,9 @@ class KeepsCopies:
 
     def _check_namespace(self, namespace: Namespace, index: int) -> str | None:
         """Note the chunks of a namespace that has advanced to `index`, and check the namespace by itself."""
+        before = self._chunks
         self._chunks = {each.chunk: each for each in chunks_of(namespace)}
+        self._freed.update(map(inode_of, before.keys() - self._chunks.keys()))
         inodes = {*map(inode_of, self._chunks), *namespace.writes.puts}
         self._freed |= self._inodes - inodes  # `recover` may bring such a file back without its content
         self._inodes = inodes
@@ -228,7 +230,7 @@ def room_adds_up(namespace: Namespace) -> str | None:
 def what_is_read_stays(namespace: Namespace) -> str | None:
     """Check that each pinned file still has its record, with or without a name."""
     for inode in namespace.pins.counts:
-        if inode not in namespace.tables.leaves:
+        if inode not in namespace.tables.leaves or not all(each.servers for each in namespace.inodes.chunks(inode)):
             return f"inode {inode:x} is being read, and is gone"
     return None
 
@@ -236,30 +238,54 @@ def what_is_read_stays(namespace: Namespace) -> str | None:
 def content_stays(namespace: Namespace) -> str | None:
     """Check that content is deleted only when nothing has it: all parts of each needed file exist, with its bytes."""
     needed = _needed(namespace)
-    for inode, owner in needed.items():
-        if inode not in namespace.tables.leaves:
-            return f"inode {inode:x} is deleted, and inode {owner:x} still has its content"
+    for part, owner in needed.items():
+        chunk = part ^ CHUNK_PART
+        if not part & CHUNK_PART:
+            if part not in namespace.tables.leaves or not all(each.servers for each in namespace.inodes.chunks(part)):
+                return f"inode {part:x} is deleted, and inode {owner:x} still has its content"
+        elif chunk != HOLE and namespace.inodes.find_chunk(chunk) is None:
+            return f"chunk {chunk:016x} is deleted, and inode {owner:x} still has a range of it"
     for inode in needed:
         file = namespace.inodes.file(inode)
-        if isinstance(file, SharedFileInode):
+        if isinstance(file, RangedFileInode):
+            if problem := _wrong_range(namespace, inode, file):
+                return problem
+        elif isinstance(file, SharedFileInode):
             size = sum(namespace.inodes.part(part).size for part in namespace.inodes.parts(inode, file))
             if size != file.size:
                 return f"inode {inode:x} has {file.size} bytes, and its parts have {size}"
     return None
 
 
+def _wrong_range(namespace: Namespace, inode: int, file: RangedFileInode) -> str | None:
+    """Return a text unless each range of a file is within its chunk, and they add up to its size and its holes."""
+    ranges = list(namespace.inodes.ranges(inode, file))
+    chunks = namespace.inodes.chunks_in(ranges)
+    for each in ranges:
+        if each.size <= 0 or (each.chunk != HOLE and each.offset + each.size > chunks[each.chunk].size):
+            return f"inode {inode:x} has {each}, which is not within its chunk"
+    found = (sum(each.size for each in ranges), sum(each.size for each in ranges if each.chunk == HOLE))
+    if found != (file.size, file.hole_size):
+        return f"inode {inode:x} has {file.size} bytes, {file.hole_size} of them in holes, and its ranges have {found}"
+    return None
+
+
 def nothing_leaks(namespace: Namespace) -> str | None:
-    """Check that each stored file has a name or a reader, or is a part of such a file."""
-    leaked = namespace.tables.leaves.keys() - _needed(namespace).keys()
-    return f"inode {min(leaked):x} is still stored, and nothing has it" if leaked else None
+    """Check that each stored file has a name or a reader, or is a part of such a file, or that its chunks are."""
+    needed = _needed(namespace)
+    for inode in sorted(namespace.tables.leaves.keys() - needed.keys()):
+        chunks = [chunk_id(inode, index) for index, each in enumerate(namespace.inodes.chunks(inode)) if each.servers]
+        if not chunks or any(CHUNK_PART | chunk not in needed for chunk in chunks):
+            return f"inode {inode:x} is still stored, and nothing has it"
+    return None
 
 
 def _needed(namespace: Namespace) -> dict[int, int]:
-    """Find the files and links that must be stored, without the counts of references. Each maps to its owner."""
+    """Find the files, links and parts that must be stored, without the counts of references. Each maps to its owner."""
     tables = namespace.tables
     named = [tables.entries[key] for key in tables.entries.irange(b"", key_of(PARTS, b""))]
     needed = {inode: inode for inode in (*named, *namespace.pins.counts) if inode not in tables.folders}
-    for inode in namespace.pins.counts:
+    for inode in (*namespace.pins.counts, *namespace.writes.puts):
         needed |= dict.fromkeys(namespace.lifetimes.retired.get(inode, ()), inode)
     waiting = list(needed)
     while waiting:

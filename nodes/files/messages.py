@@ -35,6 +35,14 @@ CHUNK_SIZE_MAX = 64 << 20
 CHUNKS_MAX = 50_000
 """The most chunks of a file, so that the list of chunks fits into a message. The largest file then has 3 TiB."""
 
+FILE_SIZE_MAX = CHUNKS_MAX * CHUNK_SIZE_MAX
+
+RANGES_MAX = CHUNKS_MAX
+"""The most ranges of a file, with its holes. A chunk that was never cut is one range."""
+
+HOLE = 0
+"""Stands for the id of a chunk in a range of zeros that are not stored."""
+
 INDEX_BITS = 16
 """The low bits of a chunk's id, which hold the chunk's index in its file. The bits above hold the file's inode.
 
@@ -126,7 +134,7 @@ class NoRoom(Refused):
 
 
 class FileTooLarge(Refused):
-    """The file would need more than `CHUNKS_MAX` chunks."""
+    """The file would need more than `CHUNKS_MAX` chunks, or as many ranges, or has more than `FILE_SIZE_MAX` bytes."""
 
 
 class LeaseExpired(Refused):
@@ -178,7 +186,7 @@ class ReadOnly(Refused):
 
 
 class NotUpgraded(Refused):
-    """The request needs shared content or lasting ids, which not all metadata servers are known to support."""
+    """The request needs shared content, ids or ranges, which a metadata server or the client may not know."""
 
 
 class FileGone(NotFound):
@@ -199,6 +207,26 @@ class Piece(msgspec.Struct, frozen=True, array_like=True):
 
     content: Bulk
     checksums: tuple[Checksum, ...]
+
+
+class FileRange(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`size` bytes of a file from `start` on. They are those of `chunk` from `offset` on, or zeros for `HOLE`."""
+
+    start: Size
+    size: Size
+    chunk: Size
+    offset: Size
+
+    @property
+    def end(self) -> int:
+        """The position in the file behind the last byte."""
+        return self.start + self.size
+
+    def within(self, start: int, end: int) -> FileRange:
+        """Return the part of this range between two positions in the file, which must overlap it."""
+        skipped = start - self.start if start > self.start else 0
+        size = min(self.size, end - self.start) - skipped
+        return FileRange(self.start + skipped, size, self.chunk, 0 if self.chunk == HOLE else self.offset + skipped)
 
 
 class HeldChunk(msgspec.Struct, frozen=True, array_like=True):
@@ -375,6 +403,17 @@ class JoinChunks(Message[int], repeated=True):
 
     chunk: ChunkId
     sources: Annotated[tuple[SourceChunk, ...], msgspec.Meta(min_length=1, max_length=PAGE_SIZE_MAX)]
+
+
+class JoinRanges(Message[int], repeated=True):
+    """Do as `JoinChunks` does, with only these `ranges` of the sources, and with zeros for holes.
+
+    This is a message of its own, since a server of version 0.5 would skip a new field, and join the wrong bytes.
+    """
+
+    chunk: ChunkId
+    sources: Annotated[tuple[SourceChunk, ...], msgspec.Meta(max_length=PAGE_SIZE_MAX)]
+    ranges: Annotated[tuple[FileRange, ...], msgspec.Meta(min_length=1, max_length=PAGE_SIZE_MAX)]
 
 
 class ListBucket(Message[HeldPage], repeated=True):

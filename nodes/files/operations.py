@@ -16,13 +16,16 @@ import msgspec
 
 from zactor.message import decoder
 
-from .messages import COPIES_MAX, PAGE_SIZE_MAX, Checksum, ChunkId, Size, Version, Volume
+from .messages import COPIES_MAX, PAGE_SIZE_MAX, Checksum, ChunkId, FileRange, Size, Version, Volume
 
 OPERATIONS_MAX = 1_024
 """The most changes in the body of a `Submit`."""
 
 PARTS_MAX = 10_000
 """The most parts of a composed file, as in S3."""
+
+SPANS_MAX = 10_000
+"""The most spans of a `SpliceFile`. So many keep the metadata server busy for about as long as `PARTS_MAX` parts."""
 
 SNAPSHOTS = "/.snapshots"
 """The folder in which each snapshot appears under its name. A listing of the root does not show this folder."""
@@ -247,9 +250,13 @@ class Abandon(Change, frozen=True, tag="abandon"):
 
 
 class Pin(Change, frozen=True, tag="pin"):
-    """Keep a file's present version for a reader, until `Unpin` or the end of the session. Outcome: `Content`."""
+    """Keep a file's present version for a reader, until `Unpin` or the end of the session. Outcome: `Content`.
+
+    `reads_ranges`: the client knows `Content.ranges`. Without it, a file that has ranges is refused with `NotUpgraded`.
+    """
 
     path: Path
+    reads_ranges: bool = False
 
 
 class Unpin(Change, frozen=True, tag="unpin"):
@@ -407,11 +414,32 @@ class StoreFile(ChangeById, frozen=True, tag="store"):
     is_append: bool = False
 
 
+class Span(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`size` consecutive bytes of a file, from `start` on."""
+
+    start: Size
+    size: Size
+
+
+class SpliceFile(StoreFile, frozen=True, tag="splice"):
+    """Do as `StoreFile` does, with a put that has only the changed bytes. `NotUpgraded` before `AllowFormat`.
+
+    The new version has `size` bytes: the first `kept_size` of the present version, and then a hole. Over those, the
+    bytes of the put fill the `spans` in order. The spans are sorted, and do not overlap; otherwise `BadCommit`.
+    The outcome is `FileTooLarge` if the version would have more than `RANGES_MAX` ranges.
+    """
+
+    kept_size: Size = 0
+    size: Size = 0
+    spans: Annotated[tuple[Span, ...], msgspec.Meta(max_length=SPANS_MAX)] = ()
+
+
 class PinFile(ChangeById, frozen=True, tag="pinid"):
     """Keep a version of a file as `Pin` does: the inode `version`, or else the present one. Outcome: `Found`."""
 
     id: Inode
     version: Inode | None = None
+    reads_ranges: bool = False
 
 
 class FileLock(msgspec.Struct, frozen=True, array_like=True):
@@ -445,6 +473,12 @@ class DropLocks(ChangeById, frozen=True, tag="unlock"):
 
 
 # --- changes by the metadata server itself (session 0)
+class AllowFormat(Change, frozen=True, tag="allowformat"):
+    """Record that all replicas know the stored format `number` (`formats.py`). After `AllowIds`. Outcome: `Done`."""
+
+    number: Size
+
+
 class AllowIds(Change, frozen=True, tag="allowids"):
     """Record that all replicas know lasting ids. From here on, changes keep ids and ctime. Outcome: `Done`."""
 
@@ -466,12 +500,38 @@ class ContinueSnapshots(Change, frozen=True, tag="continue"):
 class MergeParts(Change, frozen=True, tag="merge"):
     """End the put `inode`, whose only chunk has the bytes of `parts`, and let it replace those. Outcome: `Done`.
 
+    A leader proposes this in the place of `CommitJoin` until `AllowFormat`.
     `log_id` names a file that was appended to, in all its versions. The file keeps its `Stat`. If the file no longer
     has these consecutive parts: `StaleVersion`.
     """
 
     log_id: Inode
     parts: Annotated[tuple[Inode, ...], msgspec.Meta(min_length=1, max_length=PAGE_SIZE_MAX)]
+    inode: Inode
+    chunk: SealedChunk
+
+
+class BeginJoin(Change, frozen=True, tag="beginjoin"):
+    """Open a put of `size` bytes for a join. Outcome: `Begun`, or `StaleVersion` if the file `log_id` has gone.
+
+    The chunks that the file has between `start` and `end` stay until the put ends, also if they are overwritten.
+    """
+
+    log_id: Inode
+    start: Size
+    end: Size
+    size: Size
+
+
+class CommitJoin(Change, frozen=True, tag="join"):
+    """End the put `inode`, whose only chunk has the bytes of `ranges`, and let it replace those. Outcome: `Done`.
+
+    The file `log_id` keeps its version. What it no longer has of the ranges stays as it is; if that is all of them, the
+    outcome is `StaleVersion`.
+    """
+
+    log_id: Inode
+    ranges: Annotated[tuple[FileRange, ...], msgspec.Meta(min_length=1, max_length=PAGE_SIZE_MAX)]
     inode: Inode
     chunk: SealedChunk
 
@@ -543,7 +603,7 @@ Operation: TypeAlias = (
     | Compose | Abandon | Pin | Unpin | Where | Format | Configure | Lead | Report | Lost | Drain | Relocate | RemoveKey
     | CopyFile | Append | TakeSnapshot | RemoveSnapshot | AllowSharing | ContinueSnapshots | MergeParts
     | SetLinkTime | AllowIds | ReserveIds | MakeEntry | RemoveEntry | MoveEntry | SetSettings | StoreFile | PinFile
-    | SetLock | DropLocks | SetClock
+    | SetLock | DropLocks | SetClock | AllowFormat | SpliceFile | BeginJoin | CommitJoin
 )  # fmt: skip
 
 
@@ -596,6 +656,7 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     while a metadata server runs version 0.4 or older. `ctime_ns` is the time of the last change of any kind. `owner`
     and `group` are None unless a mount has set them. Of two versions with the same `id` and `origin`, the longer is the
     shorter with appends. `folders` counts the folders in a folder. `is_read_only` marks what is in a snapshot.
+    `hole_size` counts the bytes of a file that are in holes, and so take no space.
     """
 
     # `NameTree.stat` in `metaserver/tree.py` fills these fields; `metaserver/keyorder.py` does so for the groups of an
@@ -619,6 +680,7 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     origin: int = 0
     folders: int = 0
     is_read_only: bool = False
+    hole_size: int = 0
 
 
 class Chunk(msgspec.Struct, frozen=True, array_like=True):
@@ -631,16 +693,21 @@ class Chunk(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Content(msgspec.Struct, frozen=True, array_like=True, tag="content"):
-    """A file's `Stat` and its chunks, in the order of their bytes: all that a client needs to read the file."""
+    """A file's `Stat` and its chunks: all that a client needs to read the file.
+
+    Without `ranges`, the file is its chunks in order. A file that a mount has written in place may have holes, or only
+    parts of chunks. Then `ranges` has all its bytes in order, and `chunks` has each chunk of those ranges once.
+    """
 
     stat: Stat
     chunks: tuple[Chunk, ...]
+    ranges: tuple[FileRange, ...] = ()
 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, tag="found"):
     """A file, folder or link in the folder with the id `folder`, as it was at the log's `index`. None: there is none.
 
-    `era` changes when the file system is restored or replaced. `chunks` is filled only for readers.
+    `era` changes when the file system is restored or replaced. `chunks` and `ranges` are as in `Content`, for readers.
     """
 
     era: Size
@@ -648,6 +715,7 @@ class Found(msgspec.Struct, frozen=True, array_like=True, tag="found"):
     stat: Stat | None
     folder: int = 0
     chunks: tuple[Chunk, ...] = ()
+    ranges: tuple[FileRange, ...] = ()
 
 
 class Reserved(msgspec.Struct, frozen=True, array_like=True, tag="reserved"):
@@ -686,6 +754,7 @@ class GetContent(msgspec.Struct, frozen=True, array_like=True, tag="content"):
     """Look up a file and the servers of its chunks, without a pin. Answer: `Content`. Raises `IsAFolder`."""
 
     path: Path
+    reads_ranges: bool = False  # as in `Pin`
 
 
 class GetPage(msgspec.Struct, frozen=True, array_like=True, tag="list"):
@@ -727,6 +796,7 @@ class GetPinned(msgspec.Struct, frozen=True, array_like=True, tag="pinned"):
     """Look up a version of a file by its inode, also without a name. Answer: `Content`. Raises `NotFound`."""
 
     inode: Inode
+    reads_ranges: bool = False  # as in `Pin`
 
 
 class GetUsage(msgspec.Struct, frozen=True, array_like=True, tag="usage"):
@@ -776,6 +846,7 @@ class GetFile(QuestionById, frozen=True, tag="file"):
     """Look up a version of a file with its chunks, as `PinFile` does, but without a pin. Answer: `Found`."""
 
     version: Inode | None = None
+    reads_ranges: bool = False
 
 
 class GetLock(QuestionById, frozen=True, tag="lock"):
@@ -873,7 +944,7 @@ class Usage(msgspec.Struct, frozen=True, array_like=True, tag="usage"):
     """The bytes of all stored content, and the number of snapshots.
 
     `stored` counts shared content once, and does not count the copies on further servers. `is_shared`: some file has
-    content of another file, or was appended to.
+    content of another file, or was appended to or written in place.
     """
 
     stored: Size

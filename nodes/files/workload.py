@@ -24,6 +24,7 @@ from zactor.replication.messages import WINDOW, EndSession, OpenSession, Query, 
 from .clients import slips
 from .clients.client import FilesClient
 from .clients.sharing_user import SharingUser
+from .clients.splicing_user import SplicingUser
 from .messages import (
     BLOCK_SIZE,
     AlreadyExists,
@@ -104,7 +105,7 @@ class FilesWorkload(Workload):
     The user rests up to `rest_ms` between two operations. `rewinds`: operators of this trial restore older states. The
     user then never reads private files, which may be gone, and removes a file that has come back without content, as
     the manual advises. `slips`: the user also gives wrong commands, and checks that no file is lost. `shares`: the user
-    also copies, appends and takes snapshots.
+    also copies, appends, writes in place and takes snapshots.
     """
 
     metadata: Refs[Submit | Query | OpenSession | Renew | EndSession]
@@ -126,6 +127,7 @@ class FilesWorkload(Workload):
         """Run random operations for ever: mostly puts and gets, and sometimes each of the others."""
         self._files = FilesClient(self, self.metadata)
         sharing = SharingUser(self, self._files, lambda: content_of(self._size()))
+        splicing = SplicingUser(self, self._files, lambda: content_of(self._size()))
         await self._make_folders()
         if self.rewinds:
             for _ in range(FOR_GOOD):
@@ -143,6 +145,8 @@ class FilesWorkload(Workload):
                 await (sharing.keep_for_good() if self.rewinds else sharing.do_one())
             elif self.shares and not self.rewinds and not self.rng.getrandbits(3):
                 await self._use_text()
+            elif self.shares and not self.rng.getrandbits(3):
+                await splicing.do_one(is_judged=not self.rewinds)
             elif dice < 76:
                 await self._put(folder, name)
             elif dice < 90:

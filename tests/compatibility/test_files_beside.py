@@ -57,7 +57,7 @@ def test_content_is_shared_once_all_replicas_are_upgraded_and_older_clients_read
         zactor("down")
         installation.install(older)
 
-        assert "a snapshot in format 4" in zactor("up -d mixed.yaml --timeout 60s", fails=True).err
+        assert "a snapshot in format 5" in zactor("up -d mixed.yaml --timeout 60s", fails=True).err
 
 
 def test_ids_begin_once_all_replicas_have_left_0_4_and_its_clients_go_on(
@@ -88,4 +88,4 @@ def test_ids_begin_once_all_replicas_have_left_0_4_and_its_clients_go_on(
         zactor("down")
         installation.install(older)
 
-        assert "a snapshot in format 4" in zactor("up -d mixed.yaml --timeout 60s", fails=True).err
+        assert "a snapshot in format 5" in zactor("up -d mixed.yaml --timeout 60s", fails=True).err

@@ -88,7 +88,13 @@ FILES = (
     Trial(
         "files/trial",
         _trial("files"),
-        (*files.MUTANTS, *files_others.DISCARDS, *files_others.IDS, *start_mutants.MUTANTS),
+        (
+            *files.MUTANTS,
+            *files_others.DISCARDS,
+            *files_others.IDS,
+            *files_others.RANGES_WITHOUT_FAULTS,
+            *start_mutants.MUTANTS,
+        ),
         _FILES_UNITS,
     ),
     Trial("files/hosts", _trial("hosts"), files_others.ON_HOSTS, _FILES_UNITS),

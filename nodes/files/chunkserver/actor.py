@@ -9,7 +9,7 @@ the metadata server does. `messages.py` has the contract of each request. The ha
     binding.py         which file system the folder belongs to, and which leader may delete chunks
     space.py           the capacity, and full disks
     completeness.py    whether chunks are missing after a lost or older folder
-    joining.py         makes one chunk of several, for files that were appended to
+    joining.py         makes one chunk of several, for files that were appended to or written in place
     scrubbing.py       reads all chunks in the background
 
 The handlers interleave, so the state may change at every `await`.
@@ -26,9 +26,11 @@ from zactor.message import Envelope, Message
 from zactor.units import ByteSize, Duration, format_size
 
 from ..chunks import content_crc
+from ..clients.layout import whole_ranges
 from ..messages import (
     BLOCK_SIZE,
     BUCKETS,
+    HOLE,
     JOINED_SIZE_MAX,
     PAGE_SIZE_MAX,
     READ_SIZE,
@@ -40,6 +42,7 @@ from ..messages import (
     HeldPage,
     Inventory,
     JoinChunks,
+    JoinRanges,
     ListBucket,
     MissingChunk,
     NoRoom,
@@ -264,11 +267,20 @@ class FileServer(Actor):
     @on(interleave=True)
     async def join_chunks(self, message: JoinChunks) -> int:
         """Store the bytes of several chunks as a new chunk. Return its checksum when the chunk is durable."""
+        ranges = whole_ranges(message.sources)
+        return await self.join_ranges(JoinRanges(chunk=message.chunk, sources=message.sources, ranges=ranges))
+
+    @on(interleave=True)
+    async def join_ranges(self, message: JoinRanges) -> int:
+        """Store ranges of several chunks as a new chunk. Return its checksum when the chunk is durable."""
         self._guard.check_bound()
         chunk = message.chunk
-        size = sum(source.size for source in message.sources)
+        size = sum(each.size for each in message.ranges)
         if not 0 < size <= JOINED_SIZE_MAX:
             raise BadFrame(f"{self._store.name(chunk)}: {size} bytes; a joined one has 1 to {JOINED_SIZE_MAX}")
+        sizes = {source.chunk: source.size for source in message.sources}
+        if any(each.chunk != HOLE and each.offset + each.size > sizes.get(each.chunk, -1) for each in message.ranges):
+            raise BadFrame(f"{self._store.name(chunk)}: one of its ranges is not within a source")
         location = self._store.holdings.get(chunk)
         if location is not None:
             await self._store.confirm(chunk, size, location.crc)

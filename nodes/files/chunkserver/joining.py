@@ -1,4 +1,4 @@
-"""Makes one chunk from the bytes of several, for the merge of a file that was appended to (`metaserver/merging.py`).
+"""Makes one chunk from ranges of several, for the join of a file that was spliced (`metaserver/merging.py`).
 
 Most sources have only a few bytes, so they are read in batches. The server verifies each source against the checksum
 from the metadata server. Large sources, and those of a batch that has failed, are read as a client reads them.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from io import BytesIO
 
 from zactor.actor import Actor
 from zactor.errors import Failure
@@ -16,20 +17,29 @@ from zactor.message import Ref
 from ..chunks import SealedName, block_checksums, content_crc, seal_crc
 from ..clients.download import READ_TIMEOUT_S, Download, ReadState
 from ..clients.transfers import Transfer, TransferWatch
-from ..messages import READ_SIZE, SMALL_SIZE_MAX, JoinChunks, ReadSmall, SourceChunk
+from ..messages import (
+    READ_SIZE,
+    SMALL_SIZE_MAX,
+    FileRange,
+    JoinRanges,
+    ReadSmall,
+    SourceChunk,
+)
 from ..operations import Chunk
 from .copying import store_whole
 from .store import ChunkStore
 
 
-async def join(actor: Actor, store: ChunkStore, wanted: JoinChunks) -> None:
+async def join(actor: Actor, store: ChunkStore, wanted: JoinRanges) -> None:
     """Store the joined chunk durably. Raises `MissingChunk` or `Corrupt` if a source has no good copy; `DiskFull`."""
-    contents = await _read_small(actor, wanted.sources)
-    state = ReadState()
-    for source in wanted.sources:
-        if source.chunk not in contents:
-            contents[source.chunk] = await _read_one(actor, state, source)
-    content = b"".join([contents[source.chunk] for source in wanted.sources])
+    small = await _read_small(actor, wanted.sources)
+    others = await _download(actor, wanted.sources, [each for each in wanted.ranges if each.chunk not in small])
+    content = b"".join(
+        [
+            small[each.chunk][each.offset : each.offset + each.size] if each.chunk in small else others.read(each.size)
+            for each in wanted.ranges
+        ]
+    )
     checksums = block_checksums(content)
     name = SealedName(wanted.chunk, len(content), seal_crc(checksums))
     if name.size <= SMALL_SIZE_MAX:
@@ -51,7 +61,7 @@ async def _read_small(actor: Actor, sources: Sequence[SourceChunk]) -> dict[int,
         if server in failed:
             continue
         failed.add(server)
-        with suppress(Failure):  # `_read_one` tries the other copies, and raises if all fail
+        with suppress(Failure):  # `_download` tries the other copies, and raises if all fail
             message = ReadSmall(chunks=tuple([source.chunk for source in batch]))
             transfer = Transfer((Ref(server),), batch[0].chunk, sum(source.size for source in batch))
             piece = await TransferWatch(actor).ask(message, transfer, READ_TIMEOUT_S)
@@ -84,17 +94,21 @@ def _batches(sources: Sequence[SourceChunk], own_name: str) -> Iterator[tuple[st
         yield server, batch
 
 
-async def _read_one(actor: Actor, state: ReadState, source: SourceChunk) -> bytes:
-    """Return the verified content of a source, from any of its servers."""
-    pieces: list[bytes] = []
+async def _download(actor: Actor, sources: Sequence[SourceChunk], ranges: Sequence[FileRange]) -> BytesIO:
+    """Return the verified bytes of these ranges, one after the other, from any servers of their chunks."""
+    content = BytesIO()
+    if not ranges:
+        return content
 
     async def take(piece: bytes) -> None:
-        pieces.append(piece)
+        content.write(piece)
 
     async def locate(chunk: Chunk) -> Chunk:
         return chunk
 
-    chunk = Chunk(source.chunk, source.size, source.crc, source.servers)
+    chunks = {each.chunk: Chunk(each.chunk, each.size, each.crc, each.servers) for each in sources}
+    state = ReadState()
     with state.window:
-        await Download(actor, state, locate).run((chunk,), 0, source.size, take)
-    return b"".join(pieces)
+        await Download(actor, state, locate).run(chunks, ranges, take)
+    content.seek(0)
+    return content

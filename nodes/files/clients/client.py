@@ -332,7 +332,7 @@ class FilesClient:
         """
         if pin and self._metadata.level == "linearizable":
             with suppress(Forbidden):  # a pin is a change, which the right `read` does not allow
-                content = await self._metadata.change(Pin(path), Content)
+                content = await self._metadata.change(Pin(path, reads_ranges=True), Content)
                 return Reader(self._caller, self._metadata, self._read_state, path, content)
         content = await self._metadata.content(path)
         return Reader(self._caller, self._metadata, self._read_state, path, content, is_pinned=False)
@@ -365,7 +365,10 @@ class FilesClient:
                     return None
 
     async def content(self, path: str) -> Content:
-        """Return a file's `Stat` and the list of its chunks with their servers, but no bytes. Raises `IsAFolder`."""
+        """Return a file's `Stat` and the list of its chunks with their servers, but no bytes. Raises `IsAFolder`.
+
+        If a mount has written the file in place, `ranges` says which bytes of the chunks the file has.
+        """
         return await self._metadata.content(path)
 
     async def held(self, chunk: Chunk) -> dict[str, int | Failure]:
@@ -612,15 +615,15 @@ class IdClient:
         """Open a version of a file, or with None the present one. Raises `FileGone`."""
         if pin:
             try:
-                found = await self.metadata.change(PinFile(Guard(era), lasting_id, version), Found)
+                found = await self.metadata.change(PinFile(Guard(era), lasting_id, version, reads_ranges=True), Found)
             except Forbidden:  # a pin is a change, which the right `read` does not allow
                 return await self.open(era, lasting_id, version, pin=False)
         else:
-            found = await self.metadata.query(GetFile(era, lasting_id, version), Found)
+            found = await self.metadata.query(GetFile(era, lasting_id, version, reads_ranges=True), Found)
         stat = found.stat
         assert stat is not None, "a missing file is refused"
         files = self._files
-        again = PinFile(Guard(found.era), lasting_id, stat.inode)
-        content = Content(stat, found.chunks)
+        again = PinFile(Guard(found.era), lasting_id, stat.inode, reads_ranges=True)
+        content = Content(stat, found.chunks, found.ranges)
         reader = Reader(files._caller, self.metadata, files._read_state, stat.name, content, is_pinned=pin, by_id=again)
         return found, reader

@@ -6,12 +6,15 @@ client verifies the block checksums of a file server against that value, and eac
 
 If a copy fails or is wrong, the client asks the next copy (GFS 5.2). When all copies have failed, the client asks the
 metadata server where the chunk is now, and waits for absent servers, until no piece has come for 30 s.
+
+A range of a file may begin and end anywhere in a chunk. The client fetches whole blocks, and delivers *slices* of them.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -20,7 +23,7 @@ from zactor.message import Ref
 from zactor.replication.client import Caller, RetryBudget, forget
 
 from ..chunks import bad_block, block_count, seal_crc, unpack_checksums
-from ..messages import BLOCK_SIZE, READ_SIZE, Piece, ReadChecksums, ReadChunk
+from ..messages import BLOCK_SIZE, HOLE, READ_SIZE, FileRange, Piece, ReadChecksums, ReadChunk
 from ..operations import Chunk
 from .asks import succeeds
 from .transfers import Transfer, TransferWatch
@@ -33,6 +36,9 @@ READ_TIMEOUT_S = 5.0
 
 KNOWN_MAX = 256
 """The most chunks whose block checksums are cached, at up to 4 KiB each. Reads of several ranges then ask only once."""
+
+RECENT_MAX = 8
+"""The most chunks whose last piece a read keeps. So a block with many ranges of a file is fetched once."""
 
 Locate = Callable[[Chunk], Awaitable[Chunk]]
 """A function that looks up a chunk's present servers, after all known servers have failed. May raise `Replaced`."""
@@ -72,12 +78,12 @@ class PieceRequest(msgspec.Struct, eq=False):
     """The read of up to `READ_SIZE` bytes of one chunk, with the answers that the client waits for."""
 
     chunk: Chunk
-    start: int  # the offset of the piece in the file
     offset: int  # the offset of the piece in its chunk
     size: int
     copy: int = 0  # the index in `chunk.servers` of the server that was asked
     answer: Awaitable[Piece] | None = None
     checksums: Awaitable[bytes] | None = None  # the answer to `ReadChecksums`, for the first piece of a chunk
+    content: bytes | None = None  # once it is verified
 
     @property
     def server(self) -> str:
@@ -90,8 +96,16 @@ class PieceRequest(msgspec.Struct, eq=False):
         return self.size == self.chunk.size
 
 
+class _Slice(NamedTuple):
+    """The bytes of a piece from `start` to `end`, or without a piece so many zeros."""
+
+    request: PieceRequest | None
+    start: int
+    end: int
+
+
 class Download:
-    """Reads one range of a file from the file servers. Several pieces are in flight, and are delivered in order."""
+    """Reads ranges of a file from the file servers. Several pieces are in flight, and are delivered in order."""
 
     def __init__(self, caller: Caller, copies: ReadState, locate: Locate, watch: TransferWatch | None = None) -> None:
         self._watch = watch or TransferWatch(caller)
@@ -100,35 +114,45 @@ class Download:
         self._locate = locate
         self._retries = RetryBudget(caller)
 
-    async def run(self, chunks: Iterable[Chunk], start: int, end: int, take: Take) -> None:
-        """Give the file's bytes from `start` to `end` to `take`. Raises `Corrupt` if no copy of a chunk is right."""
-        window: deque[PieceRequest] = deque()
-        last_chunk_id = 0
+    async def run(self, chunks: Mapping[int, Chunk], ranges: Iterable[FileRange], take: Take) -> None:
+        """Give the bytes of `ranges` to `take`; `chunks` is by id. Raises `Corrupt` if no copy of a chunk is right."""
+        window: deque[_Slice] = deque()
+        begun: set[int] = set()  # the chunks whose checksums were asked for
         try:
-            for request in _piece_requests(chunks, start, end):
+            for each in _slices(chunks, ranges):
                 while len(window) >= self._state.window.size:
-                    await self._deliver_oldest(window, start, end, take)
-                if request.chunk.chunk != last_chunk_id and not request.is_whole:
-                    self._ask_checksums(request)
-                last_chunk_id = request.chunk.chunk
-                self._ask(request, turn=last_chunk_id)  # the id spreads the chunks of a file over their servers
-                window.append(request)
+                    await self._deliver_oldest(window, take)
+                request = each.request
+                if request is not None and request.answer is None:
+                    chunk = request.chunk.chunk
+                    if chunk not in begun and not request.is_whole:
+                        begun.add(chunk)
+                        self._ask_checksums(request)
+                    self._ask(request, turn=chunk)  # the id spreads the chunks of a file over their servers
+                window.append(each)
             while window:
-                await self._deliver_oldest(window, start, end, take)
+                await self._deliver_oldest(window, take)
         except Exception:
-            await _drain(window)
+            for request in _in_flight(window):
+                await succeeds(request.answer)
+                await succeeds(request.checksums)
             raise
         except BaseException:  # the read was cancelled, and cannot await anything
-            for request in window:
+            for request in _in_flight(window):
                 forget(request.answer)
                 forget(request.checksums)
             raise
 
-    async def _deliver_oldest(self, window: deque[PieceRequest], start: int, end: int, take: Take) -> None:
-        """Wait for the oldest requested piece of the file, and give `take` its bytes between `start` and `end`."""
-        content = await self._await_verified(window[0])
-        request = window.popleft()
-        await take(content[max(0, start - request.start) : end - request.start])
+    async def _deliver_oldest(self, window: deque[_Slice], take: Take) -> None:
+        """Wait for the piece of the oldest slice, and give `take` the bytes of the slice."""
+        request, start, end = window[0]
+        if request is None:
+            content = bytes(end - start)
+        else:
+            request.content = request.content or await self._await_verified(request)
+            content = request.content[start:end]
+        window.popleft()
+        await take(content)
 
     def _ask(self, request: PieceRequest, turn: int) -> None:
         if not request.chunk.servers:
@@ -221,22 +245,31 @@ class Download:
         self._ask(request, request.copy + 1)
 
 
-def _piece_requests(chunks: Iterable[Chunk], start: int, end: int) -> Iterator[PieceRequest]:
-    """Yield the pieces that cover a file's bytes from `start` to `end`. Pieces are whole blocks, to be verified."""
-    chunk_start = 0
-    for chunk in chunks:
-        if start < chunk_start + chunk.size:
-            first_offset = max(start - chunk_start, 0) // BLOCK_SIZE * BLOCK_SIZE
-            end_offset = min(chunk.size, block_count(end - chunk_start) * BLOCK_SIZE)
-            for offset in range(first_offset, end_offset, READ_SIZE):
-                yield PieceRequest(chunk, chunk_start + offset, offset, min(READ_SIZE, end_offset - offset))
-        chunk_start += chunk.size
-        if chunk_start >= end:
-            return
+def _slices(chunks: Mapping[int, Chunk], ranges: Iterable[FileRange]) -> Iterator[_Slice]:
+    """Yield the slices of these ranges. Their pieces are whole blocks, to be verified."""
+    recent: dict[int, PieceRequest] = {}  # by chunk, the least recently used first
+    for each in ranges:
+        if each.chunk == HOLE:
+            yield from (_Slice(None, 0, min(READ_SIZE, each.size - done)) for done in range(0, each.size, READ_SIZE))
+            continue
+        chunk = chunks[each.chunk]
+        start = each.offset
+        end = start + each.size
+        request = recent.pop(each.chunk, None)
+        while start < end:
+            if request is None or not request.offset <= start < request.offset + request.size:
+                offset = start // BLOCK_SIZE * BLOCK_SIZE
+                piece_end = min(offset + READ_SIZE, block_count(end) * BLOCK_SIZE, chunk.size)
+                request = PieceRequest(chunk, offset, piece_end - offset)
+            yield _Slice(request, start - request.offset, end - request.offset)
+            start = request.offset + request.size
+        if request is not None:
+            recent[each.chunk] = request
+        if len(recent) > RECENT_MAX:
+            del recent[next(iter(recent))]
 
 
-async def _drain(window: Iterable[PieceRequest]) -> None:
-    """Wait until no request of a failed read is in flight. Discard the answers."""
-    for request in window:
-        await succeeds(request.answer)
-        await succeeds(request.checksums)
+def _in_flight(window: Iterable[_Slice]) -> list[PieceRequest]:
+    """Return the pieces of these slices that have not come yet, each once."""
+    requests = dict.fromkeys(each.request for each in window)
+    return [request for request in requests if request is not None and request.content is None]

@@ -20,7 +20,7 @@ from zactor.replication.messages import Level, NotLeader, Unavailable
 from ..escaping import spelled, unspell, unspelled
 from ..messages import LeaseExpired, NoRoom, NotUpgraded
 from ..metaserver.health import ASK_HEALTH, Health, decode_health
-from ..metaserver.upgrading import ASK_IDS, ASK_SHARING
+from ..metaserver.upgrading import ASK_FORMAT, ASK_IDS, ASK_SHARING
 from ..operations import (
     OPERATIONS_MAX,
     Abandon,
@@ -159,6 +159,7 @@ class MetadataClient:
         self._postponed: list[Abandon | Unpin] = []
         self.can_share = False
         """Whether the metadata server is known to allow shared content. If not, call `check_sharing`."""
+        self._has_format = False
         self._why_not_shared = ""  # the last refusal
         self._ask_again_ns = 0  # until when that refusal holds
 
@@ -211,7 +212,7 @@ class MetadataClient:
 
     async def content(self, path: str) -> Content:
         """Return the `Stat` of a file and the list of its chunks with their servers, but no bytes."""
-        return await self.query(GetContent(path), Content)
+        return await self.query(GetContent(path, reads_ranges=True), Content)
 
     async def health(self) -> Health | None:
         """Ask the leader for the states of the file servers and for missing copies. None if its zactor is too old."""
@@ -246,6 +247,17 @@ class MetadataClient:
     async def check_ids(self) -> None:
         """Raise `NotUpgraded` unless all metadata servers know the requests by id."""
         await self._wait_for_upgrade(ASK_IDS, "a mount needs zactor 0.5 or later")
+
+    async def has_format(self) -> bool:
+        """Return whether all metadata servers know the latest format, and so ranges. Once they do, nobody is asked."""
+        if not self._has_format:
+            try:
+                self._has_format = not _decode_text(await self._session.query(ASK_FORMAT))
+            except (NotLeader, Unavailable):
+                raise
+            except Refused:  # by a leader of version 0.5
+                return False
+        return self._has_format
 
     async def _wait_for_upgrade(self, question: bytes, needed: str) -> None:
         retries = RetryBudget(self._caller, UPGRADE_WAIT_S)

@@ -1,17 +1,36 @@
-"""`Reader`, an open file of a `FilesClient`: one version, whose chunks may move or be merged while it is read."""
+"""`Reader`, an open file of a `FilesClient`: one version, whose chunks may move or be joined while it is read."""
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Self
+from typing import NamedTuple, Self
 
 from zactor.errors import Refused
 from zactor.replication.client import Caller
 
-from ..messages import FileGone, IsAFolder, NotAFolder, NotFound, Replaced
+from ..chunks import block_checksums, content_crc, seal_crc
+from ..messages import (
+    BLOCK_SIZE,
+    CHUNK_SIZE_MAX,
+    READ_SIZE,
+    FileGone,
+    FileRange,
+    IsAFolder,
+    NotAFolder,
+    NotFound,
+    Replaced,
+)
 from ..operations import Chunk, Content, Done, Found, GetFile, GetPinned, Pin, PinFile, Unpin
 from .download import Download, ReadState, Take
+from .layout import FileLayout
 from .metadata import MetadataClient
+
+
+class CheckedSpan(NamedTuple):
+    """The next `size` bytes of a file, and the checksum that a chunk of these bytes would have."""
+
+    size: int
+    crc: int
 
 
 class _Merged(Exception):
@@ -41,11 +60,12 @@ class Reader:
     ) -> None:
         self.stat = content.stat
         self.chunks = content.chunks
+        self.ranges = content.ranges
+        self.layout = FileLayout(content)  # which follows joins
         self._caller = door
         self._metadata = names
         self._read_state = copies
         self._path = path
-        self._content = content
         self._is_pinned = is_pinned
         self._by_id = by_id
         self._session = names.session
@@ -84,10 +104,49 @@ class Reader:
             download = Download(self._caller, self._read_state, self._locate, self._metadata.transfers)
             try:
                 with self._read_state.window:
-                    await download.run(self._content.chunks, start, end, take_and_keep_pin)
+                    await download.run(self.layout.chunks, self.layout.between(start, end), take_and_keep_pin)
             except _Merged:
                 continue
             return
+
+    async def checksums(self) -> list[CheckedSpan]:
+        """Return checksums of all bytes in order, by which a local file or an archive can be checked.
+
+        Whole chunks, whole blocks and holes have known checksums. Only the other bytes are read.
+        """
+        if not self.ranges:
+            return [CheckedSpan(chunk.size, chunk.crc) for chunk in self.chunks]
+        chunks = {chunk.chunk: chunk for chunk in self.chunks}
+        spans: list[CheckedSpan] = []
+        done = 0
+        for each in self.ranges:
+            start, known = await self._known_checksums(each, chunks.get(each.chunk))
+            if known:
+                spans += await self._checked(done, start) + known
+                done = start + sum(span.size for span in known)
+        return spans + await self._checked(done, self.stat.size)
+
+    async def _known_checksums(self, of: FileRange, chunk: Chunk | None) -> tuple[int, list[CheckedSpan]]:
+        """Return a position in a range, and the checksums from there on that need no read. A small range has none."""
+        skipped = -of.offset % BLOCK_SIZE
+        block_count = (of.size - skipped) // BLOCK_SIZE
+        if block_count < 1:
+            return of.start, []
+        if chunk is None:
+            sizes = [min(CHUNK_SIZE_MAX, of.size - done) for done in range(0, of.size, CHUNK_SIZE_MAX)]
+            return of.start, [CheckedSpan(size, _crc_of_zeros(size)) for size in sizes]
+        if of.size == chunk.size:
+            return of.start, [CheckedSpan(chunk.size, chunk.crc)]
+        if self._read_state.checksums(of.chunk) is None:
+            await self.read(of.start, 1)  # one block of a chunk brings the verified checksums of all
+        first = (of.offset + skipped) // BLOCK_SIZE
+        blocks = (self._read_state.checksums(of.chunk) or ())[first : first + block_count]  # none after a join
+        return of.start + skipped, [CheckedSpan(block_count * BLOCK_SIZE, seal_crc(blocks))] if blocks else []
+
+    async def _checked(self, start: int, end: int) -> list[CheckedSpan]:
+        """Return the checksums of some bytes of the file, by reading them."""
+        sizes = {at: min(READ_SIZE, end - at) for at in range(start, end, READ_SIZE)}
+        return [CheckedSpan(size, content_crc(await self.read(at, size))) for at, size in sizes.items()]
 
     async def close(self) -> None:
         """Release the version, so that its chunks can be freed."""
@@ -104,7 +163,7 @@ class Reader:
             await self._metadata.change(self._by_id, Found)
             self._session = self._metadata.session
         elif self._session != self._metadata.session:
-            content = await self._metadata.change(Pin(self._path), Content)
+            content = await self._metadata.change(Pin(self._path, reads_ranges=True), Content)
             self._session = self._metadata.session
             if content.stat.inode != self.stat.inode:
                 await self._metadata.change(Unpin(content.stat.inode), Done)
@@ -120,7 +179,7 @@ class Reader:
             for each in content.chunks:
                 if each.chunk == chunk.chunk:
                     return each
-            self._content = content
+            self.layout = FileLayout(content)
             raise _Merged
         if self._is_pinned:
             return chunk
@@ -135,17 +194,22 @@ class Reader:
 
     async def _content_by_id(self, pin: PinFile) -> Content:
         try:
-            found = await self._metadata.query(GetFile(pin.guard.era, pin.id, pin.version), Found)
+            found = await self._metadata.query(GetFile(pin.guard.era, pin.id, pin.version, reads_ranges=True), Found)
         except FileGone:
             raise self._replaced() from None
-        return Content(self.stat, found.chunks)
+        return Content(self.stat, found.chunks, found.ranges)
 
     async def _without_name(self) -> Content | None:
         """Return the chunks of the pinned version, which has lost its name. None if the metadata server cannot tell."""
         if self._is_pinned:
             with suppress(Refused):  # an older server does not know the query, and the pin may be lost
-                return await self._metadata.query(GetPinned(self.stat.inode), Content)
+                return await self._metadata.query(GetPinned(self.stat.inode, reads_ranges=True), Content)
         return None
 
     def _replaced(self) -> Replaced:
         return Replaced(f"{self._path} was replaced or removed while it was being read; read it again")
+
+
+def _crc_of_zeros(size: int) -> int:
+    whole_blocks = block_checksums(bytes(BLOCK_SIZE)) * (size // BLOCK_SIZE)
+    return seal_crc(whole_blocks + block_checksums(bytes(size % BLOCK_SIZE)))

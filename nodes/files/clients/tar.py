@@ -171,8 +171,8 @@ class _ArchiveWriter:
         reader = await self._files.open(member.path)
         try:
             stat = reader.stat
-            checksum = file_checksum([chunk.crc for chunk in reader.chunks])
-            comment = content_comment(checksum, [chunk.size for chunk in reader.chunks])
+            spans = await reader.checksums()
+            comment = content_comment(file_checksum([span.crc for span in spans]), [span.size for span in spans])
             await self._write(_header(member.name, stat, tarfile.REGTYPE, comment))
             part = await reader.read(0, PART_SIZE)
             for offset in range(PART_SIZE, stat.size + PART_SIZE, PART_SIZE):

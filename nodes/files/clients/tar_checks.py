@@ -4,8 +4,8 @@ tar has a checksum of each 512-byte header. It has no checksum of the content, o
 names, times and attributes. So `save` uses two free places:
 
 - The *name* of each pax header, which no tar program uses, has the CRC32C of the header's records.
-- The pax record `comment` of a file has the checksum of the content. The file system knows that checksum already
-  (`file_checksum`), so it can stand before the content. A damaged file is thus refused before it replaces a good file.
+- The pax record `comment` of a file has the checksum of the content. The file system knows nearly all of it already
+  (`Reader.checksums`), so it can stand before the content. A damaged file is thus refused before it replaces another.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ import errno
 import io
 import os
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -25,7 +25,7 @@ from zactor.storage.atomic import is_no_file
 
 from ..chunks import block_checksums, seal_crc
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotFound, NotUpgraded
-from ..operations import Content, Denied, MakeLink, Remove, Rename, Stat
+from ..operations import Denied, MakeLink, Part, Remove, Rename, Stat
 from ..paths import join as join
 from .client import FilesClient
 from .localfiles import LocalSide, link_locally, part_of, whole_file
@@ -40,6 +40,7 @@ from .plans import (
     TransferStep,
     plain_path,
 )
+from .reader import CheckedSpan
 from .upload import Progress
 
 SMALL_AT_ONCE = 16
@@ -369,21 +370,22 @@ async def _put_step(files: FilesClient, step: TransferStep, pool: _TransferPool,
 async def _is_stored(files: FilesClient, local: Path, path: str) -> bool:
     """Return whether the file system has the content of a local file at `path` already."""
     try:
-        content = await files.content(path)
+        stat, spans = await _stored_checksums(files, path)
     except Failure:
         return False
-    return await asyncio.to_thread(_has_content, local, content)
+    return await asyncio.to_thread(_has_content, local, stat.size, spans)
 
 
 async def _get_step(files: FilesClient, step: TransferStep, pool: _TransferPool, *, resume: bool) -> bool:
     local = Path(step.target)
     if resume:
-        content = await files.content(step.source)
-        if await asyncio.to_thread(_has_content, local, content):
+        stat, spans = await _stored_checksums(files, step.source)
+        if await asyncio.to_thread(_has_content, local, stat.size, spans):
             return False
         # Somebody may have stored the part that an earlier get left behind. That name then is a target of this get.
         if not is_no_file(local) and not await _has_sibling(files, step.source, part_of(local).name):
-            await _resume_get(files, step.source, local, content, pool)
+            kept_size = await asyncio.to_thread(_matching_size, part_of(local), spans)
+            await _resume_get(files, Part(step.source, stat.inode), local, kept_size, pool)
             return True
     await get_file(files, step.source, local, progress=pool.file_progress())
     return True
@@ -398,13 +400,13 @@ async def _has_sibling(files: FilesClient, path: str, name: str) -> bool:
     return True
 
 
-async def _resume_get(files: FilesClient, path: str, local: Path, content: Content, pool: _TransferPool) -> None:
-    """Continue an interrupted get: keep the right chunks of its temporary file, fetch the rest, and rename it."""
-    kept_size = await asyncio.to_thread(_matching_size, part_of(local), content)
+async def _resume_get(files: FilesClient, source: Part, local: Path, kept_size: int, pool: _TransferPool) -> None:
+    """Continue an interrupted get: keep the right bytes of its temporary file, fetch the rest, and rename it."""
+    path = source.path
     with whole_file(local, keep_part=True) as sink:
         sink.truncate(kept_size)
         found = await files.get(path, sink, offset=kept_size, progress=pool.file_progress())
-        if found.inode != content.stat.inode:  # the file was replaced, so the kept bytes are of the old version
+        if found.inode != source.expected:  # the file was replaced, so the kept bytes are of the old version
             sink.truncate(0)
             found = await files.get(path, sink, progress=pool.file_progress())
         os.fchmod(sink.fileno(), found.mode)
@@ -446,46 +448,41 @@ def was_written(source: IO[bytes] | io.RawIOBase, before: os.stat_result) -> boo
 
 async def check_unmixed(files: FilesClient, local: Path, path: str) -> None:
     """Raise OSError unless the local file still begins with the content stored at `path`. A log that grew passes."""
-    content = await files.content(path)
-    if await asyncio.to_thread(_matching_size, local, content) != content.stat.size:
+    stat, spans = await _stored_checksums(files, path)
+    if await asyncio.to_thread(_matching_size, local, spans) != stat.size:
         text = f"it has changed while it was read, so {path} may mix old and new parts; put it again"
         raise OSError(errno.EBUSY, text, os.fspath(local))
 
 
 # --- comparing a local file with a stored file
-def _has_content(local: Path, content: Content) -> bool:
+async def _stored_checksums(files: FilesClient, path: str) -> tuple[Stat, list[CheckedSpan]]:
+    """Return the `Stat` and the checksums of one version of a stored file."""
+    reader = await files.open(path, pin=False)
+    if reader.ranges:  # some of its bytes must be read
+        reader = await files.open(path)
+    async with reader:
+        return reader.stat, await reader.checksums()
+
+
+def _has_content(local: Path, size: int, spans: Sequence[CheckedSpan]) -> bool:
     """Return whether a local file has the size and the checksums of a stored file."""
     try:
-        if not local.is_file() or local.stat().st_size != content.stat.size:
-            return False
-        crcs = list(_local_crcs(local, content))
+        return local.is_file() and local.stat().st_size == size and _matching_size(local, spans) == size
     except OSError:
         return False
-    return crcs == [chunk.crc for chunk in content.chunks]
 
 
-def _matching_size(part: Path, content: Content) -> int:
-    """Return how many bytes at the start of a local file match a stored file, counted in whole chunks."""
+def _matching_size(local: Path, spans: Sequence[CheckedSpan]) -> int:
+    """Return how many bytes at the start of a local file match a stored file, counted in whole spans."""
     done = 0
-    try:
-        for chunk, crc in zip(content.chunks, _local_crcs(part, content), strict=False):
-            if crc != chunk.crc:
-                break
-            done += chunk.size
-    except FileNotFoundError:
-        return 0
-    return done
-
-
-def _local_crcs(local: Path, content: Content) -> Iterator[int]:
-    """Cut a local file like the chunks of `content`, and yield each chunk's checksum. Stop if the file ends early."""
-    with local.open("rb") as file:
-        for chunk in content.chunks:
+    with suppress(FileNotFoundError), local.open("rb") as file:
+        for span in spans:
             checksums: list[int] = []
-            left = chunk.size
+            left = span.size
             while left and (piece := file.read(min(READ_SIZE, left))):
                 checksums += block_checksums(piece)
                 left -= len(piece)
-            if left:
-                return
-            yield seal_crc(checksums)
+            if left or seal_crc(checksums) != span.crc:
+                break
+            done += span.size
+    return done

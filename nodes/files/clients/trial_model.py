@@ -37,6 +37,8 @@ class FolderModel(Keyed):
         function             answer                          the file under the name
         put name value       id                              keeps its id, or is new
         append name text     id                              keeps its id, or is new
+        splice name old      id; False if the file is not    keeps its id. It had the value `old`, is cut to `kept`,
+          kept size writes     the version that was read     grows by zeros to `size`, and gets each (start, text)
         create name value    id; False if the name exists    is new
         copy name to         id; False if `name` is missing  `to` is new, also if it existed
         rename name to       whether `name` existed          takes its id to `to`
@@ -48,7 +50,7 @@ class FolderModel(Keyed):
     """
 
     reads = frozenset({"get", "list"})
-    writes = frozenset({"put", "append", "create", "copy", "rename", "delete"})
+    writes = frozenset({"put", "append", "splice", "create", "copy", "rename", "delete"})
     initial: Any = _Folder()
 
     def step(self, state: _Folder, call: Call) -> tuple[bool, _Folder]:
@@ -75,6 +77,8 @@ class FolderModel(Keyed):
                 return _store(state, call, name, _File(call.arguments[1], old.id))
             case "append":
                 return _store(state, call, name, _File(old.value + call.arguments[1], old.id))
+            case "splice":
+                return _splice(state, call, old)
             case "copy":
                 return _store(state, call, call.arguments[1], _File(old.value))
         del files[name]
@@ -83,8 +87,8 @@ class FolderModel(Keyed):
         return call.answered(True), _Folder(tuple(sorted(files.items())), state.given)
 
     def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
-        """Return the hints of the model `names`. They hold only where no value is copied or extended."""
-        if any(item.call.function in ("append", "copy") for item in items):
+        """Return the hints of the model `names`. They hold only where no value is copied, extended or spliced."""
+        if any(item.call.function in ("append", "splice", "copy") for item in items):
             return NOTHING_SHOWN
         facts = shown_of_names([item._replace(call=_without_ids(item.call)) for item in items])
         guards: dict[int, Guard] = {number: partial(_ask_guard, guard) for number, guard in facts.guards.items()}
@@ -102,6 +106,19 @@ def _store(folder: _Folder, call: Call, name: str, file: _File) -> tuple[bool, _
             given |= {call.result}
     files = dict(folder.files) | {name: file}
     return True, _Folder(tuple(sorted(files.items())), given)
+
+
+def _splice(folder: _Folder, call: Call, file: _File) -> tuple[bool, _Folder]:
+    """Make a splice. It may always be refused, since another version can have the same value."""
+    name, old, kept, size, writes = call.arguments
+    if call.known and call.result is False:
+        return True, folder
+    if file.value != old:
+        return not call.known, folder
+    value = old[:kept].ljust(size, "\0")
+    for start, text in writes:
+        value = value[:start] + text + value[start + len(text) :]
+    return _store(folder, call, name, _File(value, file.id))
 
 
 def _may_have(folder: _Folder, file: _File, lasting_id: int | None) -> bool:

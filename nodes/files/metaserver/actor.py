@@ -46,13 +46,14 @@ from ..messages import (
 )
 from ..operations import Change, Configure, Format, GetProblems, Lead, SetClock, decode_question
 from .actions import RepairSettings
+from .formats import FORMAT_WITHOUT_SHARING
 from .health import ASK_HEALTH
 from .leadership import Act, MetadataLeadership, Work
 from .migrate import bring_over
 from .namespace import Namespace
-from .snapshots import FORMAT_WITHOUT_SHARING, format_of
+from .snapshots import format_of
 from .superblock import Sharing
-from .upgrading import ASK_IDS, ASK_SHARING
+from .upgrading import ASK_FORMAT, ASK_IDS, ASK_SHARING
 
 SECOND_NS = 10**9
 BALANCE_RATE = 32 << 20
@@ -87,7 +88,7 @@ class Metadata(RaftPeer):
     to emptier servers; 0B for none. The other settings are those of a Raft peer.
     """
 
-    # `JoinChunks` is left out, so that file servers of 0.3 may be upgraded last. Until then only merges fail.
+    # `JoinChunks` and `JoinRanges` are left out, so that file servers may be upgraded last. Until then only joins fail.
     servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk] = link(overflow="drop", follow=True)
     machine: ClassVar[str] = "files.namespace"  # type: ignore[misc]  # a setting of a Raft peer, but fixed here
     takes_in_all: ClassVar[bool] = True
@@ -300,7 +301,7 @@ class Metadata(RaftPeer):
 
         A new leader refuses queries about problems or health until its first surveys have ended.
         """
-        if message.body in (ASK_SHARING, ASK_IDS):
+        if message.body in (ASK_SHARING, ASK_IDS, ASK_FORMAT):
             return _answer_now(self, encode(_why_not_upgraded(self, message)))
         is_early = self._leadership is None or not self._leadership.knows_servers
         is_health = message.body == ASK_HEALTH
@@ -430,10 +431,14 @@ def _answer_now(actor: Metadata, answer: bytes) -> Later[bytes]:
 
 
 def _why_not_upgraded(actor: Metadata, question: Query) -> str:
-    """Return why shared content or ids cannot be used yet, or "". A peer asks at the level `eventual`, and gets ""."""
+    """Return why an upgrade has not happened yet, or "". A peer asks at the level `eventual`, and gets ""."""
     superblock = actor.namespace.superblock
-    is_allowed = superblock.era != 0 if question.body == ASK_IDS else superblock.sharing is not Sharing.UNKNOWN
-    if question.level == "eventual" or is_allowed:
+    is_allowed = {
+        ASK_SHARING: superblock.sharing is not Sharing.UNKNOWN,
+        ASK_IDS: superblock.era != 0,
+        ASK_FORMAT: superblock.allowed_format != 0,
+    }
+    if question.level == "eventual" or is_allowed[question.body]:
         return ""
     if actor._leadership is None:
         actor.leading()  # raises on a follower

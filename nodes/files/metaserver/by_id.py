@@ -32,6 +32,7 @@ from ..messages import (
 from ..paths import check_target, single_name
 from .changes import FOLDER_MODE, ContentChanges, check_expected
 from .sharing import SharingChanges
+from .splicing import SpliceChanges
 from .tables import NAME_AT, ROOT, Facts, SymlinkInode
 from .tree import ResolvedPath
 
@@ -45,9 +46,12 @@ WAY_NAMES_MAX = 512
 class RequestsById:
     """Makes the changes and answers the queries that name ids."""
 
-    def __init__(self, namespace: Namespace, contents: ContentChanges, sharing: SharingChanges) -> None:
+    def __init__(
+        self, namespace: Namespace, contents: ContentChanges, sharing: SharingChanges, splices: SpliceChanges
+    ) -> None:
         self._contents = contents
         self._sharing = sharing
+        self._splices = splices
         self._superblock = namespace.superblock
         self._tables = namespace.tables
         self._tree = namespace.tree
@@ -159,6 +163,8 @@ class RequestsById:
         resolved, facts = self._prepare_store(change, entry.time_ns)
         settings = change.settings
         facts = msgspec.structs.replace(facts, **_given(owner=settings.owner, group=settings.group))
+        if isinstance(change, op.SpliceFile):
+            return self._splices.store_at(resolved, change, entry, facts)
         name = resolved.name.decode()
         written = change.written
         if written is None:
@@ -221,7 +227,7 @@ class RequestsById:
                 page = self._tree.page_of(self._folder(query.id), query.after, PAGE_SIZE_MAX)
                 return op.Entries(self._found_by_id(query.id, index), page)
             case op.GetFile():
-                return self.content(query.id, query.version, index)
+                return self.content(query, index)
             case op.GetLock():
                 return self._lock_state(query.id, query.lock, index)
 
@@ -239,14 +245,15 @@ class RequestsById:
         keys = self._tables.names_in(folder, b"", WAY_NAMES_MAX)
         return op.Way(tuple(steps), b"/".join([key[NAME_AT:] for key in keys]).decode())
 
-    def content(self, lasting_id: int, version: int | None, index: int) -> op.Found:
+    def content(self, wanted: op.GetFile | op.PinFile, index: int) -> op.Found:
         """Return a version of a file with its chunks: the inode `version`, also without a name, or the present one."""
-        resolved = self._find(lasting_id)[0] if version is None else ResolvedPath(0, b"", version)
-        file = None if resolved.inode is None else self._inodes.file(resolved.inode)
-        if resolved.inode is None or file is None:
-            raise FileGone(f"the file {lasting_id} has no such version any more")
-        chunks = tuple([self._inodes.chunk(*piece) for piece in self._inodes.pieces(resolved.inode, file)])
-        return msgspec.structs.replace(self._found(resolved, index), chunks=chunks)
+        inode = wanted.version
+        resolved, inode = self._find(wanted.id) if inode is None else (ResolvedPath(0, b"", inode), inode)
+        try:
+            content = self._inodes.version(inode, wanted.reads_ranges, resolved.name)
+        except NotFound:
+            raise FileGone(f"the file {wanted.id} has no such version any more") from None
+        return op.Found(self._superblock.era, index, content.stat, resolved.parent, content.chunks, content.ranges)
 
     def _lock_state(self, lasting_id: int, lock: op.FileLock, index: int) -> op.LockState:
         return op.LockState(self._locks.conflict(lasting_id, lock), lock.session, self._found_by_id(lasting_id, index))

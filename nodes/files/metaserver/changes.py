@@ -18,6 +18,8 @@ from ..chunks import file_checksum
 from ..messages import (
     ATTRIBUTES_SIZE_MAX,
     CHUNKS_MAX,
+    FILE_SIZE_MAX,
+    RANGES_MAX,
     AttributesTooLarge,
     BadCommit,
     FileTooLarge,
@@ -27,6 +29,7 @@ from ..messages import (
     chunk_id,
 )
 from .open_files import FreedChunk
+from .ranges import RangeList
 from .tables import (
     COMPOSED,
     ROOT,
@@ -34,6 +37,7 @@ from .tables import (
     FileInode,
     FileInodeWithAttributes,
     Packed,
+    RangedFileInode,
     SharedFileInode,
     StoredChunk,
     attributes_of,
@@ -147,6 +151,16 @@ class ContentChanges:
         file = self._record(change, resolved, time_ns, change.size, change.checksum, pack_chunks(chunks))
         return self.link(resolved, change.inode, file, time_ns, facts)
 
+    def keep_put(self, inode: int, chunks: tuple[StoredChunk, ...]) -> None:
+        """End a checked put, and keep its chunks as a file without a name. The caller then refers to them."""
+        self._lifetimes.end_put(inode, chunks)
+        if chunks:
+            self._servers.expect(inode, chunks, 1)
+            self._servers.committed(chunks)
+            size = sum(stored.size for stored in chunks)
+            self._tables.set_leaf(inode, FileInode(FILE_MODE, 0, size, 0, pack_chunks(chunks)))
+            self._tables.keep(inode)
+
     def abandon(self, change: op.Abandon, entry: Entry) -> None:
         """End a put of the entry's session without a file. Any other inode is ignored."""
         put = self._writes.puts.get(change.inode)
@@ -169,11 +183,12 @@ class ContentChanges:
         crcs = [stored.crc for inode, part in parts.items() for _, _, stored in self._inodes.pieces(inode, part.file)]
         if len(crcs) > CHUNKS_MAX:
             raise FileTooLarge(f"the parts have {len(crcs)} chunks; a file has at most {CHUNKS_MAX}")
+        ranges = self._ranges_of(parts)
         resolved = self.prepare_path(change, entry.time_ns)  # the last check, since it may make folders
         for part in parts.values():
             self._tables.will_change(part.resolved.parent, part.resolved.name)
         if any(isinstance(part.file, SharedFileInode) for part in parts.values()):
-            return self._compose_shared(change, resolved, parts, file_checksum(crcs), entry.time_ns)
+            return self._compose_shared(change, resolved, parts, ranges, file_checksum(crcs), entry.time_ns)
         facts = self._facts_of_composed(resolved, parts, entry.time_ns)
         if len(parts) == 1:
             (inode,) = parts
@@ -194,6 +209,18 @@ class ContentChanges:
         self._tree.unlink_files([part.resolved for part in parts.values()], entry.time_ns)
         return stat
 
+    def _ranges_of(self, parts: dict[int, _Part]) -> RangeList | None:
+        """Return the ranges of a composed file, if any of its parts has ranges. Raises `FileTooLarge`."""
+        if not any(isinstance(part.file, RangedFileInode) for part in parts.values()):
+            return None
+        ranges = RangeList()
+        for inode, part in parts.items():
+            for each in self._inodes.ranges(inode, part.file):
+                ranges.add(each.size, each.chunk, each.offset)
+            if len(ranges) > RANGES_MAX or ranges.size > FILE_SIZE_MAX:
+                raise FileTooLarge(f"the parts have more than {RANGES_MAX} ranges, or {FILE_SIZE_MAX} bytes")
+        return ranges
+
     def _facts_of_composed(self, resolved: ResolvedPath, parts: dict[int, _Part], time_ns: int) -> Facts | None:
         """Return the facts of a composed file. Onto a file it is a put, and a single part under a new name is moved."""
         if not self._tables.keeps_facts:
@@ -203,14 +230,22 @@ class ContentChanges:
         return self.next_facts(next(iter(parts)), time_ns) if len(parts) == 1 else Facts(time_ns)
 
     def _compose_shared(
-        self, change: op.Compose, resolved: ResolvedPath, parts: dict[int, _Part], checksum: int, time_ns: int
+        self,
+        change: op.Compose,
+        resolved: ResolvedPath,
+        parts: dict[int, _Part],
+        ranges: RangeList | None,
+        checksum: int,
+        time_ns: int,
     ) -> op.Stat:
         """Make a file of parts of which some have no chunks of their own. The new file shares the content of all."""
         size = sum(part.file.size for part in parts.values())
         file = self._record(change, resolved, time_ns, size, checksum, b"")
         packed = b"".join([content_parts(inode, part.file) for inode, part in parts.items()])
-        self._lifetimes.refer(unpack_parts(packed))  # before the parts lose their names, which would free the content
         shared = SharedFileInode(file.mode, file.mtime_ns, size, checksum, b"", attributes_of(file), packed)
+        if ranges is not None:
+            shared = ranges.record(shared)
+        self._lifetimes.refer(unpack_parts(shared.parts))  # before the parts lose their names, which would free them
         facts = self._facts_of_composed(resolved, parts, time_ns)
         stat = self.link(resolved, self._superblock.new_inode(), shared, time_ns, facts)
         others = {inode: part.resolved for inode, part in parts.items() if inode != resolved.inode}

@@ -26,9 +26,8 @@ from .tables import (
     ROOT,
     FileInode,
     ReadOnlyFolderInode,
-    SharedFileInode,
     attributes_of,
-    content_parts,
+    sharing_record,
     unpack_parts,
 )
 from .tree import NameTree
@@ -232,15 +231,12 @@ class FolderSnapshots:
             if folder.count:
                 snapshot.open[original] = OpenFolder(inode)
         elif isinstance(leaf := tables.leaf(original), FileInode):
-            parts = content_parts(original, leaf)
-            self._lifetimes.refer(unpack_parts(parts))
-            file = SharedFileInode(
-                leaf.mode, leaf.mtime_ns, leaf.size, leaf.checksum, b"", attributes_of(leaf), parts, is_in_snapshot=True
-            )
+            file = sharing_record(original, leaf, leaf.mode, leaf.mtime_ns, attributes_of(leaf), is_in_snapshot=True)
+            self._lifetimes.refer(unpack_parts(file.parts))
             tables.set_leaf(inode, file)
             snapshot.files += 1
             snapshot.size += leaf.size
-            work = max(1, len(parts) // PART_ID_SIZE)
+            work = max(1, len(file.parts) // PART_ID_SIZE)
         else:
             tables.set_leaf(inode, leaf)
         self._copy_facts(original, inode)

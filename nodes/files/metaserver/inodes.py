@@ -7,16 +7,27 @@ judge of whether a chunk on a file server is garbage.
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
 from .. import operations as op
-from ..messages import BUCKETS, IsAFolder, NotFound, chunk_id, index_of, inode_of
+from ..messages import BUCKETS, HOLE, FileRange, IsAFolder, NotFound, NotUpgraded, chunk_id, index_of, inode_of
 from .open_files import Writes
+from .ranges import RangeList
 from .servers import ServerTable
 from .superblock import Superblock
-from .tables import COMPOSED, PARTS, FileInode, SharedFileInode, StoredChunk, chunks_of, key_of, unpack_parts
+from .tables import (
+    COMPOSED,
+    PARTS,
+    FileInode,
+    RangedFileInode,
+    SharedFileInode,
+    StoredChunk,
+    chunks_of,
+    key_of,
+    unpack_parts,
+)
 from .tree import NameTree, ResolvedPath, last_name
 
 
@@ -68,20 +79,52 @@ class Inodes:
         assert isinstance(record, FileInode), "a link at the end was followed"
         return resolved, inode, record
 
-    def content(self, path: str) -> op.Content:
-        """Return the `Stat` and all chunks of the file at a path. Raises `NotFound`, `IsAFolder`."""
+    def content(self, path: str, reads_ranges: bool = True) -> op.Content:
+        """Return the `Stat` and all chunks of the file at a path. Raises `NotFound`, `IsAFolder`, `NotUpgraded`."""
         _, inode, file = self.file_at(path)
-        chunks = [self.chunk(*piece) for piece in self.pieces(inode, file)]
-        return op.Content(self._tree.stat(last_name(path), inode), tuple(chunks))
+        return self._content(last_name(path), inode, file, reads_ranges)
 
     # --- by inode
-    def version(self, inode: int) -> op.Content:
-        """Return the `Stat`, without a name, and all chunks of the file with this inode. Raises `NotFound`."""
+    def version(self, inode: int, reads_ranges: bool = True, name: bytes = b"") -> op.Content:
+        """Return the `Stat` and all chunks of the file with this inode. Raises `NotFound`, `NotUpgraded`."""
         file = self.file(inode)
-        if file is None:
+        if file is None or not all(stored.servers for stored in chunks_of(file)):  # ranges may keep only some chunks
             raise NotFound(f"version {inode} of a file is gone")
-        chunks = [self.chunk(*piece) for piece in self.pieces(inode, file)]
-        return op.Content(self._tree.stat(b"", inode), tuple(chunks))
+        return self._content(name, inode, file, reads_ranges)
+
+    def _content(self, name: bytes, inode: int, file: FileInode, reads_ranges: bool) -> op.Content:
+        """Return the content of a file. Refuse a client that would take the chunks of its ranges for the file."""
+        stat = self._tree.stat(name, inode)
+        if file.__class__ is not RangedFileInode:
+            return op.Content(stat, tuple([self.chunk(*piece) for piece in self.pieces(inode, file)]))
+        chunks, ranges = self.layout(list(RangeList.unpacked(file)))
+        if ranges and not reads_ranges:
+            subject = name.decode() or "the file"
+            raise NotUpgraded(f"{subject} was written in place; upgrade this client to zactor 0.6 or later to read it")
+        return op.Content(stat, chunks, ranges)
+
+    def layout(self, ranges: Sequence[FileRange]) -> tuple[tuple[op.Chunk, ...], tuple[FileRange, ...]]:
+        """Return the `chunks` and the `ranges` of a `Content` with these ranges. Whole chunks need no ranges."""
+        stored = self.chunks_in(ranges)
+        chunks = {chunk: self.chunk(inode_of(chunk), index_of(chunk), each) for chunk, each in stored.items()}
+        if all(each.chunk != HOLE and each.size == stored[each.chunk].size for each in ranges):
+            return tuple([chunks[each.chunk] for each in ranges]), ()
+        return tuple(chunks.values()), tuple(ranges)
+
+    def ranges(self, inode: int, file: FileInode) -> RangeList:
+        """Return the ranges of any file. A file that was never spliced has one for each chunk."""
+        if isinstance(file, RangedFileInode):
+            return RangeList.unpacked(file)
+        ranges = RangeList()
+        for part, index, stored in self.pieces(inode, file):
+            ranges.add(stored.size, chunk_id(part, index))
+        return ranges
+
+    def chunks_in(self, ranges: Iterable[FileRange]) -> dict[int, StoredChunk]:
+        """Return the chunks of these ranges by their ids, in the order in which they first appear."""
+        ids = dict.fromkeys([each.chunk for each in ranges if each.chunk != HOLE])
+        by_inode = {inode: self.chunks(inode) for inode in set(map(inode_of, ids))}
+        return {chunk: by_inode[inode_of(chunk)][index_of(chunk)] for chunk in ids}
 
     def file(self, inode: int) -> FileInode | None:
         """Return the record of the file with this inode, or None if there is no such file."""
@@ -94,13 +137,19 @@ class Inodes:
         return chunks_of(file) if file is not None else ()
 
     def pieces(self, inode: int, file: FileInode) -> list[tuple[int, int, StoredChunk]]:
-        """Return `(inode, index, chunk)` for each chunk of a file, in order. The inode is that in the chunk's id."""
+        """Return `(inode, index, chunk)` for each chunk of a file, in order. The inode is that in the chunk's id.
+
+        A chunk that has several ranges of the file comes once.
+        """
+        if file.__class__ is RangedFileInode:
+            found = self.chunks_in(RangeList.unpacked(file))
+            return [(inode_of(chunk), index_of(chunk), stored) for chunk, stored in found.items()]
         if file.__class__ is not SharedFileInode and file.chunks != COMPOSED:
             return [(inode, index, stored) for index, stored in enumerate(chunks_of(file))]
         return [piece for part in self.parts(inode, file) for piece in self.pieces(part, self.part(part))]
 
     def parts(self, inode: int, file: FileInode) -> Sequence[int]:
-        """Return the inodes of the parts of a composed or shared file, in order. Any other file has none."""
+        """Return the parts of a composed or shared file, in order. Any other file has none."""
         if isinstance(file, SharedFileInode):
             return unpack_parts(file.parts)
         return self._tables.parts_of(inode) if file.chunks == COMPOSED else ()
@@ -121,7 +170,7 @@ class Inodes:
         inode = inode_of(chunk)
         index = index_of(chunk)
         chunks = self.chunks(inode)
-        return self.chunk(inode, index, chunks[index]) if index < len(chunks) else None
+        return self.chunk(inode, index, chunks[index]) if index < len(chunks) and chunks[index].servers else None
 
     def verdict(self, server: str, chunk: int, size: int, crc: int) -> ChunkVerdict:
         """Decide whether a chunk that a file server has is live, wrong, garbage or foreign (GFS 4.4).
@@ -169,7 +218,9 @@ class Inodes:
                 if file is not None:
                     chunks += [(key, *piece) for piece in self.pieces(inode, file)]
             elif buckets is None or inode % BUCKETS in buckets:
-                chunks += [(key, inode, index, stored) for index, stored in enumerate(self.chunks(inode))]
+                chunks += [
+                    (key, inode, index, stored) for index, stored in enumerate(self.chunks(inode)) if stored.servers
+                ]
             if len(chunks) >= limit or names == limit:
                 return Slice(chunks, names, key)
         return Slice(chunks, len(keys), b"")

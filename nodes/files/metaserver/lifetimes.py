@@ -3,9 +3,12 @@
 A file may lose its name while a client reads the file, and the reader must still get all bytes. So, as in POSIX, a file
 lives while it has a name or a pin. A file that has only pins is an *orphan*, and is freed with its last pin.
 
-Content may belong to several files. A copy, a file of a snapshot and the result of an append have no chunks, but list
-other files as their *parts* (`SharedFileInode`). Each such listing is a *reference*, and a file also lives while it has
-a reference. No snapshot stores the counts of references: they follow from the records.
+Content may belong to several files. A copy and a file of a snapshot have no chunks, but list other files as their
+*parts* (`SharedFileInode`). Each such listing is a *reference*, and a file also lives while it has a reference. No
+snapshot stores the counts of references: they follow from the records.
+
+The parts of a file with ranges are single chunks (`RangedFileInode`). A record that only such references keep loses its
+chunks one by one. Otherwise a single range would keep a whole put of terabytes.
 
 This module deletes no bytes. Each chunk that is no longer needed becomes a `FreedChunk`, and the leader's repair
 planner tells the file servers. If that message is lost, a later comparison finds the garbage (`comparing.py`).
@@ -15,10 +18,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ..messages import chunk_id
+import msgspec
+
+from ..messages import chunk_id, inode_of
 from .open_files import FreedChunk, Pins, Writes
 from .servers import ServerTable
-from .tables import COMPOSED, FileInode, SharedFileInode, StoredChunk, Tables, chunks_of, unpack_parts
+from .tables import (
+    CHUNK_PART,
+    COMPOSED,
+    FileInode,
+    SharedFileInode,
+    StoredChunk,
+    Tables,
+    chunks_of,
+    pack_chunks,
+    unpack_parts,
+)
 
 
 class FileLifetimes:
@@ -33,12 +48,12 @@ class FileLifetimes:
         self.byte_count = 0  # the sum of those files' sizes
         self.orphans: dict[int, None] = {}
         self.freed: list[FreedChunk] = []  # since the last `Namespace.events`
-        self.references: dict[int, int] = {}  # how often each inode is a part of shared files, or is in `retired`
+        self.references: dict[int, int] = {}  # how often shared files list each part, or `retired` does
         self.retired: dict[int, tuple[int, ...]] = {}
-        """By pinned file: the parts that merges have replaced. Readers may still read them, until the last `unpin`."""
-        self.logs: dict[int, int] = {}  # the present inode of each named file that was appended to, by `log_id`
-        self.unmerged: dict[int, None] = {}
-        """The `log_id`s of files that may need a merge. This is only a hint, and the leader removes items."""
+        """The parts that may still be read: what joins have replaced, by pinned file; a join's sources, by put."""
+        self.logs: dict[int, int] = {}  # the present inode of each named file that was spliced, by `log_id`
+        self.unmerged: dict[int, int] = {}
+        """By `log_id`: the position from which a file may need joins. This is a hint, and the leader removes items."""
 
     def unlinked(self, inode: int) -> None:
         """Free a file, folder or link that has just lost its name. A file with a pin or a reference stays."""
@@ -52,7 +67,7 @@ class FileLifetimes:
 
     def uncount(self, inode: int, file: FileInode) -> None:
         """Take a file that has lost its name out of the totals, and out of `logs`."""
-        if file.__class__ is SharedFileInode:
+        if isinstance(file, SharedFileInode):
             if file.is_in_snapshot:
                 return
             if self.logs.get(file.log_id) == inode:
@@ -61,32 +76,38 @@ class FileLifetimes:
         self.file_count -= 1
         self.byte_count -= file.size
 
-    def appended(self, log_id: int, inode: int) -> None:
-        """Note the present version of a file that was appended to."""
+    def appended(self, log_id: int, inode: int, changed_from: int = 0) -> None:
+        """Note the present version of a file that was spliced, and the position from which it differs."""
         self.logs[log_id] = inode
-        self.unmerged[log_id] = None
+        self.unmerged[log_id] = min(changed_from, self.unmerged.get(log_id, changed_from))
 
     # --- shared content
     def refer(self, parts: Iterable[int]) -> None:
-        """Add a reference to each of these files."""
+        """Add a reference to each of these parts."""
         references = self.references
         for part in parts:
             references[part] = references.get(part, 0) + 1
 
     def release(self, parts: Iterable[int]) -> None:
-        """Remove a reference from each of these files. Free those that have neither a reference nor a name any more."""
+        """Remove a reference from each of these parts. Free those that have neither a reference nor a name any more."""
         references = self.references
+        owners: dict[int, None] = {}  # so that a record is rewritten once, however many of its chunks go
         for part in parts:
             references[part] -= 1
             if references[part]:
                 continue
             del references[part]
-            if self._tables.is_kept(part):
-                self._tables.let_go(part)
-                self._free(part)
+            owners[inode_of(part ^ CHUNK_PART) if part & CHUNK_PART else part] = None
+        for inode in owners:
+            self._free_if_kept(inode)
+
+    def keep_for_put(self, inode: int, parts: tuple[int, ...]) -> None:
+        """Keep parts until the put `inode` ends, which reads them."""
+        self.refer(parts)
+        self.retired[inode] = parts
 
     def retire(self, inode: int, parts: tuple[int, ...]) -> None:
-        """Release the parts that a merge has replaced in the file `inode`, as soon as that file has no readers."""
+        """Release the parts that a join has replaced in the file `inode`, as soon as that file has no readers."""
         if inode not in self._pins.counts:
             self.release(parts)
             return
@@ -101,10 +122,14 @@ class FileLifetimes:
         if was_last and inode in self.orphans:
             del self.orphans[inode]
             self._free(inode)
+        elif was_last and inode not in self.references:
+            self._free_if_kept(inode)
 
     def end_put(self, inode: int, kept: tuple[StoredChunk, ...] = ()) -> None:
         """End a put, and free all copies that the put may have written, except those of the committed chunks `kept`."""
         self.freed += self._writes.end(inode, kept)
+        if inode in self.retired:
+            self.release(self.retired.pop(inode))
 
     def end_session(self, session: int) -> None:
         """End all puts of a session, and release all of the session's pins."""
@@ -113,25 +138,39 @@ class FileLifetimes:
         for inode, times in sorted(self._pins.held.get(session, {}).items()):
             self.unpin(session, inode, times)
 
+    def _free_if_kept(self, inode: int) -> None:
+        if self._tables.is_kept(inode):
+            self._tables.let_go(inode)
+            self._free(inode)
+
     def _free(self, inode: int) -> None:
-        """Remove a file or link that has no name and is no part of a composed file, unless it is still needed."""
+        """Remove a file or link that has no name and is no part of a composed file, as far as it is not needed."""
         if inode in self.references:
             self._tables.keep(inode)
             return
-        if inode in self._pins.counts:
-            self.orphans[inode] = None
-            return
         record = self._tables.leaf(inode)
-        if isinstance(record, FileInode):
-            chunks = chunks_of(record)
-            self._servers.expect(inode, chunks, -1)
-            for index, stored in enumerate(chunks):
+        chunks = chunks_of(record) if isinstance(record, FileInode) else ()
+        first_part = CHUNK_PART | chunk_id(inode, 0)
+        needed = {index for index in range(len(chunks)) if first_part + index in self.references}
+        if needed:
+            self._tables.keep(inode)
+        if inode in self._pins.counts:
+            if not needed:
+                self.orphans[inode] = None
+            return
+        for index, stored in enumerate(chunks):
+            if stored.servers and index not in needed:
+                self._servers.expect(inode, (stored,), -1, index)
                 self.freed.append(FreedChunk(chunk_id(inode, index), self._servers.names(stored.servers)))
-            if record.chunks == COMPOSED:
-                for part in self._tables.take_apart(inode):
-                    self._free(part)
-            elif record.__class__ is SharedFileInode:
-                self.release(unpack_parts(record.parts))
+        if needed:
+            left = [each if index in needed else StoredChunk(each.size, 0, ()) for index, each in enumerate(chunks)]
+            self._tables.set_leaf(inode, msgspec.structs.replace(record, chunks=pack_chunks(tuple(left))))
+            return
+        if isinstance(record, SharedFileInode):
+            self.release(unpack_parts(record.parts))
+        elif isinstance(record, FileInode) and record.chunks == COMPOSED:
+            for part in self._tables.take_apart(inode):
+                self._free(part)
         self._tables.remove_leaf(inode)
 
     def count_restored_files(self) -> None:
@@ -145,7 +184,7 @@ class FileLifetimes:
             if not isinstance(record, FileInode):
                 continue
             self._servers.expect(inode, chunks_of(record), 1)
-            if record.__class__ is SharedFileInode:
+            if isinstance(record, SharedFileInode):
                 self.refer(unpack_parts(record.parts))
                 if record.is_in_snapshot:
                     continue

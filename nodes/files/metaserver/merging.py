@@ -1,19 +1,22 @@
-"""Merges the small parts of files that were appended to, so that a log of 100,000 lines is not 100,000 chunks.
+"""Joins the ranges of files that were appended to or written in place, so that reads and space do not get worse.
 
-A merge is a put by the leader, in session 0. No byte passes through the metadata server:
+A log of 100,000 lines must not be 100,000 chunks, and overwritten bytes must be freed. `join_choice.py` says what is
+worth a join. A join is a put by the leader, in session 0. No byte passes through the metadata server:
 
-    Begin        in the log: an inode, and the servers for the new chunk
-    JoinChunks   to the first of those servers, which reads the parts and stores them as one chunk
+    BeginJoin    in the log: an inode, and the servers for the new chunk; the sources stay from here on
+    JoinRanges   to the first of those servers, which reads the ranges and stores them as one chunk
     CopyChunk    to the other servers
-    MergeParts   in the log: the new chunk replaces the parts, in whichever version the file has by then
+    CommitJoin   in the log: the new chunk replaces the ranges, in whichever version the file has by then
 
-A merge that fails, or whose leader is replaced, leaves an open put. The next `look` of any leader abandons that put.
+Whole chunks go by `JoinChunks`, which older file servers know. Until `AllowFormat` the changes in the log are `Begin`
+and `MergeParts`. A join that fails, or whose leader is replaced, leaves an open put. The next `look` of any leader
+abandons that put.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import groupby, islice
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -24,28 +27,38 @@ from zactor.replication.sessions import LEADER_SESSION
 
 from .. import operations as op
 from ..clients.transfers import Transfer, TransferWatch
-from ..messages import JOINED_SIZE_MAX, PAGE_SIZE_MAX, CopyChunk, JoinChunks, SourceChunk, chunk_id
+from ..messages import (
+    JOINED_SIZE_MAX,
+    PAGE_SIZE_MAX,
+    CopyChunk,
+    FileRange,
+    JoinChunks,
+    JoinRanges,
+    SourceChunk,
+    StaleVersion,
+    chunk_id,
+    inode_of,
+)
 from .actions import RunLater
+from .join_choice import BUSY_PRICES, PARTS_LEAST, QUIET_PRICES, ChunkUse, choose_cut_run, choose_run
+from .ranges import RangeList
 from .sweeps import RETRY_NS
-from .tables import PART_ID_SIZE, SharedFileInode, chunks_of, unpack_parts
+from .tables import PART_ID_SIZE, SharedFileInode, unpack_parts
 
 if TYPE_CHECKING:
     from .actor import Metadata
 
-PARTS_LEAST = 4
-"""The fewest parts of a merge. A part is small if so many of its size fit into one joined chunk."""
-
-GROWTH = 4
-"""A part joins later parts only if it has at most this many times their bytes. So a byte is rewritten rarely."""
-
 BUSY_PARTS = 256
-"""The new parts at which a file is merged although appends go on."""
+"""The new ranges at which a file is searched although its changes go on."""
+
+BUSY_NS = 10 * 10**9
+"""The time after which such a file is searched for cut chunks in any case. A few ranges may keep many dead bytes."""
 
 QUIET_NS = 10**9
-"""The time without an append after which a file is merged."""
+"""The time without a change after which a file is searched."""
 
 SEARCHED_PARTS = 4_096
-"""How many parts at the end of a file are searched for small parts, in a few milliseconds."""
+"""How many ranges of a file one `look` searches, in some milliseconds."""
 
 LOOK_EVERY_S = 0.25
 LOOKED_AT_ONCE = 256
@@ -54,50 +67,32 @@ LOOKED_AT_ONCE = 256
 JOIN_TIMEOUT_S = 60.0
 
 
-def choose_run(sizes: Sequence[int], size_max: int) -> range:
-    """Return the indices of the first consecutive small parts that are worth a merge, or an empty range.
-
-    The chosen parts have at most `size_max` bytes together.
-    """
-    for is_small, group in groupby(range(len(sizes)), lambda index: sizes[index] * PARTS_LEAST <= size_max):
-        if not is_small:
-            continue
-        indices = list(group)
-        start = indices[0]
-        stop = indices[-1] + 1
-        total = sum(sizes[start:stop])
-        while start < stop and sizes[start] > GROWTH * (total - sizes[start]):
-            total -= sizes[start]
-            start += 1
-        while total > size_max or stop - start > PAGE_SIZE_MAX:
-            stop -= 1
-            total -= sizes[stop]
-        if stop - start >= PARTS_LEAST:
-            return range(start, stop)
-    return range(0)
-
-
 class _WatchedFile(msgspec.Struct):
-    """The leader's notes on a file that was appended to."""
+    """The leader's notes on a file that was spliced."""
 
     inode: int  # the version at the last look
     since_ns: int  # when that version was first seen
-    settled: int = 0  # how many of the first parts need no merge while appends go on
-    retry_ns: int = 0  # no merge begins before this time
+    searched_ns: int  # when the last search has ended
+    is_quiet: bool = False
+    cursor: int | None = None  # the index of the range at which a search goes on
+    settled: int = 0  # how many ranges need no join while changes go on
+    retry_ns: int = 0  # no join begins before this time
 
 
 class _Merge(msgspec.Struct):
-    """A merge in progress: the file, its parts with their chunks, and the put once it is begun."""
+    """A join in progress: the file, its ranges, and the put once it is begun."""
 
     log_id: int
-    parts: tuple[int, ...]
-    sources: tuple[SourceChunk, ...]
-    size: int
+    ranges: Sequence[FileRange]
     begun: op.Begun | None = None
+
+    @property
+    def size(self) -> int:
+        return sum(each.size for each in self.ranges)
 
 
 class PartMerger:
-    """A leader's merges, one at a time. `ref_of` returns the reference to a file server."""
+    """A leader's joins, one at a time. `ref_of` returns the reference to a file server."""
 
     def __init__(self, actor: Metadata, run_later: RunLater, ref_of: Callable[[str], Ref[Any]]) -> None:
         self._actor = actor
@@ -106,7 +101,7 @@ class PartMerger:
         self._ref_of = ref_of
         self._watched: dict[int, _WatchedFile] = {}  # by `log_id`
         self._merge: _Merge | None = None
-        self._is_awake = False  # the timer is set, or a merge is in progress
+        self._is_awake = False  # the timer is set, or a join is in progress
         self._is_over = False
 
     def end(self) -> None:
@@ -122,7 +117,7 @@ class PartMerger:
 
     # --- choosing
     async def look(self) -> None:
-        """Abandon the puts of failed merges, or else begin the next merge that is due."""
+        """Abandon the puts of failed joins, or else begin the next join that is due."""
         left_open = self._namespace.writes.of_session(LEADER_SESSION)
         if left_open:
             self._actor.propose(encode(tuple(map(op.Abandon, left_open))), lambda _answer: self._rest())
@@ -134,49 +129,89 @@ class PartMerger:
             unmerged[log_id] = unmerged.pop(log_id)  # to the end, so that each file gets its turn
             self._merge = self._plan(log_id)
             if self._merge is not None:
-                self._actor.propose(encode((op.Begin((self._merge.size,)),)), self._on_begun)
+                self._actor.propose(encode((self._beginning(self._merge),)), self._on_begun)
                 return
         self._rest()
 
     def _plan(self, log_id: int) -> _Merge | None:
-        """Return the merge that a file is due for, or None. A quiet file that needs no merge leaves `unmerged`."""
+        """Return the join that a file is due for, or None. A quiet file that needs no join leaves `unmerged`."""
         namespace = self._namespace
+        unmerged = namespace.lifetimes.unmerged
         now_ns = self._actor.now_ns()
         inode = namespace.lifetimes.logs[log_id]
         file = namespace.tables.leaf(inode)
-        assert isinstance(file, SharedFileInode), "the file was appended to"
-        watched = self._watched.setdefault(log_id, _WatchedFile(inode, now_ns))
+        assert isinstance(file, SharedFileInode), "the file was spliced"
+        count = len(file.parts) // PART_ID_SIZE
+        if count < PARTS_LEAST and not namespace.inodes.version(inode).ranges:
+            del unmerged[log_id]
+            return None
+        watched = self._watch(log_id, inode, count)
+        has_grown = count - watched.settled >= BUSY_PARTS
+        if now_ns < watched.retry_ns or not (watched.is_quiet or has_grown or now_ns - watched.searched_ns >= BUSY_NS):
+            return None
+
+        ranges = namespace.inodes.ranges(inode, file)
+        if watched.cursor is None:
+            watched.cursor = max(0, ranges.index_at(unmerged[log_id]) - PAGE_SIZE_MAX)
+        searched = [ranges[index] for index in range(watched.cursor, min(watched.cursor + SEARCHED_PARTS, len(ranges)))]
+        run = self._whole_chunks(file, searched) if watched.is_quiet or has_grown else []
+        run = run or self._cut_chunks(ranges, searched, is_quiet=watched.is_quiet)
+        if run:
+            return _Merge(log_id, run)
+        if watched.cursor + SEARCHED_PARTS < len(ranges):
+            watched.cursor += SEARCHED_PARTS * 3 // 4  # a run may lie across the end of this step
+        elif watched.is_quiet:
+            del unmerged[log_id]
+        else:
+            watched.cursor = None
+            watched.searched_ns = now_ns
+            watched.settled = count if has_grown else watched.settled
+        return None
+
+    def _watch(self, log_id: int, inode: int, count: int) -> _WatchedFile:
+        """Bring the notes on a file up to its present version, which has `count` ranges."""
+        now_ns = self._actor.now_ns()
+        watched = self._watched.setdefault(log_id, _WatchedFile(inode, now_ns, now_ns))
         if watched.inode != inode:
             watched.inode = inode
             watched.since_ns = now_ns
-        count = len(file.parts) // PART_ID_SIZE
-        if count < PARTS_LEAST:
-            del namespace.lifetimes.unmerged[log_id]
-            return None
         is_quiet = now_ns - watched.since_ns >= QUIET_NS
-        if now_ns < watched.retry_ns or not (is_quiet or count - watched.settled >= BUSY_PARTS):
-            return None
+        if is_quiet != watched.is_quiet:  # what was searched so far had other prices
+            watched.is_quiet = is_quiet
+            watched.cursor = None
+        watched.settled = min(watched.settled, count)
+        return watched
 
-        parts = unpack_parts(file.parts[-SEARCHED_PARTS * PART_ID_SIZE :])
-        size_max = min(JOINED_SIZE_MAX, namespace.superblock.chunk_size)
-        chunks = [chunks_of(namespace.inodes.part(part)) for part in parts]
-        run = choose_run([each[0].size if len(each) == 1 else size_max for each in chunks], size_max)
-        if not run:
-            watched.settled = count
-            if is_quiet:
-                del namespace.lifetimes.unmerged[log_id]
-            return None
-        watched.settled = count - len(parts) + run.start + 1
-        sources = []
-        for index in run:
-            (stored,) = chunks[index]
-            servers = namespace.servers.names(namespace.servers.up(stored.servers) or stored.servers)
-            sources.append(SourceChunk(chunk_id(parts[index], 0), stored.size, stored.crc, servers))
-        return _Merge(log_id, parts[run.start : run.stop], tuple(sources), sum(source.size for source in sources))
+    @property
+    def _size_max(self) -> int:
+        return min(JOINED_SIZE_MAX, self._namespace.superblock.chunk_size)
 
-    # --- the steps of a merge
+    def _whole_chunks(self, file: SharedFileInode, searched: list[FileRange]) -> list[FileRange]:
+        """Return the first small, whole chunks among some ranges of a file that are worth a join."""
+        inodes = self._namespace.inodes
+        sizes = {chunk: stored.size for chunk, stored in inodes.chunks_in(searched).items()}
+        if not self._namespace.superblock.allowed_format:  # `MergeParts` replaces only parts that are one chunk
+            parts = set(unpack_parts(file.parts))
+            sizes = {chunk_id(part, 0): inodes.part(part).size for part in map(inode_of, sizes) if part in parts}
+        size_max = self._size_max
+        run = choose_run([each.size if sizes.get(each.chunk) == each.size else size_max for each in searched], size_max)
+        return searched[run.start : run.stop]
+
+    def _cut_chunks(self, ranges: RangeList, searched: list[FileRange], *, is_quiet: bool) -> list[FileRange]:
+        """Return the first ranges among the `searched` ones of a file that overwrites have made worth a join."""
+        used = ranges.used_sizes()
+        chunks = self._namespace.inodes.chunks_in(searched)
+        uses = {chunk: ChunkUse(stored.size, used[chunk]) for chunk, stored in chunks.items()}
+        return choose_cut_run(searched, uses, self._size_max, QUIET_PRICES if is_quiet else BUSY_PRICES)
+
+    # --- the steps of a join
+    def _beginning(self, merge: _Merge) -> op.Begin | op.BeginJoin:
+        if not self._namespace.superblock.allowed_format:
+            return op.Begin((merge.size,))
+        return op.BeginJoin(merge.log_id, merge.ranges[0].start, merge.ranges[-1].end, merge.size)
+
     def _on_begun(self, answer: bytes | Failure) -> None:
-        assert self._merge is not None, "a merge is in progress"
+        assert self._merge is not None, "a join is in progress"
         outcome = answer if isinstance(answer, Failure) else op.decode_outcomes(answer)[0]
         if isinstance(outcome, op.Begun):
             self._merge.begun = outcome
@@ -185,17 +220,21 @@ class PartMerger:
             self._fail(outcome)
 
     async def _join(self) -> None:
-        """Have the new chunk written on all its servers, and then propose that it replaces the parts."""
+        """Have the new chunk written on all its servers, and then propose that it replaces the ranges."""
         merge = self._merge
-        assert merge is not None, "a merge is in progress"
+        assert merge is not None, "a join is in progress"
         assert merge.begun is not None, "its put is begun"
         (inode,) = merge.begun.inodes
         (place,) = merge.begun.places
         chunk = chunk_id(inode, 0)
         first, *others = map(self._ref_of, place.servers)
         watch = TransferWatch(self._actor)
+        merge.ranges = self._left_of(merge)
+        if not merge.ranges:
+            self._rest(0.0)
+            return
         try:
-            join = JoinChunks(chunk=chunk, sources=merge.sources)
+            join = self._join_message(chunk, merge.ranges)
             crc = await watch.ask(join, Transfer((first,), chunk, merge.size), JOIN_TIMEOUT_S)
             for server in others:
                 copy = CopyChunk(chunk=chunk, size=merge.size, crc=crc, sources=(first,))
@@ -205,24 +244,49 @@ class PartMerger:
             return
         if not self._is_over:
             sealed = op.SealedChunk(merge.size, crc, place.version, place.servers)
-            self._actor.propose(encode((op.MergeParts(merge.log_id, merge.parts, inode, sealed),)), self._on_merged)
+            self._actor.propose(encode((self._commit(merge, inode, sealed),)), self._on_merged)
+
+    def _left_of(self, merge: _Merge) -> list[FileRange]:
+        """Return what the file still has of the ranges of a join. The rest may have been freed already."""
+        inodes = self._namespace.inodes
+        inode = self._namespace.lifetimes.logs.get(merge.log_id)
+        ranges = RangeList() if inode is None else inodes.ranges(inode, inodes.part(inode))
+        return [each for planned in merge.ranges for each in ranges.left_of(planned)][:PAGE_SIZE_MAX]
+
+    def _join_message(self, chunk: int, joined: Sequence[FileRange]) -> JoinChunks | JoinRanges:
+        servers = self._namespace.servers
+        chunks, ranges = self._namespace.inodes.layout(joined)
+        sources = []
+        for each in chunks:
+            up = servers.names(servers.up([servers.number(name) for name in each.servers]))
+            sources.append(SourceChunk(each.chunk, each.size, each.crc, up or each.servers))
+        if ranges:
+            return JoinRanges(chunk=chunk, sources=tuple(sources), ranges=ranges)
+        return JoinChunks(chunk=chunk, sources=tuple(sources))
+
+    def _commit(self, merge: _Merge, inode: int, sealed: op.SealedChunk) -> op.MergeParts | op.CommitJoin:
+        if not self._namespace.superblock.allowed_format:
+            return op.MergeParts(merge.log_id, tuple([inode_of(each.chunk) for each in merge.ranges]), inode, sealed)
+        return op.CommitJoin(merge.log_id, tuple(merge.ranges), inode, sealed)
 
     def _on_merged(self, answer: bytes | Failure) -> None:
-        assert self._merge is not None, "a merge is in progress"
+        assert self._merge is not None, "a join is in progress"
         outcome = answer if isinstance(answer, Failure) else op.decode_outcomes(answer)[0]
         if isinstance(outcome, op.Done):
-            self._actor.log.info("parts_merged", parts=len(self._merge.parts), bytes=self._merge.size)
+            self._actor.log.info("parts_merged", parts=len(self._merge.ranges), bytes=self._merge.size)
+            self._watched[self._merge.log_id].settled += 1
             self._rest(0.0)
         else:
             self._fail(outcome)
 
     def _fail(self, cause: op.Outcome | Failure) -> None:
-        """End a merge that has failed, and try its file again later. A file that has gone is no reason to warn."""
-        assert self._merge is not None, "a merge is in progress"
+        """End a join that has failed, and try its file again later. One that has gone or changed needs no warning."""
+        assert self._merge is not None, "a join is in progress"
         log_id = self._merge.log_id
-        if log_id in self._namespace.lifetimes.logs and not self._is_over:
+        is_overtaken = isinstance(cause, op.Denied) and cause.error == StaleVersion.wire
+        if log_id in self._namespace.lifetimes.logs and not is_overtaken and not self._is_over:
             because = cause.text if isinstance(cause, op.Denied) else str(cause)
-            self._actor.log.warning("parts_not_merged", parts=len(self._merge.parts), because=because)
+            self._actor.log.warning("parts_not_merged", parts=len(self._merge.ranges), because=because)
             self._watched[log_id].retry_ns = self._actor.now_ns() + RETRY_NS
         self._rest(0.0)
 

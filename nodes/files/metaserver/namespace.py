@@ -18,8 +18,9 @@ may delete bytes that a file still needs. Three rules ensure that:
     locks.py         the locks of mounts
     inodes.py        the chunks of each file, for readers and for the repair planner
 
-`changes.py` has the changes that touch several parts, `sharing.py` copies and appends, `folder_snapshots.py` the
-snapshots of folders, and `by_id.py` the requests of mounts. `snapshots.py` has the stored form of the whole state.
+`changes.py` has the changes that touch several parts, `sharing.py` copies, `splicing.py` appends, writes in place and
+joins, `folder_snapshots.py` the snapshots of folders, and `by_id.py` the requests of mounts. `snapshots.py` has the
+stored form of the whole state.
 """
 
 from __future__ import annotations
@@ -34,11 +35,12 @@ from zactor.moved.members import MEMBERS_OF_A_NAMESPACE, keep_former_members
 from zactor.replication.statemachine import Entry, frozen_snapshot
 
 from .. import operations as op
-from ..messages import CHUNKS_MAX, PAGE_SIZE_MAX, NotUpgraded, TooMany
+from ..messages import CHUNKS_MAX, PAGE_SIZE_MAX, NotUpgraded, TooMany, chunk_id
 from . import snapshots
 from .by_id import RequestsById
 from .changes import ContentChanges, NameChanges
 from .folder_snapshots import FolderSnapshots
+from .formats import FORMAT_WITHOUT_RANGES, as_of_0_5
 from .inodes import Inodes
 from .keyorder import page_of_keys
 from .lifetimes import FileLifetimes
@@ -46,15 +48,16 @@ from .locks import LockTable
 from .open_files import FreedChunk, Pins, Writes
 from .servers import ServerTable
 from .sharing import SharingChanges
+from .splicing import SpliceChanges
 from .superblock import Sharing, Superblock
-from .tables import COMPOSED, NAME_AT, FileInode, SharedFileInode, Tables
+from .tables import CHUNK_PART, COMPOSED, NAME_AT, FileInode, SharedFileInode, Tables, chunks_of
 from .tree import NameTree, last_name
 
 DONE = op.Done()
 
 _OWN_CHANGES = frozenset({
     op.Format, op.Configure, op.Lead, op.Report, op.Lost, op.Relocate, op.AllowSharing, op.ContinueSnapshots,
-    op.MergeParts, op.AllowIds, op.SetClock,
+    op.MergeParts, op.AllowIds, op.SetClock, op.AllowFormat, op.BeginJoin, op.CommitJoin,
 })  # fmt: skip
 """The changes that only the metadata server may make, in session 0."""
 
@@ -68,6 +71,9 @@ _NEW_CHANGES = _SHARING_CHANGES | {op.SetLinkTime}
 
 _CHANGES_BY_ID = frozenset(op.ChangeById.__subclasses__())
 """The changes that version 0.4 does not know, and that need `AllowIds` first."""
+
+_CHANGES_OF_THE_FORMAT = frozenset({op.SpliceFile, op.BeginJoin, op.CommitJoin})
+"""The changes that version 0.5 does not know, and that need `AllowFormat` first."""
 
 _Handler: TypeAlias = Callable[[Any, Entry], op.Outcome | None]
 """A function that makes a change of a log entry, and returns the outcome, or None for `Done`. Raises `Refused`."""
@@ -102,11 +108,14 @@ class Namespace:
         self.lifetimes = FileLifetimes(self.tables, servers, self.writes, self.pins)
         self.folder_snapshots = FolderSnapshots(superblock, self.tree, self.inodes, self.lifetimes)
         contents = ContentChanges(self)
-        sharing = SharingChanges(self, contents)
-        self.by_id = RequestsById(self, contents, sharing)
-        self._handlers = self._handlers_by_class(contents, sharing)
+        splices = SpliceChanges(self, contents)
+        sharing = SharingChanges(self, contents, splices)
+        self.by_id = RequestsById(self, contents, sharing, splices)
+        self._handlers = self._handlers_by_class(contents, sharing, splices)
 
-    def _handlers_by_class(self, contents: ContentChanges, sharing: SharingChanges) -> dict[type, _Handler]:
+    def _handlers_by_class(
+        self, contents: ContentChanges, sharing: SharingChanges, splices: SpliceChanges
+    ) -> dict[type, _Handler]:
         """Return the function that makes each kind of change."""
         names = NameChanges(self)
         return {
@@ -140,6 +149,11 @@ class Namespace:
             op.AllowIds: self._allow_ids,
             **dict.fromkeys(_CHANGES_BY_ID, self.by_id.change),
             op.PinFile: self._pin_file,
+            # Ranges.
+            op.AllowFormat: lambda change, _: self.superblock.allow_format(change),
+            op.SpliceFile: self.by_id.change,
+            op.BeginJoin: splices.begin_join,
+            op.CommitJoin: splices.join,
             # Readers.
             op.Pin: self._pin,
             op.Unpin: lambda change, entry: self.lifetimes.unpin(entry.session, change.inode),
@@ -168,6 +182,8 @@ class Namespace:
             return encode((op.Denied(Refused.wire, f"these are no changes of a namespace: {error}"),))
         if len(changes) > op.OPERATIONS_MAX:
             return encode((op.Denied(Refused.wire, f"{len(changes)} changes; one body has {op.OPERATIONS_MAX}"),))
+        if not self.superblock.allowed_format and not _CHANGES_OF_THE_FORMAT.isdisjoint(map(type, changes)):
+            return encode((op.Denied(NotUpgraded.wire, "not all metadata servers are known to run 0.6 or later"),))
         if not self.superblock.era and not _CHANGES_BY_ID.isdisjoint(map(type, changes)):
             return encode((op.Denied(NotUpgraded.wire, "not all metadata servers are known to run 0.5 or later"),))
         if self.superblock.sharing is not Sharing.USED and not _NEW_CHANGES.isdisjoint(map(type, changes)):
@@ -180,7 +196,8 @@ class Namespace:
         self._log_time_ns = entry.time_ns
         if entry.time_ns < self.superblock.lag_ends_ns:
             entry = Entry(entry.index, self.superblock.time_of_day(entry.time_ns), entry.session, entry.body)
-        return encode([self._change(change, entry) for change in changes])
+        outcomes = [self._change(change, entry) for change in changes]
+        return encode(outcomes if self.superblock.allowed_format else as_of_0_5(outcomes))
 
     def _change(self, change: op.Change, entry: Entry) -> op.Outcome:
         """Make a single change of an entry. A refusal becomes the outcome `Denied`."""
@@ -197,15 +214,15 @@ class Namespace:
 
         Raises `TooMany` if the pins of one log entry would list more than `CHUNKS_MAX` chunks.
         """
-        content = self.inodes.content(change.path)
-        self._add_pin(entry.session, content.stat.inode, len(content.chunks))
+        content = self.inodes.content(change.path, change.reads_ranges)
+        self._add_pin(entry.session, content.stat.inode, len(content.ranges or content.chunks))
         return content
 
     def _pin_file(self, change: op.PinFile, entry: Entry) -> op.Found:
         self.by_id.check(change.guard, entry.session)
-        found = self.by_id.content(change.id, change.version, entry.index)
+        found = self.by_id.content(change, entry.index)
         assert found.stat is not None, "a missing file is refused"
-        self._add_pin(entry.session, found.stat.inode, len(found.chunks))
+        self._add_pin(entry.session, found.stat.inode, len(found.ranges or found.chunks))
         return found
 
     def _add_pin(self, session: int, inode: int, chunk_count: int) -> None:
@@ -274,7 +291,7 @@ class Namespace:
                 _, inode = self.tree.inode(query.path, follow=query.follow)
                 return self.tree.stat(last_name(query.path), inode)
             case op.GetContent():
-                return self.inodes.content(query.path)
+                return self.inodes.content(query.path, query.reads_ranges)
             case op.GetPage():
                 return self.tree.page(query.path, query.after, query.limit)
             case op.GetKeys():
@@ -284,7 +301,7 @@ class Namespace:
             case op.GetProblems():
                 return self._problems(query)
             case op.GetPinned():
-                return self.inodes.version(query.inode)
+                return self.inodes.version(query.inode, query.reads_ranges)
             case op.GetUsage():
                 snapshots = len(self.folder_snapshots.by_name)
                 return op.Usage(self.servers.stored, snapshots, is_shared=bool(self.lifetimes.references))
@@ -321,13 +338,12 @@ class Namespace:
 
     def _own_bytes(self, inode: int, file: FileInode, shared: dict[int, int]) -> int:
         """Return the bytes that no other file can have. Enter the size of all other content into `shared`, by inode."""
-        is_referenced = inode in self.lifetimes.references
-        if not is_referenced and not isinstance(file, SharedFileInode) and file.chunks != COMPOSED:
-            return file.size
-        sizes: dict[int, dict[int, int]] = {}
-        for part, index, stored in self.inodes.pieces(inode, file):
-            sizes.setdefault(part, {})[index] = stored.size
-        shared.update({part: sum(by_index.values()) for part, by_index in sizes.items()})
+        if not isinstance(file, SharedFileInode) and file.chunks != COMPOSED:
+            own_parts = [CHUNK_PART | chunk_id(inode, index) for index in range(len(chunks_of(file)))]
+            if self.lifetimes.references.keys().isdisjoint((inode, *own_parts)):
+                return file.size
+        for part in {part: None for part, _, _ in self.inodes.pieces(inode, file)}:
+            shared[part] = sum(stored.size for stored in self.inodes.chunks(part) if stored.servers)
         return 0
 
     def _problems(self, query: op.GetProblems) -> op.Problems:
@@ -366,6 +382,7 @@ class Namespace:
             head.sharing,
             head.era,
             head.lag_ends_ns,
+            allowed_format=head.format if head.format > FORMAT_WITHOUT_RANGES else 0,
         )
         self._index = head.index
         self.stored_format = head.format

@@ -190,6 +190,8 @@ class ServerTable:
         for stored in chunks:
             digest = held_digest(chunk, stored.size, stored.crc)
             chunk += 1
+            if not stored.servers:  # it was freed
+                continue
             self.stored += sign * stored.size
             count = self.placements.pop(stored.servers, 0) + sign
             if count:

@@ -1,8 +1,11 @@
-"""The changes by which files share content: copy, append, and the merge of appended parts.
+"""The changes by which files share content: a copy, and an append by path.
 
 Content never changes. So a new file can simply list other files as its *parts* (`SharedFileInode`), and `lifetimes.py`
-frees a part when nothing has it any more. A copy lists the parts of its source. An append makes a new version, which
-lists the parts of the old version and then the new put. As in `changes.py`, each method first does all that can refuse.
+frees a part when nothing has it any more. A copy lists the parts of its source. As in `changes.py`, each method first
+does all that can refuse.
+
+An append is a splice (`splicing.py`). But stored logs, and replicas beside those of version 0.5, must do what that
+version does. So until `AllowFormat` an append lists the put as one more part, and `merge` stands for a join.
 """
 
 from __future__ import annotations
@@ -16,17 +19,17 @@ from zactor.replication.statemachine import Entry
 from .. import operations as op
 from ..chunks import file_checksum
 from ..messages import CHUNKS_MAX, FileTooLarge, StaleVersion
-from .changes import FILE_MODE, ContentChanges, check_expected
+from .changes import ContentChanges, check_expected
+from .splicing import SpliceChanges
 from .tables import (
     PART_ID_SIZE,
     Facts,
-    FileInode,
     SharedFileInode,
     StoredChunk,
     attributes_of,
     content_parts,
-    pack_chunks,
     pack_parts,
+    sharing_record,
     unpack_parts,
 )
 from .tree import ResolvedPath
@@ -38,11 +41,11 @@ if TYPE_CHECKING:
 class SharingChanges:
     """Makes files whose content is that of other files."""
 
-    def __init__(self, namespace: Namespace, contents: ContentChanges) -> None:
+    def __init__(self, namespace: Namespace, contents: ContentChanges, splices: SpliceChanges) -> None:
         self._contents = contents
+        self._splices = splices
         self._superblock = namespace.superblock
         self._tables = namespace.tables
-        self._servers = namespace.servers
         self._writes = namespace.writes
         self._pins = namespace.pins
         self._inodes = namespace.inodes
@@ -58,9 +61,8 @@ class SharingChanges:
 
         mode = source.mode if change.mode is None else change.mode
         mtime_ns = entry.time_ns if change.mtime_ns is None else change.mtime_ns
-        parts = content_parts(inode, source)
-        self._lifetimes.refer(unpack_parts(parts))  # before the link, which may replace the source itself
-        file = SharedFileInode(mode, mtime_ns, source.size, source.checksum, b"", attributes, parts)
+        file = sharing_record(inode, source, mode, mtime_ns, attributes)
+        self._lifetimes.refer(unpack_parts(file.parts))  # before the link, which may replace the source itself
         return self._contents.link(resolved, self._superblock.new_inode(), file, entry.time_ns, Facts(entry.time_ns))
 
     def append(self, change: op.Append, entry: Entry) -> op.Stat:
@@ -75,6 +77,13 @@ class SharingChanges:
         self, resolved: ResolvedPath, change: op.Commit, chunks: tuple[StoredChunk, ...], time_ns: int
     ) -> op.Stat:
         """Append a checked put to the file with this name. Raises `FileTooLarge`."""
+        append = self._splices.append_at if self._superblock.allowed_format else self._append_part
+        return append(resolved, change, chunks, time_ns)
+
+    # --- until `AllowFormat`
+    def _append_part(
+        self, resolved: ResolvedPath, change: op.Commit, chunks: tuple[StoredChunk, ...], time_ns: int
+    ) -> op.Stat:
         assert resolved.inode is not None, "the file exists"
         old = self._inodes.part(resolved.inode)
         if isinstance(old, SharedFileInode) and old.log_id:
@@ -94,7 +103,7 @@ class SharingChanges:
             checksum=file_checksum([stored.crc for stored in chunks], old.checksum),
             chunks=b"",
             attributes=change.attributes,
-            parts=old_parts + self._keep_put(change.inode, chunks, change.size),
+            parts=old_parts + self._keep_put(change.inode, chunks),
             log_id=log_id,
             chunk_count=chunk_count,
         )
@@ -121,20 +130,16 @@ class SharingChanges:
         if inode is None or not isinstance(file, SharedFileInode) or start < 0:
             raise StaleVersion("the file has gone, or no longer has these parts")
 
-        parts = file.parts[:start] + self._keep_put(change.inode, chunks, size) + file.parts[start + len(replaced) :]
+        parts = file.parts[:start] + self._keep_put(change.inode, chunks) + file.parts[start + len(replaced) :]
         chunk_count = file.chunk_count - len(change.parts) + 1  # only parts with a single chunk are merged
         self._tables.set_leaf(inode, msgspec.structs.replace(file, parts=parts, chunk_count=chunk_count))
         self._lifetimes.retire(inode, change.parts)
 
-    def _keep_put(self, inode: int, chunks: tuple[StoredChunk, ...], size: int) -> bytes:
+    def _keep_put(self, inode: int, chunks: tuple[StoredChunk, ...]) -> bytes:
         """End a put, and keep its chunks as a file without a name. Return the packed part, which has one reference."""
-        self._lifetimes.end_put(inode, chunks)
+        self._contents.keep_put(inode, chunks)
         if not chunks:
             return b""
-        self._servers.expect(inode, chunks, 1)
-        self._servers.committed(chunks)
-        self._tables.set_leaf(inode, FileInode(FILE_MODE, 0, size, 0, pack_chunks(chunks)))
-        self._tables.keep(inode)
         self._lifetimes.refer((inode,))
         return pack_parts(inode)
 

@@ -19,6 +19,7 @@ from zactor.replication.parts import decoded, in_parts
 
 from ..operations import FileLock
 from .folder_snapshots import SnapshotCatalog
+from .formats import FORMAT, FORMAT_WITHOUT_IDS, FORMAT_WITHOUT_RANGES, FORMAT_WITHOUT_SHARING
 from .open_files import OpenPut, Pins, Writes
 from .servers import ServerRecord
 from .superblock import Sharing, Superblock
@@ -26,15 +27,6 @@ from .tables import PART_SIZE, ROOT, Block, Facts, FolderInode, Tables
 
 if TYPE_CHECKING:
     from .namespace import Namespace
-
-FORMAT = 4
-"""The highest format that this version reads. Format 4 adds ids, owners and locks."""
-
-FORMAT_WITHOUT_IDS = 3
-"""The format until `AllowIds`, which version 0.4 reads. Format 3 adds shared content."""
-
-FORMAT_WITHOUT_SHARING = 2
-"""The format until shared content is used, which version 0.3 reads. Format 1 only had shorter records of folders."""
 
 LOCK_SIZE = 64
 """The most bytes of an encoded lock, by which the locks are divided into parts."""
@@ -117,7 +109,7 @@ _decode_sharing = decoder(SharingState)
 def format_of(superblock: Superblock) -> int:
     """Return the lowest format that can hold a namespace."""
     if superblock.era:
-        return FORMAT
+        return superblock.allowed_format or FORMAT_WITHOUT_RANGES
     return FORMAT_WITHOUT_IDS if superblock.sharing is Sharing.USED else FORMAT_WITHOUT_SHARING
 
 

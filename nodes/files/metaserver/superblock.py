@@ -10,7 +10,8 @@ from zactor.errors import Refused
 from zactor.replication.logclock import DRAWN
 
 from ..messages import BLOCK_SIZE, CHUNK_SIZE_MAX, AlreadyExists
-from ..operations import Configure, Format
+from ..operations import AllowFormat, Configure, Format
+from .formats import FORMAT
 from .tables import ROOT
 
 INODES_MAX = 1 << 47
@@ -49,6 +50,7 @@ class Superblock(msgspec.Struct):
     sharing: Sharing = Sharing.UNKNOWN
     era: int = 0  # 0 before `AllowIds`; then a number that tells this history from a restored or another file system
     lag_ends_ns: int = 0  # the log's time at which it will have caught up with the time of day
+    allowed_format: int = 0  # 0 before `AllowFormat`, which allows ranges
     first_inode: int = 0  # follows from the group's origin, and is not stored here
 
     def new_inode(self) -> int:
@@ -79,6 +81,12 @@ class Superblock(msgspec.Struct):
     def allow_sharing(self) -> None:
         """Accept the changes that share content from now on."""
         self.sharing = max(self.sharing, Sharing.ALLOWED)
+
+    def allow_format(self, change: AllowFormat) -> None:
+        """Accept the changes of the latest format from now on. Raises `Refused` for another one, or without ids."""
+        if change.number != FORMAT or not self.era:
+            raise Refused(f"format {change.number} cannot be allowed; format {FORMAT} can, once ids are allowed")
+        self.allowed_format = change.number
 
     def begin_era(self, index: int) -> None:
         """Begin a new era at this index of the log. Indices never repeat within a volume, and volumes are random."""

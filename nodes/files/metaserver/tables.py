@@ -56,7 +56,10 @@ The name of such an entry is its inode. No composed file has this parent, since 
 """
 
 PART_ID_SIZE = 8
-"""The bytes of each inode in `SharedFileInode.parts`."""
+"""The bytes of each part in `SharedFileInode.parts`."""
+
+CHUNK_PART = 1 << 63
+"""A flag that turns the id of a chunk into a part. Any other part is the inode of a file, with all its chunks."""
 
 BLOCK_ENTRIES = 1_024
 """The most entries in a `Block` of a snapshot: about 100 KiB."""
@@ -91,15 +94,26 @@ class FileInodeWithAttributes(FileInode, frozen=True, array_like=True, tag=3):
 
 
 class SharedFileInode(FileInodeWithAttributes, frozen=True, array_like=True, tag=5):
-    """The stored record of a file without chunks of its own: a copy, a file of a snapshot, or the result of an append.
+    """The stored record of a file without chunks of its own: a copy, a file of a snapshot, or an append of version 0.5.
 
     The content is that of the files `parts`, in order (`pack_parts`). No part is a `SharedFileInode` itself.
     """
 
     parts: bytes
     is_in_snapshot: bool = False
-    log_id: int = 0  # after an append: a number that all later versions of the file keep, by which merges find the file
-    chunk_count: int = 0  # of all parts; only with a `log_id`
+    log_id: int = 0  # after a splice: a number that all later versions of the file keep, by which joins find the file
+    chunk_count: int = 0  # of all parts; only with a `log_id`, and without ranges
+
+
+class RangedFileInode(SharedFileInode, frozen=True, array_like=True, tag=9):
+    """The stored record of a file that was appended to or written in place, or of its copy. Not before `AllowFormat`.
+
+    Each part is a `CHUNK_PART`, of which the file has one range. `ranges.py` reads and writes the columns.
+    """
+
+    ends: bytes = b""
+    offsets: bytes = b""
+    hole_size: int = 0
 
 
 class SymlinkInode(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -127,7 +141,7 @@ class ReadOnlyFolderInode(FolderInode, array_like=True, tag=6, gc=False):
     """The stored record of a folder of a snapshot, or of the folder that has all snapshots."""
 
 
-Leaf: TypeAlias = FileInode | FileInodeWithAttributes | SharedFileInode | SymlinkInode
+Leaf: TypeAlias = FileInode | FileInodeWithAttributes | SharedFileInode | RangedFileInode | SymlinkInode
 
 
 class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -160,7 +174,10 @@ Record: TypeAlias = Leaf | FolderInode | ReadOnlyFolderInode | LeafWithFacts | F
 
 
 class StoredChunk(msgspec.Struct, frozen=True, array_like=True):
-    """A chunk as a file's record stores it: size, checksum, and the numbers of its servers in the `ServerTable`."""
+    """A chunk as a file's record stores it: size, checksum, and the numbers of its servers in the `ServerTable`.
+
+    A chunk without servers was freed, while ranges still need other chunks of the record. It only keeps their indices.
+    """
 
     size: int
     crc: int
@@ -222,6 +239,16 @@ def content_parts(inode: int, file: FileInode) -> bytes:
     if isinstance(file, SharedFileInode):
         return file.parts
     return pack_parts(inode) if file.size else b""
+
+
+def sharing_record(
+    inode: int, file: FileInode, mode: int, mtime_ns: int, attributes: Attributes, *, is_in_snapshot: bool = False
+) -> SharedFileInode:
+    """Return the record for another file that is to have the content of this file. The caller refers to its parts."""
+    fields = (mode, mtime_ns, file.size, file.checksum, b"", attributes, content_parts(inode, file), is_in_snapshot)
+    if isinstance(file, RangedFileInode):
+        return RangedFileInode(*fields, ends=file.ends, offsets=file.offsets, hole_size=file.hole_size)
+    return SharedFileInode(*fields)
 
 
 def attributes_of(file: FileInode) -> Attributes:

@@ -20,7 +20,7 @@ import msgspec
 from ..messages import AlreadyExists, BadPath, IsAFolder, Loop, NotAFolder, NotEmpty, NotFound, ReadOnly
 from ..operations import SNAPSHOTS, Attributes, Page, Stat
 from ..paths import PATH_SIZE_MAX, check_target, plain_name, split, split_target
-from .tables import NAME_AT, ROOT, FolderInode, SharedFileInode, SymlinkInode, Tables, attributes_of
+from .tables import NAME_AT, ROOT, FolderInode, RangedFileInode, SharedFileInode, SymlinkInode, Tables, attributes_of
 
 LINKS_MAX = 40
 """The most symbolic links that the resolution of a path follows, as in Linux."""
@@ -209,7 +209,8 @@ class NameTree:
                 special=facts.special,
                 device=facts.device,
                 origin=facts.origin or inode,
-                is_read_only=record.__class__ is SharedFileInode and record.is_in_snapshot,
+                is_read_only=isinstance(record, SharedFileInode) and record.is_in_snapshot,
+                hole_size=record.hole_size if record.__class__ is RangedFileInode else 0,
             )
         return stat if tables.keeps_facts else former_stat(stat)
 

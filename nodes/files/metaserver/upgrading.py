@@ -1,8 +1,8 @@
-"""Finds out when all replicas of the metadata server know shared content or lasting ids, and then allows those.
+"""Finds out when all replicas of the metadata server know shared content, ids or ranges, and then allows those.
 
 An older replica cannot decode the new changes, and skips them. Its state would differ from that of the others, and as a
 leader it would delete content. So all replicas act as the older version does, until the leader has had an answer from
-each replica and has put `AllowSharing` (0.4) or `AllowIds` (0.5) into the log. The second includes the first.
+each replica and has put `AllowSharing` (0.4), `AllowIds` (0.5) or `AllowFormat` (0.6) into the log.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from zactor.errors import Failure, Refused
 from zactor.message import Ref, encode
 from zactor.replication.messages import Query
 
-from ..operations import AllowIds, AllowSharing, SetClock
+from ..operations import AllowFormat, AllowIds, AllowSharing, Change, SetClock
 from .actions import RunLater
+from .formats import FORMAT
 from .superblock import Sharing
 
 if TYPE_CHECKING:
@@ -26,11 +27,14 @@ ASK_SHARING = encode(("sharing",))
 ASK_IDS = encode(("ids",))
 """The same for lasting ids. Version 0.4 refuses it."""
 
+ASK_FORMAT = encode(("format", FORMAT))
+"""The same for the latest stored format. Version 0.5 refuses it."""
+
 ANSWER_TIMEOUT_S = 1.0
 
 
 class FormatUpgrade:
-    """A leader's attempts to allow ids, or else shared content. `obstacle` says why the last attempt has failed."""
+    """A leader's attempts to allow all that the replicas know. `obstacle` says why the last attempt has failed."""
 
     def __init__(self, actor: Metadata, run_later: RunLater) -> None:
         self.obstacle = "the metadata servers are being asked for their versions"
@@ -40,20 +44,30 @@ class FormatUpgrade:
 
     def ask(self) -> None:
         """Begin an attempt, unless one is running or none is needed."""
-        if self._is_asking or self._actor.namespace.superblock.era:
+        if self._is_asking or self._actor.namespace.superblock.allowed_format:
             return
         self._is_asking = True
         self._run_later(0.0, self._ask_now)
 
     async def _ask_now(self) -> None:
-        """Propose the latest upgrade that all replicas know."""
-        lacks_sharing = self._actor.namespace.superblock.sharing is Sharing.UNKNOWN
-        if await self._all_know(ASK_IDS, "0.5"):
-            self._actor.propose(encode((AllowIds(), SetClock(self._actor.wall_ns()))), self._on_outcome)
-        elif lacks_sharing and await self._all_know(ASK_SHARING, "0.4"):
-            self._actor.propose(encode((AllowSharing(),)), self._on_outcome)
+        """Propose the upgrades that all replicas know."""
+        changes = await self._known_upgrades()
+        if changes:
+            self._actor.propose(encode(changes), self._on_outcome)
         else:
             self._is_asking = False
+
+    async def _known_upgrades(self) -> list[Change]:
+        superblock = self._actor.namespace.superblock
+        changes: list[Change] = []
+        if not superblock.era:
+            if not await self._all_know(ASK_IDS, "0.5"):
+                lacks_sharing = superblock.sharing is Sharing.UNKNOWN
+                return [AllowSharing()] if lacks_sharing and await self._all_know(ASK_SHARING, "0.4") else []
+            changes.append(AllowIds())  # which includes `AllowSharing`
+        if await self._all_know(ASK_FORMAT, "0.6"):
+            changes.append(AllowFormat(FORMAT))
+        return [*changes, SetClock(self._actor.wall_ns())] if changes else []
 
     async def _all_know(self, body: bytes, version: str) -> bool:
         """Return whether each other replica answers a query that is new in `version`. If not, set `obstacle`."""

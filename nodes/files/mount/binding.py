@@ -134,6 +134,7 @@ class FuseCalls:
             Opcode.CREATE: self._create,
             Opcode.READ: self._read,
             Opcode.WRITE: self._write,
+            Opcode.LSEEK: self._lseek,
             Opcode.FLUSH: self._flush,
             Opcode.FSYNC: self._fsync,
             Opcode.RELEASE: self._release,
@@ -237,7 +238,7 @@ class FuseCalls:
         mtime_s, mtime_ns = divmod(found.mtime_ns, SECOND_NS)
         ctime_s, ctime_ns = divmod(found.ctime_ns, SECOND_NS)
         return protocol.ATTR.pack(
-            found.id, found.size, -(-found.size // 512),
+            found.id, found.size, -((found.hole_size - found.size) // 512),
             mtime_s, mtime_s, ctime_s, mtime_ns, mtime_ns, ctime_ns,
             _type_of(found) | found.mode,
             links if shown.has_name else 0,
@@ -450,6 +451,11 @@ class FuseCalls:
         if is_synchronous and not (goes_on and written == size):
             await self._files.sync(handle)
         return protocol.WRITE_OUT.pack(written)
+
+    async def _lseek(self, call: _Call) -> bytes:
+        """Serve `SEEK_DATA` and `SEEK_HOLE`, by which cp and tar keep a file sparse. The kernel does the others."""
+        handle, offset, whence = protocol.LSEEK_IN.unpack_from(call.request.body)
+        return protocol.NUMBER.pack(await self._files.seek(handle, offset, wants_hole=whence == os.SEEK_HOLE))
 
     async def _flush(self, call: _Call) -> None:
         handle, owner = protocol.FLUSH_IN.unpack_from(call.request.body)

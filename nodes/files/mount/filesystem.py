@@ -466,7 +466,7 @@ class MountedFiles:
         if newest is None:
             return False
         if not newest.size:
-            file.stat = newest
+            await file.rebase_on_empty(newest)
         elif all(each.has_only_emptied for each in file.descriptors if each.has_changes):
             file.discard()  # the `O_TRUNC` is the holder's own, and the other version came after it
         else:
@@ -545,6 +545,14 @@ class MountedFiles:
         if descriptor.node.has_mixed_readers:
             raise self.refuse_split(descriptor.node, "mmap, sendfile or copy_file_range")
         return await self._read(descriptor, offset, size)
+
+    async def seek(self, handle: int, offset: int, *, wants_hole: bool) -> int:
+        """Return the offset of the next hole or of the next data, as lseek(2) does with `SEEK_HOLE` or `SEEK_DATA`."""
+        file = self.descriptors[handle].file
+        self.remote.check_era(file.era, file.node)
+        if file.change is None:
+            await self.catch_up(file)
+        return await file.seek(offset, wants_hole=wants_hole)
 
     def refuse_split(self, node: Node, call: str) -> OSError:
         """Print why a call on a split node fails, and return its error."""

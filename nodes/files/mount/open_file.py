@@ -1,11 +1,13 @@
 """A file that is open on a mount: a stored version, and the changes that wait on the local disk.
 
 All descriptors that have opened the same version share one `OpenFile`, as they share a file of a local disk. Its
-*draft* is a local file without a name, so a mount that is killed leaves nothing of it.
+changes are in local files without names, so a mount that is killed leaves nothing of them.
 
-    change     the draft has                  `store`
-    append     the bytes behind the version   appends them to the file, whichever version that has by then
-    rewrite    the whole file                 replaces the version, or raises ESTALE
+    change     the local disk has                    `store`
+    append     the bytes behind the version          appends them to the file, whichever version that has by then
+    rewrite    the written bytes (`draft.py`)        lays them over the version, or raises ESTALE
+
+After the store of a rewrite, `version` is still the earlier one, and the draft has what differs from it.
 
 An open file moves on to a later version only if that has the same bytes and more (`Stat.origin`). Other clients may
 append before this mount does, so the place of an append is known only once it is stored. Readers get it only then.
@@ -17,23 +19,43 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import heapq
 import os
-import tempfile
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Literal
 
 from msgspec.structs import replace
 
-from ..messages import CHUNK_SIZE_MAX, CHUNKS_MAX, READ_SIZE, AlreadyExists, NoRoom, NotAFolder, NotFound, OtherVersion
-from ..operations import Guard, Place, SetSettings, Settings, Stat, StoreFile
+from ..clients.source import Source
+from ..messages import (
+    FILE_SIZE_MAX,
+    JOINED_SIZE_MAX,
+    RANGES_MAX,
+    READ_SIZE,
+    AlreadyExists,
+    NoRoom,
+    NotAFolder,
+    NotFound,
+    OtherVersion,
+)
+from ..operations import SPANS_MAX, Guard, Place, SetSettings, Settings, SpliceFile, Stat, StoreFile
+from .draft import DirtyBytes, Draft, new_local_file
 from .nodes import Node
 from .reading import ReadAhead, StoredVersion
 from .remote import Remote, Seen, refusal
 from .reservations import Reservation
 
-FILE_SIZE_MAX = CHUNKS_MAX * CHUNK_SIZE_MAX
+SPARE_RANGES = 1_000
+"""How far below its limit a store gets by rewriting the bytes between its spans, or between the ranges of the file."""
+
+OUTDATED_SIZE_MAX = 64 << 20
+"""The stored bytes after which a writer begins a new draft. That frees the local disk, and what its base keeps."""
+
+HELD_SPANS_MAX = 1_000
+"""The number of places in a stored draft after which a writer begins a new one, too."""
 
 NO_SETTINGS = Settings()
 
@@ -94,8 +116,9 @@ class OpenFile:
         self.checked_s = time.monotonic()  # when the servers last told of the file
         self._remote = remote
         self._folder = folder
-        self._whole: IO[bytes] | None = None  # the draft of a rewrite; after its store, a copy of the version
-        self._tail: IO[bytes] | None = None  # the draft of an append
+        self._draft: Draft | None = None
+        self._tail: IO[bytes] | None = None  # the bytes of an append
+        self._outdated: list[StoredVersion] = []  # the bases of discarded drafts, until they can be released
         self._changed_ns = 0
         self._index = 0  # of the log, at which `stat` was the newest version
         self._changes = 0  # `Remote.changes` after this mount has last changed the stored file
@@ -107,7 +130,15 @@ class OpenFile:
             return self.stat
         given = {name: getattr(self.settings, name) for name in Settings.__struct_fields__}
         shown = {name: value for name, value in given.items() if value is not None}
-        return replace(self.stat, size=self.size, ctime_ns=self._ctime_ns, **shown)
+        return replace(self.stat, size=self.size, ctime_ns=self._ctime_ns, hole_size=self._hole_size, **shown)
+
+    @property
+    def _hole_size(self) -> int:
+        """The bytes in holes of a file with changes. This may be too few, which only makes programs read more."""
+        draft = self._draft
+        if draft is None or self.change != "rewrite":
+            return self.stat.hole_size
+        return max(0, self.size - draft.dirty.size - min(draft.kept_size, self.stat.size - self.stat.hole_size))
 
     @property
     def _ctime_ns(self) -> int:
@@ -179,7 +210,7 @@ class OpenFile:
         unneeded = version
         if stat.inode != self.stat.inode:
             self.size += stat.size - self.stat.size
-            self._whole = _closed(self._whole)
+            self._drop_draft()
             unneeded = self.version
             self.version = version
         elif self.version is None:
@@ -189,18 +220,34 @@ class OpenFile:
         if unneeded is not None:
             await unneeded.close()
 
+    @property
+    def _lacks_base(self) -> bool:
+        """Whether some bytes are only in a version that is not open."""
+        return self.version is None and (self.stat.size if self._draft is None else self._draft.base_size) > 0
+
     async def need_content(self) -> None:
         """Open the stored version, unless its bytes are at hand. Raises ESTALE if that version has gone."""
-        if self.version is None and self._whole is None and self.stat.size:
+        if self._lacks_base and not await self._renew_base():
+            raise self._stale()
+
+    async def _renew_base(self) -> bool:
+        """Open the version `stat` in the place of an earlier one. Return False if it has gone."""
+        earlier = self.version
+        if earlier is None or earlier.stat.inode != self.stat.inode:
             try:
                 self.version = await StoredVersion.open(self._remote, self.node, self.stat.id, self.stat.inode)
             except FileNotFoundError:
-                raise self._stale() from None
+                return False
+            if earlier is not None:
+                await earlier.close()
+        while self._outdated:
+            await self._outdated.pop().close()
+        return True
 
     # --- reading
     async def read(self, descriptor: Descriptor, start: int, size: int) -> bytes:
         """Return up to `size` bytes from `start` on, with the changes that are not stored yet. Needs no lock."""
-        if self.version is None and self._whole is None and start < self.stat.size:
+        while self.version is None and self._lacks_base and start < self.stat.size:
             async with self.lock:
                 await self.need_content()
         border = self.size if self.change == "rewrite" else self.stat.size
@@ -210,18 +257,64 @@ class OpenFile:
             tail = os.pread(self._tail.fileno(), start + size - max(start, border), max(start - border, 0))
         if start >= end:
             return tail
-        if self._whole is not None:
-            return os.pread(self._whole.fileno(), end - start, start) + tail
         version = self.version
-        assert version is not None, "it was opened above"
+        try:
+            return await self._read_below(descriptor, start, end) + tail
+        except OSError as error:
+            if self.version is version and not await self._replace_lost_base(error):
+                raise
+        return await self.read(descriptor, start, size)  # the version was released for a later one meanwhile
+
+    async def _read_below(self, descriptor: Descriptor, start: int, end: int) -> bytes:
+        """Return bytes of the draft and of its base. All that may change meanwhile is taken before the first wait."""
+        draft = self._draft
+        missing = [(start, end)] if draft is None else draft.missing(start, end)
+        if draft is not None and not missing:
+            return draft.read(start, end)
+        version = self.version
+        assert version is not None, "`read` has opened it"
         if descriptor.ahead is None or descriptor.ahead.version is not version:
             descriptor.ahead = ReadAhead(version)
-        try:
-            return await descriptor.ahead.read(start, end) + tail
-        except OSError:
-            if self.version is version:
-                raise
-        return await self.read(descriptor, start, size)  # the version was released for a longer one meanwhile
+        if draft is None or missing == [(start, end)]:
+            return await descriptor.ahead.read(start, end)
+        content = bytearray(draft.read(start, end))
+        base_start, _ = missing[0]
+        _, base_end = missing[-1]
+        base = await descriptor.ahead.read(base_start, base_end)
+        for first, last in missing:
+            content[first - start : last - start] = base[first - base_start : last - base_start]
+        return bytes(content)
+
+    async def _replace_lost_base(self, error: OSError) -> bool:
+        """Return whether a read may go on with `stat`, if the pin on an earlier version has ended with the session."""
+        if error.errno != errno.ESTALE or self.version is None or self.version.stat.inode == self.stat.inode:
+            return False
+        async with self.lock:
+            return await self._renew_base()
+
+    async def seek(self, start: int, *, wants_hole: bool) -> int:
+        """Return where the next hole begins from `start` on, or the next bytes that are in no hole. Raises ENXIO."""
+        async with self.lock:
+            await self.need_content()
+        if start >= self.size:
+            raise refusal(errno.ENXIO, self.node)
+        draft = self._draft
+        stored: list[Iterable[tuple[int, int]]] = []
+        if self.version is not None:
+            stored.append(self.version.without_holes(start, self.stat.size if draft is None else draft.base_size))
+        if draft is not None:
+            stored.append(draft.held.between(start, self.size))
+        if self._tail is not None:
+            stored.append([(max(start, self.stat.size), self.size)])
+        for first, last in heapq.merge(*stored):
+            if not wants_hole:
+                return first
+            if first > start:
+                break
+            start = max(start, last)
+        if not wants_hole:
+            raise refusal(errno.ENXIO, self.node)
+        return start
 
     async def last_byte(self, descriptor: Descriptor) -> bytes:
         """Return the last byte of a file that is not empty, also of an append that waits."""
@@ -237,21 +330,30 @@ class OpenFile:
         if offset is None and self.size == self.stat.size == 0 and self.place is None and self.reservation is None:
             self.discard()  # an empty log that was emptied stays the same for those who follow it
         if offset is None and self.change != "rewrite":
-            self._tail = self._tail or self._new_draft()
+            self._tail = self._tail or new_local_file(self._folder)
             written = os.pwrite(self._tail.fileno(), content, start - self.stat.size)
             self.change = "append"
         else:
-            written = os.pwrite((await self._begin_rewrite(self.size)).fileno(), content, start)
+            draft = self._draft if self.change == "rewrite" else None
+            if draft is None:
+                draft = await self._begin_rewrite(self.size)
+            if len(draft.dirty) >= SPANS_MAX:
+                await self._make_dirty(draft, draft.dirty.smallest_gaps(SPARE_RANGES))
+            written = draft.write(content, start)
         self.size = max(self.size, start + written)
-        self.set_later(Settings(mtime_ns=time.time_ns()))
+        self._set_time()
         return written
 
     async def truncate(self, size: int) -> None:
-        """Cut the file, or fill it up with zeros."""
+        """Cut the file, or let it grow by a hole."""
         self._check_size(size)
-        os.ftruncate((await self._begin_rewrite(size)).fileno(), size)
+        (await self._begin_rewrite(size)).truncate(size)
         self.size = size
-        self.set_later(Settings(mtime_ns=time.time_ns()))
+        self._set_time()
+
+    def _set_time(self) -> None:
+        self._changed_ns = time.time_ns()
+        self.settings = replace(self.settings, mtime_ns=self._changed_ns)
 
     def set_later(self, settings: Settings) -> None:
         """Show settings at once, and leave them to the next store."""
@@ -263,39 +365,49 @@ class OpenFile:
         if size > FILE_SIZE_MAX:
             raise refusal(errno.EFBIG, self.node)
 
-    async def _begin_rewrite(self, kept_size: int) -> IO[bytes]:
-        """Return a draft that has at least the first `kept_size` bytes of the file."""
-        if self._whole is None:
-            self._whole = await self._fetch(min(kept_size, self.stat.size))
-        self.change = "rewrite"
+    async def _begin_rewrite(self, kept_size: int) -> Draft:
+        """Return the draft, which takes over the appends that wait within the first `kept_size` bytes of the file."""
+        draft = self._draft
+        if draft is not None and self.change is None and kept_size:
+            is_worn = draft.outdated_size >= OUTDATED_SIZE_MAX or len(draft.held) >= HELD_SPANS_MAX
+            if is_worn and await self._renew_base():
+                self._drop_draft()
+        if self._draft is None:
+            if kept_size:
+                await self.need_content()
+            self._draft = Draft(self._folder, self.stat.size)
         if self._tail is not None:
-            for start in range(self.stat.size, min(kept_size, self.size), READ_SIZE):
-                self._write_all(self._whole, os.pread(self._tail.fileno(), READ_SIZE, start - self.stat.size), start)
+            try:
+                for start in range(self.stat.size, min(kept_size, self.size), READ_SIZE):
+                    self._draft.write_all(os.pread(self._tail.fileno(), READ_SIZE, start - self.stat.size), start)
+            except OSError:
+                self._draft.truncate(self.stat.size)  # the appends still wait
+                raise
             self._tail = _closed(self._tail)
-        return self._whole
+        self.change = "rewrite"
+        return self._draft
 
-    async def _fetch(self, size: int) -> IO[bytes]:
-        """Return a new draft with the first `size` bytes of the version."""
-        if not size:
-            return self._new_draft()
-        await self.need_content()
-        assert self.version is not None, "the version has bytes"
-        ahead = ReadAhead(self.version)
-        draft = self._new_draft()
-        try:
-            for start in range(0, size, READ_SIZE):
-                self._write_all(draft, await ahead.read(start, min(start + READ_SIZE, size)), start)
-        except BaseException:
-            draft.close()
-            raise
-        return draft
+    async def _make_dirty(self, draft: Draft, intervals: Iterable[tuple[int, int]]) -> None:
+        """Let the next store send these bytes, too. Those that the draft does not hold are fetched."""
+        ahead = None
+        for start, end in intervals:
+            for first, last in draft.missing(start, end):
+                if ahead is None:
+                    if not await self._renew_base() and self.version is None:
+                        raise self._stale()
+                    assert self.version is not None, "the version `stat`, or an earlier one, is open"
+                    ahead = ReadAhead(self.version)
+                for at in range(first, last, READ_SIZE):
+                    draft.write_all(await ahead.read(at, min(at + READ_SIZE, last)), at)
+            draft.make_dirty(start, end)
 
-    def _write_all(self, draft: IO[bytes], piece: bytes, start: int) -> None:
-        if os.pwrite(draft.fileno(), piece, start) < len(piece):
-            raise OSError(errno.ENOSPC, f"the local disk of {self._folder} is full", str(self.node))
-
-    def _new_draft(self) -> IO[bytes]:
-        return tempfile.TemporaryFile(dir=self._folder, buffering=0)
+    async def rebase_on_empty(self, empty: Stat) -> None:
+        """Let the next store of a rewrite replace this later, empty version. That store sends all bytes."""
+        draft = await self._begin_rewrite(self.size)
+        await self._make_dirty(draft, [(0, self.size)])
+        draft.base_size = 0
+        draft.kept_size = 0
+        self.stat = empty
 
     # --- storing
     async def store(self) -> None:
@@ -318,14 +430,54 @@ class OpenFile:
         if self.place is None and not self.size and not self.stat.size:
             await self._touch()
             return
-        expected = self.stat.inode if self.place is None else None
-        self.stat = await self._send(
-            self._whole, self.size, StoreFile(Guard(), self.stat.id, None, self.settings, expected, self.place)
-        )
+        draft = self._draft
+        if draft is not None and draft.dirty.size < self.size and not await self._remote.has_ranges(self.node):
+            await self._make_dirty(draft, [(0, self.size)])
+        try:
+            self.stat = await self._send_draft(draft)
+        except OSError as error:
+            if error.errno != errno.EFBIG or draft is None or not await self._spare_ranges(draft):
+                raise
+            self.stat = await self._send_draft(draft)
         self.place = None
         self.change = None
         self.settings = NO_SETTINGS
-        await self._close_version()  # the draft has all of the new version
+        if draft is not None:
+            if draft.held.size == self.size:
+                draft.base_size = 0
+            draft.note_store(self.size)
+        if draft is None or not draft.base_size:
+            await self._close_version()  # the draft has all of the new version
+
+    async def _send_draft(self, draft: Draft | None) -> Stat:
+        """Store the dirty bytes. If they are the whole file, it becomes a plain one, which every client can read."""
+        expected = self.stat.inode if self.place is None else None
+        fields = (Guard(), self.stat.id, None, self.settings, expected, self.place)
+        if draft is None:
+            return await self._send(b"", 0, StoreFile(*fields))
+        source = DirtyBytes(draft)
+        if draft.dirty.size == self.size:
+            return await self._send(source, self.size, StoreFile(*fields))
+        change = SpliceFile(*fields, kept_size=draft.kept_size, size=self.size, spans=tuple(source.spans))
+        return await self._send(source, draft.dirty.size, change)
+
+    async def _spare_ranges(self, draft: Draft) -> bool:
+        """Make room for the spans of a store, by rewriting the file where it has most ranges. Return whether it can."""
+        if self.place is not None or not await self._renew_base():
+            return False
+        assert self.version is not None, "it was opened"
+        ranges = [each for each in self.version.layout.ranges if each.start < draft.kept_size]
+        count = min(len(ranges), SPARE_RANGES + max(0, len(ranges) + 2 * len(draft.dirty) - RANGES_MAX))
+        if not count:
+            return False
+        runs = zip(ranges, ranges[count - 1 :], strict=False)
+        size, start = min((last.end - first.start, first.start) for first, last in runs)
+        if size > count * JOINED_SIZE_MAX:  # the file is just very large
+            return False
+        await self._make_dirty(draft, [(start, min(start + size, self.size))])
+        if len(draft.dirty) > SPANS_MAX:
+            await self._make_dirty(draft, draft.dirty.smallest_gaps(1))
+        return True
 
     async def _touch(self) -> None:
         """Store an empty file that was emptied. It keeps its version, so those who open a lock file do not conflict."""
@@ -341,6 +493,8 @@ class OpenFile:
 
     async def _append(self) -> None:
         change = StoreFile(Guard(), self.stat.id, None, Settings(mtime_ns=self.settings.mtime_ns), is_append=True)
+        assert self._tail is not None, "an append has bytes"
+        self._tail.seek(0)
         stored = await self._send(self._tail, self.size - self.stat.size, change)
         later = None
         with suppress(OSError):  # the append is made, and the next read at the end tries again
@@ -349,18 +503,14 @@ class OpenFile:
         if later is not None:
             await self.move_to(*later)
 
-    async def _send(self, draft: IO[bytes] | None, size: int, change: StoreFile) -> Stat:
+    async def _send(self, source: Source, size: int, change: StoreFile) -> Stat:
         remote = self._remote
         remote.check_era(self.era, self.node)
         remote.guard(self.era)  # so that nothing is uploaded in vain
-        if draft is not None:
-            draft.seek(0)
         with remote.changing():
             async with remote.calling(self.node, is_patient=True) as progress:
                 try:
-                    stored = await remote.by_id.store(
-                        draft or b"", size, change, lambda: remote.guard(self.era), progress
-                    )
+                    stored = await remote.by_id.store(source, size, change, lambda: remote.guard(self.era), progress)
                 except AlreadyExists as error:
                     raise refusal(errno.EEXIST, self.node) from error
                 except (OtherVersion, NotFound, NotAFolder) as error:
@@ -375,12 +525,20 @@ class OpenFile:
 
     def discard(self) -> None:
         """Drop the drafts, and go back to the stored version. A new file is gone then."""
-        if self.change == "rewrite":  # else `_whole` is a copy of the stored version, and still serves reads
-            self._whole = _closed(self._whole)
+        if self.change == "rewrite":  # else the draft has only stored bytes, and still serves reads
+            self._drop_draft()
+            if self.version is not None and self.version.stat.inode != self.stat.inode:
+                self._outdated.append(self.version)
+                self.version = None
         self._tail = _closed(self._tail)
         self.change = None
         self.settings = NO_SETTINGS
         self.size = self.stat.size
+
+    def _drop_draft(self) -> None:
+        if self._draft is not None:
+            self._draft.close()
+            self._draft = None
 
     def end_reservation(self) -> None:
         """Let the empty file of `O_EXCL` stay, also if the mount is killed."""
@@ -391,7 +549,7 @@ class OpenFile:
     async def close(self) -> None:
         """Drop all that is not stored, and release the version."""
         self.discard()
-        self._whole = _closed(self._whole)
+        self._drop_draft()
         reservation = self.reservation
         self.reservation = None
         if reservation is not None:
@@ -403,6 +561,8 @@ class OpenFile:
         self.version = None
         if version is not None:
             await version.close()
+        while self._outdated:
+            await self._outdated.pop().close()
 
     def _stale(self) -> OSError:
         return stale(self.node)
@@ -413,8 +573,8 @@ def stale(node: Node) -> OSError:
     return OSError(errno.ESTALE, "another writer has changed the file since it was opened", str(node))
 
 
-def _closed(draft: IO[bytes] | None) -> IO[bytes] | None:
-    """Close a draft, if there is one, and return None in its place."""
-    if draft is not None:
-        draft.close()
+def _closed(tail: IO[bytes] | None) -> IO[bytes] | None:
+    """Close a local file, if there is one, and return None in its place."""
+    if tail is not None:
+        tail.close()
     return None

@@ -66,6 +66,7 @@ class Opcode(enum.IntEnum):
     BATCH_FORGET = 42
     READDIRPLUS = 44
     RENAME2 = 45
+    LSEEK = 46
 
 
 class Feature(enum.IntEnum):
@@ -118,6 +119,7 @@ RENAME2_IN = struct.Struct("=QI4x")  # folder, flags
 CREATE_IN = struct.Struct("=II8x")  # flags, mode
 OPEN_OUT = struct.Struct("=QI4x")  # handle, flags
 IO_IN = struct.Struct("=QQII8xI4x")  # handle, offset, size, flags of the request, flags of the descriptor
+LSEEK_IN = struct.Struct("=QQI4x")  # handle, offset, whence
 WRITE_OUT = struct.Struct("=I4x")  # size
 FLUSH_IN = struct.Struct("=Q8xQ")  # handle, owner of locks
 LOCK = struct.Struct("=QQII")  # start, end, type, process

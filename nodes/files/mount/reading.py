@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections import deque
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
 from ..chunks import block_count
 from ..clients.client import Reader
-from ..messages import BLOCK_SIZE, READ_SIZE, NotFound, Replaced
+from ..clients.layout import FileLayout
+from ..messages import BLOCK_SIZE, HOLE, READ_SIZE, NotFound, Replaced
 from ..operations import Found
 from .nodes import Node
 from .remote import Remote
@@ -53,6 +55,15 @@ class StoredVersion:
                 return await self._reader.read(start, end - start)
             except NotFound as error:  # the pin was lost with the session, and the name is gone
                 raise OSError(errno.ESTALE, str(error), str(self._node)) from error
+
+    @property
+    def layout(self) -> FileLayout:
+        """The chunks and ranges of the version."""
+        return self._reader.layout
+
+    def without_holes(self, start: int, end: int) -> Iterator[tuple[int, int]]:
+        """Yield the start and the end of each range between two positions that is no hole."""
+        return ((each.start, each.end) for each in self.layout.between(start, end) if each.chunk != HOLE)
 
     async def close(self) -> None:
         """Release the version. If the servers are away, the end of the session does that."""

@@ -157,6 +157,11 @@ class Remote:
                 self.say(f"{subject}: {type(error).__name__}: {error}")
             raise OSError(number, str(error), str(subject)) from error
 
+    async def has_ranges(self, subject: object) -> bool:
+        """Return whether a store may send only a part of a file. A metadata server of version 0.5 needs all of it."""
+        async with self.calling(subject, is_patient=True):
+            return await self.metadata.has_format()
+
     async def refuse_if_servers_away(self, subject: object, error: NoRoom) -> None:
         """Raise EIO if a store has found no room since too few file servers run. Deleting files would not help then."""
         space = await self.files.space()

@@ -10,6 +10,7 @@ from functools import lru_cache
 
 import msgspec
 
+from ..clients.reader import Reader
 from ..messages import READ_SIZE, Replaced, inode_of
 from ..operations import Chunk, Stat
 from . import checksums, folderkeys
@@ -34,7 +35,7 @@ async def head_object(request: S3Request) -> None:
     head = request.head
     if "partNumber" in head.query and not head.key.endswith("/"):
         reader = await open_key(request, head.bucket, head.key, pin=False)  # only the chunks tell the parts
-        answer = _answer_for(request, reader.stat, reader.chunks)
+        answer = _answer_for(request, reader.stat, _whole_chunks(reader))
     else:
         answer = _answer_for(request, await find(request, head.bucket, head.key), ())
     await request.begin(answer.status, answer.headers, answer.end - answer.begin)
@@ -50,18 +51,23 @@ async def get_object(request: S3Request) -> None:
         return
     # A pin costs two entries of the log. A short answer needs none: it is read whole before anything is sent.
     reader = await open_key(request, bucket, key, pin=False)
-    answer = _answer_for(request, reader.stat, reader.chunks)
+    answer = _answer_for(request, reader.stat, _whole_chunks(reader))
     size = answer.end - answer.begin
     if size <= READ_SIZE:
         with contextlib.suppress(Replaced):
             await request.answer(answer.status, answer.headers, await reader.read(answer.begin, size))
             return
     async with await open_key(request, bucket, key) as reader:
-        answer = _answer_for(request, reader.stat, reader.chunks)
+        answer = _answer_for(request, reader.stat, _whole_chunks(reader))
         await request.begin(answer.status, answer.headers, answer.end - answer.begin)
         await reader.stream(answer.begin, answer.end, request.write)
         if request.is_connected:  # a client may disconnect as soon as it has all bytes
             await request.write(b"", is_last=True)
+
+
+def _whole_chunks(reader: Reader) -> Sequence[Chunk]:
+    """Return the chunks from which an object's parts can be told. A file that was written in place has none."""
+    return () if reader.ranges else reader.chunks
 
 
 def _answer_for(request: S3Request, stat: Stat, chunks: Sequence[Chunk]) -> _ReadAnswer:
@@ -106,15 +112,17 @@ def _range_of_part(
     """Return the start and end of the part `partNumber`, or None for an empty object. Add the count to `headers`.
 
     Each part of a composed file keeps its own inode, which the ids of its chunks contain. A file without an ETag of
-    S3 is a single part, since merges may change its chunks between two requests.
+    S3 is a single part, since joins may change its chunks between two requests.
     """
     number = part_number(request.head.query["partNumber"])
     if "range" in request.head.headers:
         raise S3Error("InvalidRequest", "a read has Range or partNumber, not both")
-    has_parts = "etag" in dict(stat.attributes)
-    parts = itertools.groupby(chunks, lambda chunk: inode_of(chunk.chunk) if has_parts else 0)
-    ends = list(itertools.accumulate((sum(chunk.size for chunk in own) for _, own in parts), initial=0))
-    count = max(1, len(ends) - 1)
+    sizes = [stat.size]
+    if chunks and "etag" in dict(stat.attributes):
+        parts = itertools.groupby(chunks, lambda chunk: inode_of(chunk.chunk))
+        sizes = [sum(chunk.size for chunk in own) for _, own in parts]
+    ends = list(itertools.accumulate(sizes, initial=0))
+    count = len(sizes)
     if number > count:
         text = f"the last part of this object is number {count}"
         raise S3Error("InvalidPartNumber", text, PartNumberRequested=number, ActualPartCount=count)

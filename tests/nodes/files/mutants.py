@@ -17,6 +17,7 @@ NAMESPACE, SUPERBLOCK, LIFETIMES = (
     f"nodes/files/metaserver/{stem}.py" for stem in ("namespace", "superblock", "lifetimes")
 )
 INODES, SERVERS, PLACEMENT = (f"nodes/files/metaserver/{stem}.py" for stem in ("inodes", "servers", "placement"))
+SPLICING = "nodes/files/metaserver/splicing.py"
 MERGING, STORED = (f"nodes/files/metaserver/{stem}.py" for stem in ("merging", "snapshots"))
 UPLOAD, SMALL = (f"nodes/files/clients/{stem}.py" for stem in ("upload", "small_files"))
 SESSIONS, REPLICA, CLIENT = (f"zactor/replication/{stem}.py" for stem in ("sessions", "replica", "client"))
@@ -72,6 +73,26 @@ MUTANTS = (
         "                    await watch.ask(copy, Transfer((server,), chunk, merge.size), JOIN_TIMEOUT_S)\n"
         "                except Failure:\n"
         "                    pass\n",
+    ),
+    # --- ranges
+    Mutant(
+        "a replica that has loaded a snapshot knows no ranges",
+        NAMESPACE,
+        "allowed_format=head.format if head.format > FORMAT_WITHOUT_RANGES else 0",
+        "allowed_format=0",
+    ),
+    Mutant(
+        "after a restart, the ranges of one file in one chunk count as one",
+        LIFETIMES,
+        "                self.refer(unpack_parts(record.parts))\n",
+        "                parts = unpack_parts(record.parts)\n"
+        "                self.refer(dict.fromkeys(parts) if hasattr(record, 'ends') else parts)\n",
+    ),
+    Mutant(
+        "a join that fails keeps its sources",
+        LIFETIMES,
+        "        if inode in self.retired:\n            self.release(self.retired.pop(inode))\n",
+        "        if inode in self.retired and kept:\n            self.release(self.retired.pop(inode))\n",
     ),
     # --- what a disk does
     Mutant(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.nodes.files.mutants import NAMESPACE, REBALANCE
+from tests.nodes.files.mutants import NAMESPACE, REBALANCE, SPLICING
 from tests.support.mutants import Mutant
 
 PLANS = "nodes/files/clients/plans.py"
@@ -75,6 +75,36 @@ IDS = (
     *IDS_WITHOUT_FAULTS,
     Mutant("a put gives a file a new id", CHANGES, "old.id or inode, origin", "origin and (old.id or inode), origin"),
 )
+
+RANGES_WITHOUT_FAULTS = (
+    Mutant(
+        "a splice is laid over whichever version is there",
+        "nodes/files/metaserver/by_id.py",
+        "        check_expected(op.Part(name, change.expected), inode)\n        return resolved, self._contents",
+        "        if self._inodes.part(inode).size < getattr(change, 'kept_size', 0):\n"
+        "            check_expected(op.Part(name, change.expected), inode)\n"
+        "        return resolved, self._contents",
+    ),
+    Mutant(
+        "bytes that were cut off come back when the file grows",
+        SPLICING,
+        "patches, change.kept_size, change.size)",
+        "patches, min(old.size, change.size), change.size)",
+    ),
+    Mutant(
+        "the second span of a store has the bytes of the first",
+        SPLICING,
+        "        start = span.start\n",
+        "        start = span.start\n        offset = 0\n",
+    ),
+    Mutant(
+        "a join is laid over what was written meanwhile",
+        "nodes/files/metaserver/ranges.py",
+        "            if each == earlier.within(each.start, each.end):\n                yield each\n",
+        "            yield earlier.within(each.start, each.end)\n",
+    ),
+)
+"""Found only by the model `files.names`, or by a user who compares bytes: the namespace stays consistent in itself."""
 
 _OTHERS = '        """Refuse a step whose target or source an earlier step has taken."""\n'
 

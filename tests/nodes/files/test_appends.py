@@ -225,7 +225,7 @@ def test_the_upgrade_writes_one_snapshot_that_older_versions_refuse(system) -> N
     system.restart("metadata")
     system.run(2)
 
-    assert (len(system.events("snapshot_taken")), system.actors()["metadata"].namespace.stored_format) == (1, 4)
+    assert (len(system.events("snapshot_taken")), system.actors()["metadata"].namespace.stored_format) == (1, 5)
 
 
 def test_sharing_waits_until_each_replica_has_shown_its_version(monkeypatch) -> None:

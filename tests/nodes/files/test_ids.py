@@ -368,4 +368,4 @@ def test_ids_wait_until_each_replica_has_shown_its_version(monkeypatch) -> None:
     system.run(3)
 
     assert system.append("/log", b"a").id > 0
-    assert {system.actors()[name].namespace.stored_format for name in system.metadata} == {4}
+    assert {system.actors()[name].namespace.stored_format for name in system.metadata} == {5}

@@ -13,6 +13,8 @@ LOST = object()
 """In place of an answer that never came."""
 
 PUT = ("put", "a", "1", 7)
+ONE = ("get", "a", ("1", 7))
+ZERO = ("get", "a", ("\0", 7))
 
 RIGHT = {
     "put, append and rename keep": [
@@ -22,6 +24,9 @@ RIGHT = {
     "refusals": [("copy", "a", "b", False), ("delete", "a", False), PUT, ("create", "a", "2", False)],
     "a lost answer": [("put", "a", "1", LOST), ("get", "a", ("1", 8)), ("put", "a", "2", 8)],
     "a lost change": [PUT, ("delete", "a", LOST), ("put", "a", "2", 8)],
+    "a splice": [PUT, ("splice", "a", "1", 1, 4, ((2, "x"),), 7), ("splice", "a", "1\0x\0", 0, 1, (), 7), ZERO],
+    "a refused splice": [PUT, ("splice", "a", "1", 0, 1, (), False), ("splice", "b", "1", 0, 1, (), False), ONE],
+    "a lost splice": [PUT, ("splice", "a", "2", 0, 2, (), LOST), ("splice", "a", "1", 0, 1, (), LOST), ZERO],
     "before the upgrade": [("put", "a", "1", None), ("get", "a", ("1", None)), ("get", "a", ("1", 7)), PUT],
 }  # fmt: skip
 
@@ -39,6 +44,11 @@ WRONG = {
     "ids end": [PUT, ("put", "b", "2", None)],
     "an old value": [PUT, ("put", "a", "2", 7), ("get", "a", ("1", 7))],
     "a lost file": [PUT, ("get", "a", None)],
+    "a splice of another version": [PUT, ("splice", "a", "2", 0, 1, (), 7)],
+    "a lost splice of another version": [PUT, ("splice", "a", "2", 0, 1, (), LOST), ZERO],
+    "a splice changes": [PUT, ("splice", "a", "1", 0, 1, (), 8)],
+    "a cut byte comes back": [PUT, ("splice", "a", "1", 0, 1, (), 7), ONE],
+    "a refused splice is made": [PUT, ("splice", "a", "1", 0, 1, (), False), ZERO],
     "a free name is refused": [("create", "a", "1", False)],
 }
 

@@ -10,7 +10,9 @@ import pytest
 from nodes.files import operations as op
 from nodes.files.messages import CopyChunk, JoinChunks, NoRoom
 from nodes.files.metaserver import merging
-from nodes.files.metaserver.merging import QUIET_NS, PartMerger, choose_run
+from nodes.files.metaserver.formats import FORMAT
+from nodes.files.metaserver.join_choice import choose_run
+from nodes.files.metaserver.merging import QUIET_NS, PartMerger
 from nodes.files.metaserver.sweeps import RETRY_NS
 from tests.nodes.files.machine import MIB
 from tests.nodes.files.test_sharing import SharingMachine
@@ -65,9 +67,12 @@ class MergingLeader(SharingMachine):
         return [chunk.size for chunk in self.ask(op.GetContent(path)).chunks]
 
 
-@pytest.fixture
-def leader() -> MergingLeader:
-    return MergingLeader()
+@pytest.fixture(params=["beside 0.5", "upgraded"])
+def leader(request) -> MergingLeader:
+    leader = MergingLeader()
+    if request.param == "upgraded":
+        leader.all(op.AllowIds(), op.AllowFormat(FORMAT), session=0)
+    return leader
 
 
 def refuse(kind: type) -> Any:
@@ -139,7 +144,8 @@ def test_only_small_parts_are_merged_and_into_no_more_than_a_chunk(leader, sizes
     assert (leader.look(QUIET_NS), leader.warnings) == (merged, [])
 
 
-def test_a_part_of_several_small_chunks_is_not_merged(leader) -> None:
+def test_a_part_of_several_small_chunks_is_not_merged_beside_older_replicas() -> None:
+    leader = MergingLeader()
     leader.do(op.Configure(2, 1 << 16), 0)
     leader.add(1, 1, (1 << 16) + 1, 1, 1)
     leader.do(op.Configure(2, MIB), 0)
@@ -148,12 +154,13 @@ def test_a_part_of_several_small_chunks_is_not_merged(leader) -> None:
     assert (len(leader.look(QUIET_NS)), leader.asked) == (6, [])
 
 
-def test_only_the_end_of_a_long_file_is_searched(leader, monkeypatch) -> None:
+def test_a_long_file_is_searched_in_steps_that_overlap(leader, monkeypatch) -> None:
     monkeypatch.setattr(merging, "SEARCHED_PARTS", 4)
-    leader.add(1, 2, 3, 4, 5, 6)
+    leader.add(MIB, MIB, MIB, 3, 4, 5, 6, MIB)
     leader.look()
 
-    assert leader.look(QUIET_NS) == [1, 2, 18]
+    assert [len(leader.look(QUIET_NS)) for _ in range(2)] == [8, 5]
+    assert leader.jobs == []
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,7 @@ from nodes.files.messages import (
     inode_of,
 )
 from nodes.files.metaserver import folder_snapshots, sharing, snapshots
-from nodes.files.metaserver.merging import choose_run
+from nodes.files.metaserver.join_choice import choose_run
 from nodes.files.metaserver.tables import pack_parts
 from tests.nodes.files.machine import MIB, Machine
 from tests.nodes.files.mutants import DELETED_TOO_SOON, NEVER_DELETED

@@ -13,6 +13,7 @@ from nodes.files.chunks import content_crc
 from nodes.files.clients import cli_transfers, fsck, trees
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.connect import GatheringClient
+from nodes.files.clients.layout import whole_ranges
 from nodes.files.clients.metadata import UPGRADE_ASK_AGAIN_NS, UPGRADE_WAIT_S
 from nodes.files.messages import (
     SMALL_SIZE_MAX,
@@ -23,7 +24,6 @@ from nodes.files.messages import (
     OtherVersion,
     WriteChunk,
     chunk_id,
-    inode_of,
 )
 from nodes.files.metaserver import folder_snapshots
 from nodes.files.metaserver.upgrading import ASK_SHARING
@@ -48,10 +48,8 @@ def merge(cluster: SharingCluster, path: str = "/log", start: int = 0) -> None:
     for name in place.servers:
         cluster.servers[name].sealed[chunk_id(inode, 0)] = content
     sealed = op.SealedChunk(len(content), content_crc(content), place.version, place.servers)
-    parts = tuple(inode_of(each.chunk) for each in chunks)
-    assert cluster.own(op.MergeParts(namespace.tables.leaf(found.stat.inode).log_id, parts, inode, sealed)) == (
-        op.Done(),
-    )
+    log_id = namespace.tables.leaf(found.stat.inode).log_id
+    assert cluster.own(op.CommitJoin(log_id, whole_ranges(found.chunks)[start:], inode, sealed)) == (op.Done(),)
     for freed in namespace.events():
         for name in freed.servers:
             cluster.servers[name].sealed.pop(freed.chunk, None)
@@ -188,7 +186,7 @@ async def test_a_small_log_is_read_although_each_attempt_meets_an_append_and_a_m
         return answer
 
     def ask_slowly(target, message, timeout_s=5.0):
-        is_content = is_query(message, encode(op.GetContent("/log")))
+        is_content = is_query(message, encode(op.GetContent("/log", reads_ranges=True)))
         if is_content and len(ends) < 4:
             ends.append(message)
             return asyncio.ensure_future(overtaken(target, message, timeout_s))

@@ -15,13 +15,14 @@ import pytest
 
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.metadata import raise_if_denied
-from nodes.files.metaserver.upgrading import ASK_IDS, ASK_SHARING
+from nodes.files.metaserver.formats import FORMAT
+from nodes.files.metaserver.upgrading import ASK_FORMAT, ASK_IDS, ASK_SHARING
 from nodes.files.mount.filesystem import MountedFiles, MountOptions
 from nodes.files.mount.locking import MountLocks
 from nodes.files.mount.names import MountedNames, Shown
 from nodes.files.mount.nodes import Node
 from nodes.files.mount.remote import Remote
-from nodes.files.operations import AllowIds, ContinueSnapshots, FileLock, Settings, Stat, TakeSnapshot
+from nodes.files.operations import AllowFormat, AllowIds, ContinueSnapshots, FileLock, Settings, Stat, TakeSnapshot
 from tests.nodes.files.standins import Cluster
 from zactor.message import Ref, encode
 from zactor.replication.messages import Query
@@ -35,18 +36,18 @@ APPEND = os.O_WRONLY | os.O_CREAT | os.O_APPEND
 
 
 class SharingCluster(Cluster):
-    """A file system whose leader has allowed appends, snapshots and ids."""
+    """A file system whose leader has allowed appends, snapshots, ids and ranges."""
 
     def __init__(self) -> None:
         super().__init__(latency_turns=1)
-        self.own(AllowIds())
+        self.own(AllowIds(), AllowFormat(FORMAT))
 
     def rewind(self) -> None:
         """Put the record into the log with which a restore goes on."""
         self._log(encode_skip())
 
     def _host(self, message: Any) -> Any:
-        is_about_version = isinstance(message, Query) and message.body in (ASK_SHARING, ASK_IDS)
+        is_about_version = isinstance(message, Query) and message.body in (ASK_SHARING, ASK_IDS, ASK_FORMAT)
         return encode("") if is_about_version else super()._host(message)
 
 

@@ -322,8 +322,12 @@ async def test_a_refused_or_removed_reservation_leaves_no_note_and_o_trunc_makes
 # --- failures
 @with_mounts
 async def test_truncate_by_name_reports_a_failed_store(m):
+    def refuse(_server, message):
+        if isinstance(message, Submit) and b"splice" in message.bodies[0]:
+            raise DiskFull("the log is full")
+
     await m.files.put(b"old", "/f")
-    fill_servers(m)
+    m.cluster.before = refuse
 
     assert await errno_of(m.a.truncate("/f", len(LARGE))) == errno.ENOSPC
     assert await m.stored() == {"f": b"old"}
@@ -346,14 +350,14 @@ async def test_an_open_whose_truncation_fails_changes_nothing_and_leaves_nothing
 async def test_a_short_write_to_the_local_disk_is_short_for_the_program_or_fails_a_rewrite(m, monkeypatch):
     pwrite = os.pwrite
     await m.files.put(b"old", "/f")
-    old = await m.a.open("/f", os.O_RDWR)
+    old = await written(m.a, "/f", b"more", os.O_RDWR | os.O_APPEND)
     new = await m.a.open("/new", NEW)
     monkeypatch.setattr(os, "pwrite", lambda file, content, at: pwrite(file, content[:2], at))
 
     assert await errno_of(m.a.write(old, b"N", 0)) == errno.ENOSPC
     assert await m.a.write(new, b"short", 0) == 2
-    for handle in (old, new):
-        await close(m.a, handle)
+    assert await errno_of(close(m.a, old)) == errno.ENOSPC
+    await close(m.a, new)
 
     assert await m.stored() == {"f": b"old", "new": b"sh"}
 
