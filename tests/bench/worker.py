@@ -86,6 +86,13 @@ class Worker:
         amount = done["amount"]
         return Figure(amount / done["seconds"], cpu=(cpu_after_s - cpu_before_s) / amount, syncs=_share(syncs, amount))
 
+    async def amount(self, case: str, **values: object) -> float:
+        """What a case yields, for one that finds a size and not a rate."""
+        await self._ask(case=case, values=values)
+        done = await self._ask()
+        await self._ask()
+        return float(done["amount"])
+
     def _spent(self) -> tuple[float, int | None]:
         return cpu_s(self.pid, *self.beside), self._disk.flushes()
 

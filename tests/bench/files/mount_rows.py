@@ -37,7 +37,7 @@ class MountRows:
         self._run: Path | None = None
 
     def rows(self, scale: Scale) -> list[Row]:
-        """Large files, small ones, and trees. Without FUSE the rows say what is missing."""
+        """Large files, small ones, trees, and writes in place. Without FUSE the rows say what is missing."""
         stream = {"size_bytes": scale.size_bytes or ((32 if scale.quick else 512) << 20)}
         small = {"count": 100 if scale.quick else 1_000, "width": 8}
         tree = {"count": 50 if scale.quick else 1_000}
@@ -49,13 +49,24 @@ class MountRows:
         for side in (MOUNT, CACHED):
             for title, case in (("tar x", "unpack"), ("git status", "status"), ("ls -lR", "list")):
                 cases.append((side, f"{title}, files", case, "1/s", tree, [*MOUNTS]))
+        for megabytes in (1, 5, 50) if scale.quick else (1, 50, 500):
+            values = {"size_bytes": megabytes * 10**6, "count": 20 if scale.quick else 200}
+            cases.append((MOUNT, f"SQLite transactions in {megabytes} MB", "transactions", "1/s", values, [*MOUNTS]))
+        megabytes = 16 if scale.quick else 256
+        for writes in (0, 600 if scale.quick else 10_000):
+            values = {"size_bytes": megabytes << 20, "writes": writes}
+            title = f"{megabytes} MiB after {writes:,} writes"
+            cases.append((MOUNT, f"read of {title}", "reread", "B/s", values, [*MOUNTS]))
+            cases.append((MOUNT, f"space of {title}", "space", "B", values, []))
         no_mount = _why_no_mount()
         rows = []
         for side, title, case, unit, values, peers in cases:
+            ours = unmeasured if no_mount else self._measure(side, case, values)
+            if not peers and not no_mount:
+                rows.append(Row(f"{side}: {title}", unit, ours, once=True))
             for name in peers:
                 mend = no_mount or (missing(name) if name in MOUNTS else "")
                 peer = Peer(name, self._measure(name, case, values), missing=bool(mend), mend=mend)
-                ours = unmeasured if no_mount else self._measure(side, case, values)
                 rows.append(Row(f"{side}: {title}", unit, ours, peer))
         return rows
 
@@ -63,6 +74,8 @@ class MountRows:
         async def measure() -> float:
             if side not in self._workers:
                 self._workers[side] = await self._start(side)
+            if case == "space":
+                return await self._workers[side].amount(case, **values)
             return await self._workers[side].measure(case, **values)
 
         return measure

@@ -6,11 +6,13 @@ Run as `python -m tests.bench.files.mounted TOPOLOGY FOLDER [FLAG...]`, in a mou
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
+from tests.bench.files.in_place import InPlaceCases
 from tests.bench.files.trees import TreeCases
 from tests.bench.peers.filesystems import Cases, Mounted, wait_for_mount
 from tests.bench.running import ZACTOR
@@ -24,10 +26,16 @@ def main() -> None:
     folder.mkdir()
     command: list[str | Path] = [ZACTOR, "fs", "mount", "-t", topology, folder, *flags]
     environment = os.environ | {"XDG_CACHE_HOME": where}
+
+    def space_of(name: str) -> int:
+        du = subprocess.run([ZACTOR, "fs", "du", "--json", "-t", topology, f"/{name}"], capture_output=True, check=True)
+        return int(json.loads(du.stdout)["stored"])
+
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, env=environment) as mount:
         try:
             wait_for_mount(folder)
-            asyncio.run(serve({**Cases(Mounted(folder)).cases(), **TreeCases(folder, Path(where)).cases()}))
+            in_place = InPlaceCases(folder, Path(where), space_of).cases()
+            asyncio.run(serve({**Cases(Mounted(folder)).cases(), **TreeCases(folder, Path(where)).cases(), **in_place}))
         finally:
             mount.terminate()
 

@@ -22,6 +22,7 @@ from threading import local
 from typing import Protocol
 
 from tests.bench.files.content import PIECE_BYTES, SMALL, Check, pieces
+from tests.bench.files.in_place import InPlaceCases
 from tests.bench.files.trees import TreeCases
 from tests.bench.worker import Case, blocking, serve
 
@@ -390,8 +391,10 @@ def main() -> None:
     _run(folder, "ip", "address", "add", f"{ADDRESS}/32", "dev", "lo")
     store = (SYSTEMS | MOUNTS)[name].start(folder)
     _until(lambda: _is_whole(store))
-    trees = TreeCases(folder / "mount", folder).cases() if name in MOUNTS else {}
-    asyncio.run(serve({**Cases(store).cases(), **trees}))
+    cases = dict(Cases(store).cases())
+    if name in MOUNTS:
+        cases |= {**TreeCases(folder / "mount", folder).cases(), **InPlaceCases(folder / "mount", folder).cases()}
+    asyncio.run(serve(cases))
 
 
 def _is_whole(store: Store) -> None:
