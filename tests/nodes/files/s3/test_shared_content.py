@@ -6,6 +6,7 @@ import asyncio
 import base64
 import contextlib
 import hashlib
+import os
 import zlib
 from collections.abc import AsyncIterator
 from typing import Any
@@ -18,7 +19,7 @@ from nodes.files.clients.client import FilesClient
 from nodes.files.s3.gateway import S3Gateway
 from nodes.files.s3.settings import S3Settings
 from tests.live.running import PATIENCE_S
-from tests.nodes.files.mount.mounts import Mounts, with_mounts
+from tests.nodes.files.mount.mounts import Mounts, with_mounts, write
 from tests.nodes.files.test_sharing_client import UpgradingCluster
 from zactor.live.listeners import borrowed
 from zactor.message import Ref
@@ -101,3 +102,20 @@ async def test_a_copy_keeps_the_parts_of_an_upload_and_an_appended_file_is_one_p
     assert (second.content, second.headers["x-amz-mp-parts-count"]) == (b"end", "2")
     assert attributes | {"x-amz-checksum-crc32": whole.encode()} == {name: copy[name] for name in attributes}
     assert (appended.content, "x-amz-mp-parts-count" in appended.headers) == (b"oldend!", False)
+
+
+@with_mounts
+async def test_an_object_that_is_written_in_place_has_another_etag_no_checksum_and_one_part(m):
+    checked = {"x-amz-checksum-mode": "ENABLED"}
+    async with s3_of(m) as http:
+        crc = base64.b64encode(zlib.crc32(b"older").to_bytes(4, "big")).decode()
+        old = await http.put("/bucket/a", content=b"older", headers={"x-amz-checksum-crc32": crc})
+        await write(m.a, "/bucket/a", b"x", os.O_WRONLY, 1)
+        await m.files.copy("/bucket/a", "/bucket/b", attributes={"etag": b'"of-a-program"'})
+
+        new = await http.get("/bucket/a", headers=checked)
+        parts = [await http.get(f"/bucket/{key}?partNumber=1") for key in "ab"]
+
+    assert (new.content, "x-amz-checksum-crc32" in new.headers) == (b"oxder", False)
+    assert new.headers["etag"] != old.headers["etag"]
+    assert [each.content for each in parts] == [b"oxder"] * 2
