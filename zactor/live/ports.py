@@ -634,10 +634,15 @@ class _TopicPort(_Port):
 
     def _on_no_room(self, message: Sequence[bytes]) -> None:
         """Send to all other subscribers. libzmq then skips the full subscriber until it has read half of its queue."""
-        self._note_loss(f"has {self._unsent_max} messages to read, and gets a gap of unknown size")
-        self._socket.set(zmq.XPUB_NODROP, 0)
-        self._socket.send_multipart(message, NOBLOCK)
-        self._socket.set(zmq.XPUB_NODROP, 1)
+        # A send looks at what the subscribers have read only once a millisecond, so the queue may not be full any more.
+        Bare.get(self._socket, EVENTS)
+        try:
+            self._socket.send_multipart(message, NOBLOCK)
+        except zmq.Again:
+            self._note_loss(f"has {self._unsent_max} messages to read, and gets a gap of unknown size")
+            self._socket.set(zmq.XPUB_NODROP, 0)
+            self._socket.send_multipart(message, NOBLOCK)
+            self._socket.set(zmq.XPUB_NODROP, 1)
 
     def _take(self, heard: list[list[bytes]]) -> bool:
         for _ in range(MESSAGES_MAX):
