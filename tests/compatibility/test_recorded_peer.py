@@ -6,6 +6,7 @@ after a power failure. In `peers_with_faults.tar.xz`, each peer meets a case for
 
 import json
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -110,3 +111,28 @@ def test_a_run_of_each_release_opens_for_each_command(tmp_path, tmp_path_factory
         assert code in (OK, DIFFERS)
         assert "outputs as recorded" in said
         assert (note_of(release) in said) == (code == DIFFERS)
+
+
+LIST_MARKS = """
+import json, sys
+import nodes.entities.placement, nodes.files.metaserver.actor, nodes.kv, nodes.paxos.actor, nodes.raft.actor
+from zactor.message import Message
+layout_of = next(each.layout_of for each in list(sys.modules.values()) if "layout_of" in vars(each))
+kinds = [Message]
+for kind in kinds:
+    kinds += kind.__subclasses__()
+recorded = [kind for kind in kinds[1:] if kind.wire[0] != "$"]
+print(json.dumps({kind.wire: [layout_of(kind).mark, *getattr(kind, "_former_mark", "").split()] for kind in recorded}))
+"""
+
+
+@pytest.mark.platform
+@pytest.mark.extra
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0"])
+def test_a_message_that_has_grown_names_its_mark_of_each_release(tmp_path, tmp_path_factory, release):
+    pythons = (python_with(release, tmp_path_factory), sys.executable)
+
+    then, now = (json.loads(subprocess.check_output([each, "-c", LIST_MARKS], cwd=tmp_path)) for each in pythons)
+
+    assert "paxos.Heartbeat" in then
+    assert [wire for wire, (mark, *_) in then.items() if mark not in now[wire]] == []
