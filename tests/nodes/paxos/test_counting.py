@@ -13,6 +13,7 @@ from nodes.paxos.ballots import Ballot
 from nodes.paxos.configs import Config, Configs
 from nodes.paxos.core import MultiPaxos, PaxosSettings
 from nodes.paxos.messages import (
+    VALUE_SIZE_MAX,
     AcceptSlots,
     Heartbeat,
     HeartbeatReply,
@@ -23,6 +24,7 @@ from nodes.paxos.messages import (
 )
 from nodes.paxos.quorums import flexible
 from nodes.paxos.slots import Slots
+from zactor.replication.inflight import slowest_ns
 
 NAMES = ("p0", "p1", "p2", "p3", "p4")
 LOW, MIDDLE, HIGH = Ballot(1, "p1"), Ballot(2, "p1"), Ballot(3, "p1")
@@ -213,3 +215,31 @@ def test_an_acceptor_that_is_back_with_another_disk_counts_only_for_what_that_ha
     sync(leader)
 
     assert leader.slots.chosen == 0
+
+
+def test_a_large_promise_is_announced_and_its_values_leave_once() -> None:
+    acceptor = peer("p1", [bytes(5_000)] * 2)
+    prepare = stand(peer("p0"))
+    again = msgspec.structs.replace(prepare, wants_values=True)
+    of_0_5 = msgspec.structs.replace(prepare, is_paced=False)
+
+    answers = [promise_of(acceptor, each) for each in (prepare, again, again, of_0_5)]
+
+    found = [[(each.part, len(each.accepted)) for each in parts] for parts in answers]
+    assert found == [[(0, 0)], [(1, 1), (2, 1), (3, 0)], [(3, 0)], [(0, 1), (1, 1)]]
+    assert promise_of(peer("p2", VALUES), again) == []
+
+
+def test_a_scout_keeps_its_ballot_until_an_announced_promise_is_overdue() -> None:
+    scout = peer("p0")
+    prepare = stand(scout)
+    (announcement,) = promise_of(peer("p1", [bytes(10_000)]), prepare)
+
+    scout.receive("p1", announcement, scout.now_ns)
+    due_ns = scout.now_ns + slowest_ns(VALUE_SIZE_MAX)
+
+    again = msgspec.structs.replace(prepare, wants_values=True)
+    assert scout.ready().send_now == [("p1", again)]
+    scout.tick(due_ns - 1)
+    assert scout.ready().send_now == [("p1", again), ("p2", prepare)]
+    assert stand(scout).ballot > prepare.ballot
