@@ -40,7 +40,7 @@ class IsSound:
     def __init__(self) -> None:
         self._metadata: Metadata | None = None
         self._inodes = range(0)  # that the file system has given
-        self._former_inodes = range(0)  # that a discarded file system had given
+        self._former_inodes: list[range] = []  # that each discarded file system had given
         self._origin = 0
         self._index = 0
         self._held: dict[str, _ServerState] = {}
@@ -60,7 +60,7 @@ class IsSound:
         if origin not in (0, self._origin):  # the file system was begun again
             self._origin = origin
             self._index = 0
-            self._former_inodes = self._inodes
+            self._former_inodes.append(self._inodes)
         index = max(applied, default=-1)
         if index < self._index:  # also while no replica runs: then the index is -1
             return None
@@ -86,19 +86,25 @@ class IsSound:
         if not superblock.fence:
             return None  # no leader has set the next inode yet
         self._inodes = range(superblock.first_inode, superblock.next_inode)
-        if superblock.next_inode in self._former_inodes:
+        if self._is_former(superblock.next_inode):
             return f"inode {superblock.next_inode:x} is the next one to be given, and a discarded file system had it"
         return None
 
+    def _is_former(self, inode: int) -> bool:
+        return any(inode in given for given in self._former_inodes)
+
     def _new_chunks(self, held: dict[str, _ServerState]) -> list[tuple[str, int]]:
-        """Return the server and the id of each chunk in the buckets whose digests have changed since the last call."""
+        """Return the server and the id of each chunk in the buckets whose digests have changed since the last call.
+
+        A client may still send a small file that it began in a discarded file system. That chunk is left out.
+        """
         found = []
         for name, state in held.items():
             known = self._held[name].digests if name in self._held else ()
             if state.digests != known:
                 changed = [bucket for bucket in range(BUCKETS) if not known or state.digests[bucket] != known[bucket]]
                 found += [(name, chunk) for bucket in changed for chunk in state.server.held(bucket)]
-        return found
+        return [(name, chunk) for name, chunk in found if not self._is_former(inode_of(chunk))]
 
 
 class KeepsCopies:
