@@ -122,7 +122,7 @@ class FileLifetimes:
         if was_last and inode in self.orphans:
             del self.orphans[inode]
             self._free(inode)
-        elif was_last and inode not in self.references:
+        elif was_last:  # ranges may keep the record, and not all of its chunks
             self._free_if_kept(inode)
 
     def end_put(self, inode: int, kept: tuple[StoredChunk, ...] = ()) -> None:

@@ -247,7 +247,7 @@ class OpenFile:
     # --- reading
     async def read(self, descriptor: Descriptor, start: int, size: int) -> bytes:
         """Return up to `size` bytes from `start` on, with the changes that are not stored yet. Needs no lock."""
-        while self.version is None and self._lacks_base and start < self.stat.size:
+        while self._lacks_base and start < self.stat.size:
             async with self.lock:
                 await self.need_content()
         border = self.size if self.change == "rewrite" else self.stat.size

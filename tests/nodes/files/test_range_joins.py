@@ -211,6 +211,18 @@ def test_an_older_file_server_is_sent_no_ranges_that_it_would_misread(leader) ->
     assert (leader.look(QUIET_NS), leader.sizes("/whole"), leader.warnings) == ([50, 1, 49], [4], ["parts_not_merged"])
 
 
+def test_beside_older_replicas_the_parts_of_a_composed_file_are_left_out_of_a_join() -> None:
+    leader = JoiningLeader()
+    for path in ("/1", "/2"):
+        leader.put(path, 1)
+    leader.do(op.Compose("/log", (op.Part("/1"), op.Part("/2"))))
+    leader.add(1, 1, 1, 1)
+
+    leader.settle()
+
+    assert leader.sizes("/log") == [1, 1, 4]
+
+
 # --- on a file server
 def test_a_file_server_joins_ranges_of_small_and_large_chunks_and_holes() -> None:
     stage = Stage(2)

@@ -280,6 +280,15 @@ def test_a_file_that_shares_only_a_range_is_not_counted_as_its_own(machine) -> N
     assert machine.ask(op.GetShares("/")) == op.Shares(0, {first.inode: 100}, b"")
 
 
+def test_a_composed_file_of_which_a_range_is_shared_is_counted_once(machine) -> None:
+    parts = {machine.put(path, 100).inode: 100 for path in ("/1", "/2")}
+    machine.do(op.Compose("/a", (op.Part("/1"), op.Part("/2"))))
+    machine.do(op.CopyFile("/a", "/b"))
+    machine.splice("/b", kept=1)
+
+    assert machine.ask(op.GetShares("/")) == op.Shares(0, parts, b"")
+
+
 def test_the_invariants_find_a_chunk_that_is_freed_too_soon_or_never(machine) -> None:
     machine.put("/a", 2 * MIB)
     first, second = machine.chunks("/a")
@@ -294,8 +303,9 @@ def test_the_invariants_find_a_chunk_that_is_freed_too_soon_or_never(machine) ->
 
 @pytest.mark.parametrize("wrong", [{"hole_size": 1}, {"size": 8}, {"offsets": (2).to_bytes(8, "big")}])
 def test_the_invariants_find_ranges_that_do_not_fit(machine, wrong) -> None:
-    machine.put("/a", 10)
-    inode = machine.splice("/a", kept=9).inode
+    for path in ("/a", "/b"):
+        machine.put(path, 10)
+        inode = machine.splice(path, kept=9).inode
     tables = machine.namespace.tables
 
     tables.set_leaf(inode, msgspec.structs.replace(tables.leaf(inode), **wrong))
@@ -506,6 +516,9 @@ def test_beside_older_replicas_no_change_knows_ranges_and_outcomes_have_their_fi
     content, found = msgspec.msgpack.decode(machine.answers[-1])
     assert (len(content), len(content[1]), len(found), len(found[3])) == (3, 20, 6, 20)
     assert (machine.names(), machine.restored().stored_format) == (["a"], 4)
+    machine.restart()
+    with pytest.raises(NotUpgraded):
+        machine.do(splice)
 
 
 def test_an_older_server_refuses_the_state_once_ranges_are_allowed(machine, monkeypatch) -> None:

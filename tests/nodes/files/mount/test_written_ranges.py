@@ -255,12 +255,25 @@ async def test_a_writer_reads_on_when_the_pin_on_its_first_version_is_lost(m):
     assert await m.a.read(handle, 0, GIB) == LARGE[:99]
 
 
+def refuse(_server, message):
+    if isinstance(message, StoreSmall):
+        raise Corrupt("the disk is broken")
+
+
+@with_mounts
+async def test_a_writer_whose_second_store_fails_leaves_no_pin(m):
+    writer = await large_file(m)
+    await m.a.write(writer, b"kept", 0)
+    await m.a.sync(writer)
+    await m.a.write(writer, b"lost", 2)
+    m.cluster.before = refuse
+
+    assert await errno_of(close(m.a, writer)) == errno.EIO
+    assert not m.cluster.namespace.pins.counts
+
+
 @with_mounts
 async def test_after_a_failed_store_readers_get_the_last_stored_version_and_not_the_first(m):
-    def refuse(_server, message):
-        if isinstance(message, StoreSmall):
-            raise Corrupt("the disk is broken")
-
     writer = await large_file(m)
     reader = await m.a.open("/f", os.O_RDONLY)
     await m.a.write(writer, b"kept", 0)
@@ -354,6 +367,10 @@ async def test_a_sparse_file_at_that_limit_is_not_filled_but_refused(m, monkeypa
     await m.a.write(handle, b"x", 3 * GIB)
 
     assert await errno_of(close(m.a, handle)) == errno.EFBIG
+    emptied = await m.a.open("/f", os.O_WRONLY | os.O_TRUNC)
+    for number in (1, 2, 3):
+        await m.a.write(emptied, b"x", number * GIB)
+    assert await errno_of(close(m.a, emptied)) == errno.EFBIG
     assert (await m.files.stat("/f")).size == 2 * GIB + 1
 
 
@@ -456,6 +473,36 @@ async def test_resume_compares_ranges_without_fetching_them_all(m):
         (local / "f").write_bytes(patched(content, position, b"?"))
         assert (await trees.get_tree(m.files, "/d/f", local / "f", resume=True)).files == 1
     assert not m.cluster.namespace.pins.counts
+
+
+@with_mounts
+async def test_the_checksums_of_whole_chunks_need_no_read(m):
+    await m.files.put(b"small", "/small")
+    await m.files.put(LARGE, "/grown")
+    await m.a.truncate("/grown", GIB)
+    moved(m)
+
+    for path in ("/small", "/grown"):
+        async with await m.files.open(path) as reader:
+            assert sum(span.size for span in await reader.checksums()) == reader.stat.size
+
+    assert moved(m) == (0, 0)
+
+
+@with_mounts
+async def test_resume_begins_again_if_the_file_is_written_after_the_comparison(m, monkeypatch):
+    async def written_first(*arguments, **options):
+        await write(m.a, "/d/f", b"new", os.O_WRONLY, 0)
+        return await get(*arguments, **options)
+
+    content = await cut_file(m)
+    part_of(m.folder / "f").write_bytes(content[:-1])
+    get = m.files.get
+    monkeypatch.setattr(m.files, "get", written_first)
+
+    await trees.get_tree(m.files, "/d/f", m.folder / "f", resume=True)
+
+    assert (m.folder / "f").read_bytes() == patched(content, 0, b"new")
 
 
 @with_mounts

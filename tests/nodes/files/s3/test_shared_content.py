@@ -110,12 +110,12 @@ async def test_an_object_that_is_written_in_place_has_another_etag_no_checksum_a
     async with s3_of(m) as http:
         crc = base64.b64encode(zlib.crc32(b"older").to_bytes(4, "big")).decode()
         old = await http.put("/bucket/a", content=b"older", headers={"x-amz-checksum-crc32": crc})
-        await write(m.a, "/bucket/a", b"x", os.O_WRONLY, 1)
+        await write(m.a, "/bucket/a", b"ness", os.O_WRONLY, 3)
         await m.files.copy("/bucket/a", "/bucket/b", attributes={"etag": b'"of-a-program"'})
 
         new = await http.get("/bucket/a", headers=checked)
         parts = [await http.get(f"/bucket/{key}?partNumber=1") for key in "ab"]
 
-    assert (new.content, "x-amz-checksum-crc32" in new.headers) == (b"oxder", False)
+    assert (new.content, "x-amz-checksum-crc32" in new.headers) == (b"oldness", False)
     assert new.headers["etag"] != old.headers["etag"]
-    assert [each.content for each in parts] == [b"oxder"] * 2
+    assert [each.content for each in parts] == [b"oldness"] * 2
