@@ -7,4 +7,5 @@ sim:
   paths:
     - {between: [{host: c}, "*"], delay: 40ms, bandwidth: 2Mbit/s}
   also: [far, narrow]
+  bounds: real  # with a tiny window for each round trip, nothing could catch up in time
   sometimes: [snapshot_installed]

@@ -12,4 +12,5 @@ sim:
     - {between: [store/0, "*"], delay: 75ms, bandwidth: 2Mbit/s}
     - {between: ["@client-0", "*"], delay: 20ms, bandwidth: 2Mbit/s}
   also: [far, narrow]
+  bounds: real  # with a tiny window for each round trip, nothing could catch up in time
   sometimes: [chunk_copied, server_lost]

@@ -1,7 +1,6 @@
 # A key-value store on Paxos with large values. One peer stands behind a long and narrow link, also after the healing, and
 # must catch up there. The seed draws more such paths. For trials.
 # Run with: zactor sim configs/trials/paxos-paths-trial.yaml
-include: [bounds/kv.yaml, bounds/paxos.yaml]
 name: paxos-paths-trial
 nodes:
   kv:

@@ -1,7 +1,6 @@
 # A key-value store on Raft with large values. One peer stands behind a long and narrow link, also after the healing, and
 # must catch up there. The seed draws more such paths. For trials.
 # Run with: zactor sim configs/trials/raft-paths-trial.yaml
-include: [bounds/kv.yaml, bounds/raft.yaml]
 name: raft-paths-trial
 nodes:
   kv:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from nodes.hello import Greeter
+from tests.support.trials import ROOT
 from zactor.errors import UserError
 from zactor.kernel.formats.wire import BULK, MAIL
 from zactor.sim import swarm
@@ -17,7 +18,7 @@ from zactor.sim.nemesis import Nemesis
 from zactor.sim.network import HANDSHAKE_TRIPS
 from zactor.sim.world import Knobs, Simulation
 from zactor.testing.faults import Simulated
-from zactor.topology.read import read
+from zactor.topology.read import load, read
 
 TEXT = """name: t
 nodes:
@@ -175,3 +176,10 @@ def test_seeds_draw_such_paths_for_a_while_or_for_the_whole_run_and_keep_their_o
         spans |= {(fault.do, fault.for_ns == swarm.WHOLE_RUN_NS) for fault in more if fault.do in swarm.LASTING}
 
     assert spans == {(kind, is_whole) for kind in swarm.LASTING for is_whole in (False, True)}
+
+
+@pytest.mark.parametrize("system", ["raft", "paxos", "files", pytest.param("entities", marks=pytest.mark.platform)])
+def test_our_trials_with_long_paths_keep_the_real_bounds(system: str) -> None:
+    trial = load(ROOT / f"configs/trials/{system}-paths-trial.yaml").sim
+
+    assert (bool(trial.paths), trial.bounds) == (True, {})

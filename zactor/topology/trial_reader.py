@@ -138,6 +138,8 @@ class TrialReader:
         return found
 
     def _bounds(self, tree: SourceTree, path: str) -> dict[str, tuple[int, ...]]:
+        if tree.value == "real":  # replaces the table of an included file
+            return {}
         entries = self._values.mapping(tree, path)
         return {name: self._choices(entry, join(path, name), 0, BOUND_MAX) for name, entry in entries.items()}
 
