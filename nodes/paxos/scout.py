@@ -90,8 +90,14 @@ class Scout:
 
     def on_persisted(self, number: int) -> None:
         """Lead, once this peer's own promise is durable. No lower ballot can choose anything new from then on."""
-        if self._own_number and number >= self._own_number:
+        if not self._own_number or number < self._own_number:
+            return
+        if self._paxos.quorums == self._quorums:
             self._paxos.lead(self.ballot, self._adopt())
+        else:
+            # A snapshot, or a leader that has resigned, has meanwhile brought all slots of the acceptors that promised.
+            # Their promises say nothing of the values that the next acceptors have chosen.
+            self._paxos.follow_config()
 
     def _adopt(self) -> dict[int, PValue]:
         """P2c: return for each open slot the value of the highest ballot among the promises (Made Complex: pmax)."""
