@@ -2,103 +2,133 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from types import SimpleNamespace
-from typing import Any
-
 import pytest
 
-from nodes.paxos.actions import PaxosActions
-from nodes.paxos.regrouping import BEHIND_MAX, Reconfiguring
-from tests.nodes.paxos.test_leader import accepts, elected, replies
-from tests.nodes.paxos.test_regrouping import Leader
-from tests.nodes.raft.disks import run
+from nodes.paxos.ballots import Ballot
+from nodes.paxos.configs import ALPHA, encode_quorums
+from nodes.paxos.messages import NO_OP, AcceptSlots, BallotPreempted, PrepareSlots, PValue, Reconfigure
+from nodes.paxos.regrouping import BEHIND_MAX
+from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
+from tests.nodes.paxos.test_regrouping import choose
 from zactor.errors import Refused
 from zactor.replication.identity import PeerIdentity, new_identity
 from zactor.replication.messages import NotLeader, Unavailable
+from zactor.replication.saving import Full
+from zactor.testing.stage import Stage
+
+TWO = Reconfigure(acceptors=("kv/2", MEMBER))
+DEPOSED = BallotPreempted(promised=Ballot(9, "kv/1"))
 
 
-def ignore(*_values: object, **_fields: object) -> None:
-    pass
-
-
-class AskedLeader(Leader):
-    """The leader p0, whose peer p1 lacks `lag` slots. `on_hello` runs while it asks p1 who it is."""
-
-    lineage = ()
-
-    def __init__(self, lag: int) -> None:
-        super().__init__()
-        self._member_parts.roster.ref_of = str
-        self._member_parts.core_driver = SimpleNamespace(go_on=ignore)
-        self.on_hello: Callable[[], object] = ignore
-        self.peer = PeerIdentity(7, {})
-        self.waited_ns = 0
-        for _ in range(lag):
-            self.core.propose(b"x")
-        self.choose_all()
-
-    def now_ns(self) -> int:
-        return self.core.now_ns + self.waited_ns
-
-    def not_leader(self) -> NotLeader:
-        return NotLeader("it follows", "")
-
-    async def ask(self, *_question: object, timeout_s: float) -> PeerIdentity:
-        self.on_hello()
-        return self.peer
-
-    async def sleep(self, _seconds: float) -> None:
-        self.waited_ns += 10**9
+@pytest.fixture(autouse=True)
+def _little_patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nodes.paxos.regrouping.PATIENCE_NS", 150_000_000)
 
 
 @pytest.mark.parametrize(
-    ("obstacle", "words"),
-    [("behind", "not caught up"), ("full", "disk is full"), ("lineage", "not in this group"), ("deposed", "follows")],
+    ("script", "nodes", "words"),
+    [
+        ({"claims": {"arrived": 0}}, ("kv/2",), "kv/2 has not caught up yet: it has slots up to 0"),
+        ({"before_hello": [Full()]}, ("kv/2",), "kv/2 can accept nothing, since its disk is full"),
+        ({"known": PeerIdentity(7, {}, (1,))}, ("kv/2",), "kv/2 is not in this group yet"),
+        ({"known": None}, ("kv/2",), "kv/2 does not say who it is: .*it is busy"),
+        ({"before_hello": [DEPOSED]}, ("kv/2",), "kv/0 does not lead"),
+        ({}, ("kv/9",), "kv/9 is no acceptor of this topology"),
+        ({}, (MEMBER,), "each once"),
+    ],
+    ids=["behind", "full", "lineage", "silent", "deposed", "unknown", "twice"],
 )
-def test_a_node_that_could_not_take_over_is_not_proposed(obstacle: str, words: str) -> None:
-    leader = AskedLeader(BEHIND_MAX + (obstacle == "behind"))
-    if obstacle == "full":
-        leader.on_hello = lambda: leader._member_parts.disk_space.full_nodes.append("p2")
-    elif obstacle == "lineage":
-        leader.peer = PeerIdentity(7, {}, (1,))
-    elif obstacle == "deposed":
-        leader.on_hello = lambda: setattr(leader, "is_serving", False)
+def test_a_node_that_could_not_take_over_is_not_proposed(
+    virtual: Stage, script: dict[str, object], nodes: tuple[str, ...], words: str
+) -> None:
+    leader, _, peer = leading(virtual)
+    vars(peer).update(script)
+    choose(virtual, leader, BEHIND_MAX + 1)
 
     with pytest.raises((Refused, NotLeader), match=words):
-        run(Reconfiguring(leader).ask_for(["p0", "p2"]))
+        virtual.ask(MEMBER, Reconfigure(acceptors=(MEMBER, *nodes)))
 
-    assert leader.proposed_acceptors == []
-
-
-@pytest.mark.parametrize(("seen", "named"), [(("old", 7), ("old", 7)), (("p2", 6), ("p2", 7))], ids=["renamed", "lost"])
-def test_an_acceptor_is_proposed_under_the_identity_of_its_folder_and_no_success_is_claimed(seen, named) -> None:
-    leader = AskedLeader(BEHIND_MAX)
-    replies(leader.core, "p2", acceptor=new_identity(*seen))
-
-    with pytest.raises(Unavailable, match="have not promised"):
-        run(Reconfiguring(leader).ask_for(["p0", "p2"]))
-
-    assert [set(each) for each in leader.proposed_acceptors] == [{"p0", new_identity(*named)}]
+    assert leader.core.slots.last == BEHIND_MAX + 1
 
 
-def test_a_new_leader_serves_only_when_it_has_applied_the_last_adopted_slot() -> None:
-    core = elected(b"a", b"b")
-    applied: list[bytes] = []
-    member: Any = SimpleNamespace(is_replica=True, is_serving=False, applied=0, applied_index=0)
-    member.log = SimpleNamespace(info=ignore)
-    member.has_stopped_serving = ignore
-    member.serve = lambda: setattr(member, "is_serving", True)
-    service = SimpleNamespace(
-        apply=lambda _slot, _ballot, value: applied.append(value),
-        has_applied=lambda slot: setattr(member, "applied_index", slot),
-    )
-    member._member_parts = SimpleNamespace(log_service=service, snapshotter=SimpleNamespace(look=ignore))
-    actions = PaxosActions(member, None, core)
+@pytest.mark.parametrize(("seen", "named"), [(("old", 7), "old"), (("kv/2", 6), "kv/2")], ids=["renamed", "lost"])
+def test_an_acceptor_is_proposed_under_the_identity_of_its_folder_and_no_success_is_claimed(
+    virtual: Stage, seen: tuple[str, int], named: str
+) -> None:
+    leader, _, peer = leading(virtual)
+    peer.claims = {"arrived": 0}
+    peer.identity = new_identity(*seen)
+    peer.ignores = (PrepareSlots,)
+    leader.regrouping.look = lambda: None  # the leader would replace the identity by itself
+    choose(virtual, leader, BEHIND_MAX)
+
+    with pytest.raises(Unavailable, match="have not promised anything yet"):
+        virtual.ask(MEMBER, TWO)
+
+    assert leader.core.quorums.acceptors == (leader.core.identity, new_identity(named, 7))
+
+
+def test_a_change_is_neither_answered_nor_followed_by_another_before_it_is_chosen(virtual: Stage) -> None:
+    leader, *peers = leading(virtual)
+    for peer in peers:
+        peer.ignores = (AcceptSlots,)
+
+    with pytest.raises(Unavailable, match="have not promised anything yet"):
+        virtual.ask(MEMBER, TWO)
+    with pytest.raises(Refused, match=r"cannot be changed now: .*others are about to follow already"):
+        virtual.ask(MEMBER, Reconfigure(acceptors=(MEMBER,)))
+
+    assert leader.core.slots.last == 1
+
+
+def test_a_change_is_answered_when_all_live_replicas_have_saved_it_and_is_made_once(virtual: Stage) -> None:
+    leader, left_out, _ = leading(virtual)
+    left_out.claims = {"kept": ALPHA - 1}
+
+    with pytest.raises(Unavailable, match="the acceptors are changed, and kv/1 still needs the former ones"):
+        virtual.ask(MEMBER, TWO)
+    left_out.claims = {}
+
+    assert virtual.ask(MEMBER, TWO) == (MEMBER, "kv/2")
+    assert (len(leader.core.configs.known), leader.core.kept >= ALPHA) == (2, True)
+
+
+def test_a_leader_that_is_deposed_while_it_waits_for_the_replicas_sends_the_operator_on(virtual: Stage) -> None:
+    leader, late, _ = leading(virtual)
+    late.claims = {"kept": 0}
+    answer = virtual.start_ask(MEMBER, TWO)
+    virtual.run(BEAT_S)
+    assert (leader.is_serving, answer.done) == (True, False)
+
+    virtual.tell(MEMBER, DEPOSED)
+
+    with pytest.raises(NotLeader):
+        answer.result()
+
+
+def test_a_new_leader_serves_only_when_it_has_applied_the_last_adopted_slot(virtual: Stage) -> None:
+    leader, *peers = among_scripted(virtual)
+    for peer in peers:
+        peer.accepted = (PValue(2, Ballot(0, "kv/1"), NO_OP),)
+        peer.ignores = (AcceptSlots,)
+    virtual.until(lambda: leader.core.leadership is not None)
 
     for slot in (1, 2):
-        assert not member.is_serving
-        accepts(core, "p1", slot)
-        assert actions.apply(core.ready())
+        with pytest.raises(NotLeader, match="was just elected"):
+            virtual.ask(MEMBER, TWO)
+        peers[0].claims = {"arrived": slot, "accepted": slot}
+        virtual.run(BEAT_S)
+        assert leader.applied_index == slot
 
-    assert (member.is_serving, applied) == (True, [b"a", b"b"])
+    assert (leader.is_serving, len(virtual.logged("serving"))) == (True, 1)
+
+
+def test_a_leader_that_finishes_a_change_serves_only_with_the_next_acceptors(virtual: Stage) -> None:
+    leader, *peers = among_scripted(virtual)
+    new = leader.quorums_of([leader.core.identity, peers[0].identity])
+    for peer in peers:
+        peer.accepted = (PValue(1, Ballot(0, "kv/1"), encode_quorums(new)),)
+
+    virtual.until(lambda: leader.is_serving)
+
+    assert (leader.core.quorums, leader.applied_index, leader.applied) == (new, ALPHA, 0)

@@ -1,112 +1,124 @@
-"""When a leader makes a node an acceptor, and when the former ones may stop. On a real core."""
+"""When a leader makes a node an acceptor, and when the former ones may stop."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
-from nodes.paxos.configs import ALPHA, decode_quorums
-from nodes.paxos.messages import PrepareSlots
-from nodes.paxos.quorums import Quorums, flexible
-from nodes.paxos.regrouping import BEHIND_MAX, PaxosRegrouping
-from tests.nodes.paxos.test_acceptor import TIMEOUT_NS
-from tests.nodes.paxos.test_counting import NAMES, hear, peer, promise_of, sync
-from tests.nodes.paxos.test_leader import accepts, elected, replies
-from zactor.replication.identity import PeerMemory, node_of
+from nodes.paxos.configs import ALPHA
+from nodes.paxos.messages import NO_OP, AcceptSlots, Heartbeat, Reconfigure
+from nodes.paxos.regrouping import BEHIND_MAX
+from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
+from zactor.testing.stage import Stage
+
+YES = ResizeVerdict("yes")
 
 
-class Leader:
-    """The member p0 of three around its regrouping."""
-
-    own_name = "p0"
-    has_group = True
-    is_proposer = True
-    is_serving = True
-    election_timeout = TIMEOUT_NS
-
-    def __init__(self, phase1: int = 0, phase2: int = 0) -> None:
-        self.core = elected()
-        self._phases = phase1, phase2
-        self._member_parts = SimpleNamespace(
-            roster=SimpleNamespace(nodes=set(NAMES[:3]), node_of=node_of),
-            disk_space=SimpleNamespace(full_nodes=[]),
-            founding=SimpleNamespace(known=PeerMemory(1, followed=NAMES[:3])),
-        )
-        self.regrouping = PaxosRegrouping(self)
-
-    def now_ns(self) -> int:
-        return self.core.now_ns
-
-    def may_accept(self, _node: str) -> bool:
-        return True
-
-    def quorums_of(self, acceptors: Iterable[str]) -> Quorums:
-        return flexible(sorted(acceptors), *self._phases)
-
-    def choose_all(self) -> None:
-        sync(self.core)
-        accepts(self.core, "p1", self.core.slots.last)
-
-    @property
-    def proposed_acceptors(self) -> list[tuple[str, ...]]:
-        return [found.acceptors for each in self.core.slots.after(0) if (found := decode_quorums(each.value))]
+def choose(stage: Stage, leader: Any, count: int) -> None:
+    for _ in range(count):
+        leader.core.propose(NO_OP)
+    stage.run(BEAT_S)
 
 
-@pytest.mark.parametrize(("lag", "is_taken"), [(BEHIND_MAX, True), (BEHIND_MAX + 1, False)])
-def test_a_lost_disk_becomes_an_acceptor_only_when_it_is_close(lag: int, is_taken: bool) -> None:
-    leader = Leader()
-    for _ in range(lag):
-        leader.core.propose(b"x")
-    leader.choose_all()
-    replies(leader.core, "p1", arrived=lag)
-    replies(leader.core, "p2", acceptor="p2~new")
+def welcome(stage: Stage, name: str = "kv/2") -> str:
+    """Return what `up` waits for after the next heartbeat, or "yes"."""
+    stage.run(BEAT_S)
+    verdict = stage.ask(MEMBER, Welcome(coming=(name,)))
+    return verdict.text or verdict.word
 
-    leader.regrouping.look()
 
-    assert leader.proposed_acceptors == ([("p0", "p1", "p2~new")] if is_taken else [])
-    assert leader.regrouping.welcome(["p2"]).word == "wait"
+def test_a_lost_disk_becomes_an_acceptor_when_it_is_close_and_counts_when_it_has_saved_that(virtual: Stage) -> None:
+    leader, _, lost = leading(virtual)
+    lost.claims = {"arrived": 0, "kept": 0}
+    choose(virtual, leader, BEHIND_MAX + 1)
+    assert leader.early_warnings(frozenset()) == {}
+    lost.identity = "kv/2~new"
+
+    assert welcome(virtual) == f"kv/2 has slots up to 0 of {BEHIND_MAX + 1}"
+    assert "kv/2 has slots" in leader.early_warnings(frozenset())["member_behind"]
+    assert leader.core.slots.last == BEHIND_MAX + 1
+    lost.claims["arrived"] = 1
+    assert welcome(virtual) == "kv/2 is not an acceptor yet"
+    last_former = BEHIND_MAX + 1 + ALPHA
+    lost.claims = {"kept": last_former - 1}
+    assert welcome(virtual) == "kv/2 does not know the new acceptors yet"
+    assert ("kv/2~new" in leader.core.quorums.acceptors, leader.regrouping.uninformed()) == (True, ["kv/2"])
+    assert leader.core.slots.last > last_former  # a value with which it can save that
+    assert "member_behind" in leader.early_warnings(frozenset())
+
+    for claims in ({"kept": last_former}, {"kept": 0, "is_replica": False}):
+        lost.claims = claims
+        assert welcome(virtual) == "yes"
+        last = leader.core.slots.last
+        assert (welcome(virtual), leader.core.slots.last, leader.early_warnings(frozenset())) == ("yes", last, {})
+
+
+def test_an_acceptor_that_never_answered_is_awaited_without_a_warning(virtual: Stage) -> None:
+    leader, _, silent = among_scripted(virtual)
+    silent.ignores = (Heartbeat,)
+    virtual.until(lambda: leader.is_serving)
+
+    assert (welcome(virtual), welcome(virtual, MEMBER)) == ("kv/2 does not answer", "yes")
+    assert (leader.early_warnings(frozenset()), leader.core.slots.last) == ({}, 0)
+
+
+def test_no_change_begins_while_the_new_acceptors_that_count_are_no_live_quorum(virtual: Stage) -> None:
+    leader, _, away, behind, lost = leading(virtual, 5, phase1=4, phase2=2)
+    away.ignores = (AcceptSlots, Heartbeat)
+    behind.claims = {"arrived": 0}
+    choose(virtual, leader, BEHIND_MAX + 1)
+    virtual.run(0.2)
+    behind.identity, lost.identity = "kv/3~new", "kv/4~new"
+
+    assert (welcome(virtual, "kv/4"), leader.core.slots.last) == ("kv/4 is not an acceptor yet", BEHIND_MAX + 1)
+    away.ignores = ()
+    welcome(virtual)
+    virtual.run(BEAT_S)
+
+    assert [name for name in leader.core.quorums.acceptors if name.endswith("~new")] == ["kv/4~new"]
 
 
 @pytest.mark.parametrize(
-    ("phases", "answers", "word"),
-    [((0, 0), True, "yes"), ((3, 0), True, "no"), ((2, 1), False, "wait"), ((1, 2), False, "wait")],
+    ("phase1", "phase2", "word"), [(0, 0, "yes"), (4, 2, "wait"), (2, 4, "wait"), (5, 1, "no")], ids=str
 )
 def test_an_acceptor_may_go_only_if_the_rest_has_both_quorums(
-    phases: tuple[int, int], answers: bool, word: str
+    virtual: Stage, phase1: int, phase2: int, word: str
 ) -> None:
-    leader = Leader(*phases)
-    if answers:
-        replies(leader.core, "p1")
+    _, silent, *_ = leading(virtual, 5, phase1=phase1, phase2=phase2)
+    silent.ignores = (Heartbeat,)
+    virtual.run(0.25)
 
-    assert leader.regrouping.may_go(["p2"], []).word == word
+    assert virtual.ask(MEMBER, MayGo(going=("kv/4",))).word == word
 
 
-def test_an_acceptor_that_left_the_topology_stays_while_the_rest_is_no_live_quorum() -> None:
-    leader = Leader()
-    leader._member_parts.roster.nodes.remove("p2")
+def test_a_former_acceptor_is_needed_until_most_replicas_that_stay_have_saved_its_last_slot(virtual: Stage) -> None:
+    leader, staying, _ = leading(virtual)
+    staying.claims = {"kept": ALPHA - 1}
 
+    assert virtual.ask(MEMBER, LetGo(going=("kv/2",))) == ResizeVerdict("wait", "the acceptors are being changed")
+    virtual.run(BEAT_S)
+    waits = ResizeVerdict("wait", f"the replicas that stay keep slots up to {leader.core.kept} of {ALPHA}")
+    assert (virtual.ask(MEMBER, LetGo(going=("kv/2",))), leader.regrouping.voters) == (waits, {MEMBER, "kv/1"})
+
+    for claims in ({"kept": ALPHA}, {"kept": 0, "is_replica": False}):
+        staying.claims = claims
+        virtual.run(BEAT_S)
+        assert virtual.ask(MEMBER, LetGo(going=("kv/2",))) == YES
+
+
+def test_a_replica_that_was_left_out_stays_out_and_is_needed_for_the_slots_that_it_covers(virtual: Stage) -> None:
+    leader, staying, _ = leading(virtual)
+    staying.claims = {"kept": ALPHA}
+    virtual.ask(MEMBER, Reconfigure(acceptors=(MEMBER, "kv/1")))
+    for _ in range(3):
+        choose(virtual, leader, 1)
     leader.regrouping.look()
-    assert leader.proposed_acceptors == []
-    replies(leader.core, "p1")
-    leader.regrouping.look()
-    assert leader.proposed_acceptors == [("p0", "p1")]
+    last = leader.core.slots.last
 
-
-def test_a_former_acceptor_is_needed_until_a_majority_of_the_replicas_has_saved_its_last_slot() -> None:
-    leader = Leader()
-    core = leader.core
-    replies(core, "p1")
-    assert leader.regrouping.let_go(["p2"]).word == "wait"
-    for _ in range(2):  # the change, and then the rest of the former slots
-        leader.choose_all()
-    prepare = next(message for _, message in core.ready().send_now if isinstance(message, PrepareSlots))
-    hear(core, promise_of(peer("p1"), prepare))
-    sync(core)
-
-    for kept, word, uninformed in ((ALPHA - 1, "wait", ["p1"]), (ALPHA, "yes", [])):
-        replies(core, "p1", arrived=ALPHA, kept=kept)
-        assert (leader.regrouping.let_go(["p2"]).word, leader.regrouping.uninformed()) == (word, uninformed)
-    replies(core, "p1", arrived=ALPHA, is_replica=False)
-    assert leader.regrouping.uninformed() == []
+    assert virtual.ask(MEMBER, LetGo(going=("kv/2",))).text.endswith(f" of {leader.core.covered}")
+    assert leader.core.slots.last == last + 1  # a value with which the others save what they keep
+    staying.claims = {}
+    virtual.run(BEAT_S)
+    assert (virtual.ask(MEMBER, LetGo(going=("kv/2",))), len(leader.core.configs.known)) == (YES, 2)
