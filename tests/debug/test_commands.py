@@ -189,7 +189,8 @@ def test_the_commands_of_the_file_system_are_shown(tmp_path: Path, capsys: pytes
 
     assert 'Submit(commands=[Create(path="/tea.txt"' in traced(record(tmp_path, "files.metadata", "files"), capsys)
     assert (
-        text_of_value(opened(dated, shapes_of(Namespace).queries)) == 'GetDated(question=GetContent(path="/tea.txt"))'
+        text_of_value(opened(dated, shapes_of(Namespace).queries))
+        == 'GetDated(question=GetContent(path="/tea.txt", reads_ranges=false))'
     )
 
 
