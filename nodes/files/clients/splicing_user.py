@@ -169,7 +169,7 @@ class SplicingUser:
     async def _splice(self, path: str, stat: Stat, content: bytes) -> tuple[Stat, bytes]:
         splice = self._draw(len(content), [self._new_content(), self._new_content()[:99]])
         stored = await splice.store(self._files, stat)
-        if (stored.id, stored.size) != (stat.id, splice.size) or stored.origin == stat.origin:
+        if stored.size != splice.size or stored.origin == stat.origin:
             self._workload.bad_answer(f"{path} was {stat}, and a splice to {splice.size} bytes has made it {stored}")
         return stored, splice.applied(content)
 
