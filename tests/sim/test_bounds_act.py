@@ -135,24 +135,30 @@ def tiny_run(trial: str, seed: int) -> TinyRun:
     return TinyRun(_run(trial, seed, bounds, watcher), bounds, watcher.traces)
 
 
-def acts(bound: str, trial: str, seed: int) -> bool:
-    """Return whether a tiny bound decides a comparison in a run. Else it must change the trace, as a size."""
+def decides(bound: str, trial: str, seed: int) -> bool:
+    """Return whether a comparison in a run comes out otherwise than with the real bound."""
     run = tiny_run(trial, seed)
     assert (run.result.verdict, run.result.because) == ("ok", ""), f"{trial}, seed {seed}, with {run.bounds}"
-    if getattr(run.bounds[bound], "has_decided", False):
-        return True
-    if all(use.is_compared for use in uses_of(bound)):
-        return False
+    return getattr(run.bounds[bound], "has_decided", False)
+
+
+def changes_trace(bound: str, trial: str, seed: int) -> bool:
+    """Return whether a run goes otherwise with the real bound. That takes a second run, up to the first difference."""
+    run = tiny_run(trial, seed)
     watcher = TraceWatcher(run.traces)
     _run(trial, seed, {name: value for name, value in run.bounds.items() if name != bound}, watcher)
     return watcher.traces != run.traces
 
 
+def acts(bound: str, trials: tuple[str, ...], seed: int) -> bool:
+    if any(decides(bound, trial, seed) for trial in trials):
+        return True
+    is_size = not all(use.is_compared or use.computes for use in uses_of(bound))
+    return is_size and any(changes_trace(bound, trial, seed) for trial in trials)
+
+
 @pytest.mark.extra
 @pytest.mark.parametrize("table", TRIALS)
 def test_a_trial_meets_each_bound_and_finds_nothing_wrong(table: str) -> None:
-    runs = [(trial, seed) for seed in SEEDS for trial in TRIALS[table]]
-
-    idle = [bound for bound in bounds_in(TABLES / f"{table}.yaml") if not any(acts(bound, *run) for run in runs)]
-
-    assert idle == []
+    for bound in bounds_in(TABLES / f"{table}.yaml"):
+        assert any(acts(bound, TRIALS[table], seed) for seed in SEEDS), f"no trial meets {bound}"

@@ -6,7 +6,6 @@ sim:
     nodes.entities.blocks.PORTION_ROWS: [1, 3]
     nodes.entities.merging.ENTRIES_MAX: [8, 30]
     nodes.entities.records.PART_SIZE: [100, 400]
-    nodes.entities.repair.SLICE_SIZE: [100, 500]
     nodes.entities.storage.WINDOW_SIZE: [100, 1000]
     nodes.entities.table.FETCH_SIZE_MAX: [1, 500]
     zactor.kernel.formats.wire.BUNDLED_BODY_BYTES: [8, 30]
