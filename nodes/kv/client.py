@@ -18,11 +18,11 @@ from contextlib import closing
 from itertools import groupby
 from typing import Any, Generic, TypeVar
 
-from zactor.errors import Failure
+from zactor.errors import Failure, OutcomeUnknown
 from zactor.message import Ref, encode
 from zactor.replication.client import GIVE_UP_S, RETRIED, Caller, SessionClient, forget
 from zactor.replication.logclock import DRAWN
-from zactor.replication.messages import BODY_SIZE_MAX, Level, Rewind, Unavailable
+from zactor.replication.messages import BODY_SIZE_MAX, Level, Rewind
 from zactor.units import TimeSpan, format_duration, format_size, to_seconds
 
 from . import operations as op
@@ -192,7 +192,7 @@ class KvClient:
                     return
                 if not item.version:
                     items.pop(item.key, None)
-                elif item.key not in items or items[item.key].modified < item.modified:
+                else:  # if a page had a newer item, its change is still to come
                     items[item.key] = item
 
     def question(
@@ -360,7 +360,7 @@ class HeldLease:
                 return
             try:
                 await self.renew()
-            except (*RETRIED, Unavailable) as error:
+            except (*RETRIED, OutcomeUnknown) as error:  # a renewal may be made twice
                 if not self.left_s:
                     self._is_over = True
                     raise LeaseLost(f"lease {self.id} could not be kept alive for {self.ttl_s} s: {error}") from error
@@ -408,7 +408,8 @@ async def _revisions(watch: op.WatchFrom, watcher: Watcher, wait_s: float) -> As
 
 def _key_after(page: op.Page) -> bytes:
     """Return the lowest key behind the last item of a page."""
-    return page.items[-1].key + b"\0"
+    last = page.items[-1].key
+    return last + b"\0" if len(last) < op.KEY_SIZE_MAX else op.prefix_end(last)  # no key is longer
 
 
 def _item(answer: Any) -> op.Item | None:
