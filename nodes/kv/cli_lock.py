@@ -90,11 +90,12 @@ class _EndSignals:
         assert task is not None, "a coroutine runs in a task"
         self.task = task
         self.number = 0
+        self.is_ending = False  # the command is being ended, and a cancellation would leave it running
         self.again = asyncio.Event()
 
     def on_signal(self, number: int) -> None:
-        """Cancel the task at the first signal, and set `again` at a later signal."""
-        if self.number:
+        """Cancel the task at the first signal, and set `again` at a later signal or while the command ends."""
+        if self.number or self.is_ending:
             self.again.set()
         else:
             self.number = number
@@ -174,12 +175,12 @@ async def _while_held(command: Sequence[str], token: int, keeping: asyncio.Task[
 async def _end(
     program: LockedCommand, gone: asyncio.Task[None], keeping: asyncio.Task[None], signals: _EndSignals
 ) -> None:
-    """Terminate a command and its subprocesses. Kill them at a second signal, or `END_S` after the lock is lost."""
+    """Terminate a command and its subprocesses. Kill them at the next signal, or `END_S` after the lock is lost."""
+    signals.is_ending = True
     program.terminate()
     hurry = asyncio.create_task(signals.again.wait())
-    await asyncio.wait((gone, hurry, keeping), return_when=asyncio.FIRST_COMPLETED)
-    if keeping.done():
-        await asyncio.wait((gone, hurry), timeout=END_S, return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait((gone, hurry, keeping), return_when=asyncio.FIRST_COMPLETED)  # no limit while the lock is held
+    await asyncio.wait((gone, hurry), timeout=END_S, return_when=asyncio.FIRST_COMPLETED)
     if not gone.done():
         await asyncio.to_thread(program.kill)
     hurry.cancel()
