@@ -347,9 +347,10 @@ def _check_locks(operations: Sequence[Operation]) -> None:
 def _tokens_grow(holds: Sequence[Operation]) -> None:
     """Check that no token is used twice, and that each token is above all tokens answered before its request."""
     highest: list[Operation] = []  # for each hold: the hold with the highest token up to there
+    by_token: dict[int, Operation] = {}
     for hold in holds:
-        if highest and _token(hold) == _token(highest[-1]):
-            raise Wrong(f"two hold the lock with token {_token(hold)}", hold, highest[-1])
+        if (first := by_token.setdefault(_token(hold), hold)) is not hold:
+            raise Wrong(f"two hold the lock with token {_token(hold)}", hold, first)
         highest.append(max(highest[-1] if highest else hold, hold, key=_token))
     ends = [hold.completed or 0 for hold in holds]
     for hold in holds:
@@ -375,7 +376,7 @@ def _one_is_sure(holds: Sequence[Operation], released: Mapping[int, int]) -> Non
         end_ns = min(expiry_ns, released.get(token, expiry_ns))
         if last is not None and begin_ns < min(last_end_ns, end_ns):
             raise Wrong("two are sure that they hold the lock", last, hold)
-        if last is None or end_ns > last_end_ns:
+        if end_ns > last_end_ns:
             last = hold
             last_end_ns = end_ns
 
