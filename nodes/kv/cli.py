@@ -117,7 +117,7 @@ class ValueMayBeLeftOut(TyperCommand):
         """Parse the arguments. If no VALUE stands before `--`, use HOST:PID, and all behind `--` as the command."""
         behind = args[args.index("--") + 1 :] if "--" in args else []
         rest = super().parse_args(ctx, args)
-        if behind and [ctx.params.get("value"), *(ctx.params.get("command") or ())] == behind:
+        if [ctx.params.get("value"), *(ctx.params.get("command") or ())] == behind:
             ctx.params.update(value=f"{socket.gethostname()}:{os.getpid()}", command=tuple(behind))
         return rest
 

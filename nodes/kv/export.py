@@ -111,7 +111,7 @@ async def put_all(client: KvClient, items: list[ExportLine]) -> None:
     puts: dict[bytes, op.Put] = {}
     size = 0
     for item in items:
-        if puts and (len(puts) == op.STEPS_MAX or size > BATCH_SIZE or item.key in puts):
+        if len(puts) == op.STEPS_MAX or size > BATCH_SIZE or item.key in puts:
             await client.transaction(success=tuple(puts.values()))
             puts = {}
             size = 0

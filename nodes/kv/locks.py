@@ -223,7 +223,7 @@ class Lock:
             await self._client.delete(key)
         except BaseException:
             keys.abandon(key)
-            if not self._has_key and self._key == key:
+            if self._key == key:
                 self._has_key = True  # for another `release`
             raise
         keys.give_back(key)
