@@ -1,0 +1,166 @@
+"""Rules of the store at their edges: keys that leave leases, deletions in transactions, the backlog, and parts."""
+
+from __future__ import annotations
+
+import pickle
+from typing import Any
+
+import pytest
+
+from nodes.kv import backlog, items, watches
+from nodes.kv import operations as op
+from tests.nodes.kv.machine import Machine, S, denied
+from zactor.message import encode
+from zactor.replication.sessions import SKIPPED
+
+
+def together(machine: Machine, keys: bytes, value: bytes = b"") -> int:
+    """Put a key for each of these bytes, in one revision, and return it."""
+    return machine.do(op.Transaction(success=tuple(op.Put(bytes([key]), value) for key in keys))).revision
+
+
+def watched(machine: Machine, start: int, received: int | None = None) -> tuple[Any, bytes]:
+    """Return the revision of the answer to a watch of all keys, or whether a part has `more`; and its keys."""
+    answer = op.decode_changes(machine.store.watch(1, encode(op.WatchFrom(b"", b"", start, received))))
+    keys = b"".join(item.key for item in answer.items)
+    return answer.more if isinstance(answer, op.RevisionPart) else answer.revision, keys
+
+
+@pytest.mark.parametrize(
+    "leaving", [op.Delete(b"a"), op.Transaction(success=(op.Delete(b"a"),)), op.Put(b"a", b"")], ids=repr
+)
+def test_a_key_that_has_left_its_lease_outlives_it(leaving: op.Operation) -> None:
+    machine = Machine()
+    lease = machine.do(op.Grant(S)).lease
+    machine.put(b"a", lease=lease)
+
+    machine.do(leaving)
+    machine.put(b"a")
+
+    assert machine.ask(op.GetLease(lease)).keys == ()
+    machine.wait(1)
+    assert machine.keys() == [b"a"]
+
+
+def test_deletions_of_a_transaction_may_overlap_and_each_key_gets_one_tombstone() -> None:
+    machine = Machine()
+    start = together(machine, b"abcd") + 1
+
+    done = machine.do(op.Transaction(success=(op.Delete(b"a", b"c"), op.Delete(b"b", b"d"), op.Put(b"d", b"1"))))
+
+    assert done.answers == (op.Deleted(6, 2), op.Deleted(6, 2), op.Written(6, previous=None))
+    assert (machine.keys(), watched(machine, start)) == ([b"d"], (6, b"abcd"))
+    assert [machine.ask(op.Count(key)).count for key in (b"a", b"d")] == [0, 1]
+
+
+def test_a_store_above_its_limit_takes_a_transaction_without_puts(monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = Machine()
+    together(machine, b"abc")
+    monkeypatch.setattr(op, "STORE_SIZE_MAX", 1)
+
+    assert denied(machine.do(op.Transaction(success=(op.Put(b"d", b""),)))) is op.StoreFull
+    assert machine.do(op.Transaction(success=(op.Delete(b"a"),))).succeeded
+
+
+@pytest.fixture(params=[("CHANGES_MAX", 16), ("CHANGES_SIZE_MAX", 16 * (backlog.CHANGE_SIZE + 4))], ids=str)
+def small(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    """A store whose backlog holds 16 changes of 4 bytes."""
+    monkeypatch.setattr(backlog, *request.param)
+    monkeypatch.setattr(backlog, "STRIDE", 1)
+    return Machine()
+
+
+@pytest.mark.parametrize(("count", "kept"), [(16, 16), (17, 15)])
+def test_a_backlog_beyond_its_limit_drops_a_sixteenth_more(small: Machine, count: int, kept: int) -> None:
+    for _ in range(count):
+        small.put(b"a", b"123")
+    small.wait(0)
+
+    status = small.ask(op.GetStatus())
+    assert (status.changes, status.compacted) == (kept, 3 * (count - kept))
+
+
+@pytest.mark.parametrize("keys", [b"abcdefgh", b"abcdefghi"])
+def test_a_revision_of_over_half_the_backlog_can_be_watched_after_its_compaction(small: Machine, keys: bytes) -> None:
+    revision = together(small, keys, b"123")
+    for _ in range(17 - len(keys)):
+        small.put(b"z", b"123")
+    small.wait(0)
+
+    if len(keys) == 8:
+        with pytest.raises(op.Compacted):
+            watched(small, 1)
+    else:
+        assert watched(small, 1) == (revision, keys)
+        assert small.watch(1, b"z", start=1) == op.Changes(revision)
+
+
+def test_the_frozen_changes_of_a_backlog_outlast_a_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backlog, "CHANGES_MAX", 1)
+    changes = [op.Item(b"a", b"", 1, revision, revision) for revision in (1, 2)]
+    kept = backlog.Backlog(changes)
+
+    frozen = kept.freeze()
+    kept.trim()
+
+    assert (frozen, kept.changes) == (changes, [])
+
+
+def test_only_a_revision_beyond_the_size_of_a_part_comes_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watches, "PART_SIZE", 2 * (watches.ITEM_SIZE + 3))
+    machine = Machine()
+    for keys in (b"a", b"bc", b"def", b"g"):
+        together(machine, keys, b"12")
+
+    assert watched(machine, 1, 0) == (8, b"abc")
+    assert watched(machine, 7, 0) == (8, b"")
+    assert [watched(machine, 9, received) for received in (0, 2, None)] == [(True, b"de"), (False, b"f"), (9, b"def")]
+
+
+def test_a_quiet_watch_of_the_future_is_told_of_progress_when_its_start_is_next(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(watches, "QUIET_MAX", 1)
+    machine = Machine()
+    machine.watch(1, b"quiet", start=4)
+    machine.watch(2, b"quiet", start=5)
+
+    machine.put(b"a")
+
+    assert machine.told == {1: op.Changes(3)}
+
+
+@pytest.mark.parametrize(("start", "why"), [(1, " (the store was restored or recovered)"), (2, "")])
+def test_a_watch_from_far_back_is_told_of_the_restore(start: int, why: str) -> None:
+    machine = Machine()
+    machine.store.rewound(SKIPPED // 2)
+    first = str(SKIPPED // 2 + 1)
+
+    with pytest.raises(op.Compacted) as raised:
+        machine.watch(1, b"a", start=start)
+
+    known = f"changes are known from revision {first} on, not from {start}{why}"
+    assert (str(raised.value), raised.value.detail) == (f"{known}: read what is there, and go on", first)
+
+
+def test_a_watch_that_has_ended_leaves_nothing_in_memory() -> None:
+    waiting = watches.Watches(backlog.Backlog())
+    waiting.add(1, op.WatchFrom(b"apple", b"pear", 1), 0)
+
+    waiting.remove(1)
+
+    assert b"apple" not in pickle.dumps(waiting)
+
+
+@pytest.mark.parametrize(("name", "limit"), [("UNWEIGHED_MAX", 2), ("UNWEIGHED_SIZE_MAX", 10)])
+def test_deleted_items_leave_the_memory_though_nobody_asks_for_the_digest(
+    monkeypatch: pytest.MonkeyPatch, name: str, limit: int
+) -> None:
+    monkeypatch.setattr(items, name, limit)
+    former = [op.Item(key, b"value", 1, 1, 1) for key in (b"a", b"b", b"c")]
+    present = items.Items(former)
+
+    for item in former:
+        present.remove(item)
+
+    assert b"value" not in pickle.dumps(present)
