@@ -135,7 +135,7 @@ class Raft:
     """The consensus state of the peer `me`.
 
     The peer is a leader while `leadership` is set, a candidate while `election` is set, and else a follower (Figure 4).
-    `leader` is the leader of `term` as far as the peer knows, or "".
+    `leader` is the leader of `term` as far as the peer knows, or "". A candidate knows no leader.
     """
 
     def __init__(
@@ -233,7 +233,7 @@ class Raft:
         elects the next leader sooner. Chance decides only when no leader is known.
         """
         timeout_ns = self.settings.election_timeout_ns
-        if self.leader and self.election is None:
+        if self.leader:
             # The eighth of a heartbeat lets the voters miss the leader, too. Else they would not listen (thesis 4.2.3).
             self._election_ns = self.now_ns + timeout_ns + self.settings.heartbeat_ns // 8 + self._turn_ns()
         else:
@@ -490,7 +490,7 @@ class Raft:
         """Follow `source`, the leader of this term, and restart the election timeout."""
         assert self.leadership is None, f"{source} and {self.me} lead the same term"
         self.leader_heard_ns = self.now_ns
-        if self.leader != source or self.election is not None:
+        if self.leader != source:
             self.follow(source, because=f"{source} leads", rule="Raft 5.2")
         self.wait_for_leader()
 

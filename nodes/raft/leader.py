@@ -139,7 +139,8 @@ class RaftLeadership:
         raft = self._raft
         timeout_ns = raft.settings.election_timeout_ns
         self._check_ns = raft.now_ns + timeout_ns
-        if not raft.members.agree(lambda name: name == raft.me or raft.now_ns - self._heard_ns(name) <= timeout_ns):
+        since_ns = raft.now_ns - timeout_ns
+        if not raft.members.agree(lambda name: name == raft.me or self.progress[name].heard_ns >= since_ns):
             raft.follow("", because="no majority answers it", rule="Raft thesis 6.2")
 
     def postpone_check(self, now_ns: int) -> None:
@@ -148,10 +149,6 @@ class RaftLeadership:
         Safety does not depend on the check: each read and each commit needs a majority of its own.
         """
         self._check_ns = now_ns + self._raft.settings.election_timeout_ns
-
-    def _heard_ns(self, name: str) -> int:
-        progress = self.progress.get(name)
-        return progress.heard_ns if progress is not None else 0
 
     # --- reads (thesis 6.4)
     def read_barrier(self, token: int) -> None:
@@ -176,7 +173,7 @@ class RaftLeadership:
     def _answered_round(self, name: str) -> int:
         if name == self._raft.me:
             return self._round
-        return self.progress[name].round if name in self.progress else 0
+        return self.progress[name].round
 
     # --- entries (paper 5.3)
     def propose(self, body: bytes) -> int | None:

@@ -54,7 +54,7 @@ class RaftRegrouping(Regrouping["Member[Raft]"]):
     def _lack(self, node: str) -> str:
         progress = self._followers.get(node)
         commit_index = self._actor.core.commit_index
-        if progress is None or (node in self.voters and not self._is_behind(node)):
+        if progress is None or not self._is_behind(node):
             return ""
         return f"has the log up to entry {progress.match_index} of {commit_index}"
 
