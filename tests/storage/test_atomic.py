@@ -68,7 +68,13 @@ def test_an_output_has_no_name_until_it_is_whole(tmp_path):
 
 
 @pytest.mark.linux
-def test_an_output_is_synced_before_it_has_its_name_and_the_name_after_that(tmp_path: Path, order: list[str]) -> None:
+@pytest.mark.parametrize("has_unnamed_files", [False, True])
+def test_an_output_is_synced_before_it_has_its_name_and_the_name_after_that(
+    tmp_path, monkeypatch, order, has_unnamed_files
+):
+    if not has_unnamed_files:
+        monkeypatch.setattr("zactor.storage.atomic.open_unnamed", lambda *_: None)
+
     write_output(tmp_path / "out", [b"x"])
 
     assert [step.split()[0] for step in order] == ["sync", "rename", "sync"]
@@ -128,7 +134,7 @@ def test_a_new_file_is_synced_before_it_has_its_name_and_replaces_nothing(tmp_pa
 
     with new_file(tmp_path / "save") as file:
         file.write(b"first")
-        assert not (tmp_path / "save").exists()
+        assert [each.suffix for each in tmp_path.iterdir()] == ([] if way == "unnamed" else [".part"])
     first, last = (step for step in order if step.startswith("sync"))
     with pytest.raises(FileExistsError), new_file(tmp_path / "save") as file:
         file.write(b"second")

@@ -8,7 +8,6 @@ import pytest
 
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Open, Peers
-from zactor.errors import Refused
 from zactor.replication.identity import node_of
 from zactor.replication.messages import Submit
 from zactor.testing.faults import Simulated
@@ -74,15 +73,6 @@ def test_a_group_forms_when_all_are_there_and_not_before(stage: Simulated) -> No
     assert peers.do(b"x") == b"1"
 
 
-def test_transfer_names_who_is_to_lead_and_loses_nothing(peers: Peers) -> None:
-    peers.do(b"x")
-    old = peers.leader()
-    to = peers.operate("transfer")
-    assert to != old
-    peers.stage.until(lambda: peers.leader() == to, within=1.0)
-    assert peers.do(b"y") == b"2"
-
-
 def test_a_peer_that_is_left_out_stays_out_and_comes_back_when_it_is_added(peers: Peers) -> None:
     peers.do(b"x")
     out = next(name for name in peers.names if name != peers.leader())
@@ -91,11 +81,6 @@ def test_a_peer_that_is_left_out_stays_out_and_comes_back_when_it_is_added(peers
     assert peers.operate("add", out).endswith(f"learners {out}")
     peers.stage.until(lambda: out in peers.peer(peers.leader()).raft.members.voters, within=10.0)
     assert peers.until_equal() == [b"x", b"y"]
-
-
-def test_only_a_peer_of_the_topology_is_taken_in(peers: Peers) -> None:
-    with pytest.raises(Refused, match="kv/9 is no peer here"):
-        peers.operate("add", "kv/9")
 
 
 def test_thesis_4_a_lost_disk_comes_back_as_a_learner_under_another_name(stage: Simulated) -> None:

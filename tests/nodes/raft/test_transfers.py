@@ -1,59 +1,117 @@
-"""An operator's transfer begins only with a voter that can lead at once. On a real core."""
+"""An operator's transfer begins only with a voter that can lead at once, and holds writes up for one timeout."""
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
-from nodes.raft.actions import best_voter
-from nodes.raft.transfers import PAUSE_TIMEOUTS, Transfers
-from tests.nodes.raft.test_joining import VOTERS, JoiningLeader
-from tests.replication.test_regrouping import TIMEOUT_NS
+from nodes.raft.members import Members
+from nodes.raft.messages import Heartbeat, TimeoutNow, Transfer
+from nodes.raft.transfers import CANNOT_LEAD, PAUSE_TIMEOUTS
+from tests.nodes.raft.scripted import NODES, TIMEOUT_S, Scene, empty, submit
 from zactor.errors import Refused
+from zactor.replication.messages import NotLeader, OpenSession
+from zactor.replication.saving import Full
+
+A, B, C, D, E = NODES
 
 
-class AskedLeader(JoiningLeader):
-    def __init__(self) -> None:
-        super().__init__()
-        self._member_parts.disk_space = SimpleNamespace(full_nodes=[])
-        self.transfers = Transfers(self)
-        self.acknowledge("p1")
-        self.acknowledge("p2")
+@pytest.mark.parametrize(
+    ("full", "silent", "successor"), [((), (), D), ((3,), (), C), ((), (3,), C), ((2,), (3,), B)], ids=str
+)
+def test_the_default_successor_is_the_live_voter_with_room_that_has_the_most(
+    virtual, monkeypatch, full, silent, successor
+):
+    monkeypatch.setattr("nodes.raft.membership.BEHIND_MAX", -1)  # the learner stays one
+    group = Scene(virtual, Members((A, B, C, D), (E,)), count=5).elected()
+    submit(virtual, A, b"x")
+    group[1].stores = 3
+    group[2].stores = 4
+    group[3].stores = 5
+    for _ in range(3):
+        group.begin(OpenSession())
+    for number in silent:
+        group[number].answers = False
+    group.run(TIMEOUT_S)
+    for number in full:
+        group.says(number, Full())
+
+    assert group.ask(Transfer()) == successor
+    assert group.logged("transfer_begun", "to", "term") == [(successor, 1)]
 
 
-def test_the_best_successor_is_the_voter_with_room_that_has_the_most() -> None:
-    leader = AskedLeader()
-    leader.core.change_members(VOTERS, ("p3",))
-    leader.acknowledge("p2")
-    leader.core.propose(b"x")
-    leader.acknowledge("p3")
+@pytest.mark.parametrize(
+    ("to", "refusal"),
+    [
+        (B, f"^{B} {CANNOT_LEAD}, and {A} goes on leading: its disk is full$"),
+        (C, f"^{C} {CANNOT_LEAD}, and {A} goes on leading: it has the log up to entry 0 of 4$"),
+        (E, f"^{E} is no other voter; the voters are {A}, {B}, {C}, {D}$"),
+        ("kv/9", "^kv/9 is no other voter"),
+    ],
+)
+def test_a_peer_that_cannot_lead_at_once_is_refused_and_writes_go_on(virtual, monkeypatch, to, refusal):
+    monkeypatch.setattr("nodes.raft.regrouping.BEHIND_MAX", 1)
+    group = Scene(virtual, Members((A, B, C, D), (E,)), empty(1, 1, 1), count=5)
+    group[2].stores = group[4].stores = 0
+    group.elected().says(1, Full())
 
-    assert [best_voter(leader, nodes) for nodes in ({"p1", "p2", "p3"}, {"p1", "p3"}, {"p3"})] == ["p2", "p1", ""]
-    leader._member_parts.disk_space.full_nodes.append("p2")
-    assert best_voter(leader, {"p1", "p2"}) == "p1"
+    with pytest.raises(Refused, match=refusal):
+        group.ask(Transfer(to=to))
+
+    assert group.ask(Transfer(to=A)) == A
+    assert group.logged("transfer_begun") == []
 
 
-def test_a_voter_with_a_full_disk_is_not_asked_to_lead() -> None:
-    leader = AskedLeader()
-    leader._member_parts.disk_space.full_nodes.append("p1")
+def test_a_leader_without_another_voter_says_so(virtual):
+    group = Scene(virtual, Members((A,)), count=2).elected()
 
-    with pytest.raises(Refused, match="its disk is full"):
-        leader.transfers.begin("p1")
-
-    assert leader.core.propose(b"x") is not None
+    with pytest.raises(Refused, match="there is no other voter with free space"):
+        group.ask(Transfer())
 
 
-def test_a_voter_that_did_not_take_over_is_asked_again_only_after_a_pause() -> None:
-    leader = AskedLeader()
-    for _ in range(2):
-        assert leader.transfers.begin("p1") == "p1"
-        assert leader.core.propose(b"x") is None
-        leader.wait(TIMEOUT_NS // 2, "p1", "p2")
+def test_a_silent_voter_is_waited_for_only_in_the_first_timeout_of_a_term(virtual):
+    group = Scene(virtual)
+    group[2].answers = False
+    group.elected().says(1, Full())
 
-    for _ in range(2 * PAUSE_TIMEOUTS):
-        with pytest.raises(Refused, match="has not won"):
-            leader.transfers.begin("p1")
-        leader.wait(TIMEOUT_NS // 2, "p1", "p2")
+    with pytest.raises(NotLeader, match=f"{A} was just elected, and {C} has not answered yet"):
+        group.ask(Transfer())
+    group.run(TIMEOUT_S)
+    with pytest.raises(Refused, match="it does not answer the leader"):
+        group.ask(Transfer(to=C))
 
-    assert leader.transfers.begin("p1") == "p1"
+
+def test_a_repeated_request_prolongs_no_transfer_and_a_failed_one_is_followed_by_a_pause(virtual):
+    group = Scene(virtual, Members((A, f"{B}~new", C))).elected()
+    assert group.ask(Transfer(to=B)) == B
+    writing = group.begin(OpenSession())
+    group.run(TIMEOUT_S - 0.02)
+
+    assert (group.ask(Transfer(to=B)), writing.done) == (B, False)
+    with pytest.raises(Refused, match=f"being handed over to {B}"):
+        group.ask(Transfer(to=C))
+    group.run(0.02)
+    assert writing.done
+    assert (bool(group.got(1, TimeoutNow)), group.got(2, TimeoutNow)) == (True, [])
+    for seconds in (0, PAUSE_TIMEOUTS * TIMEOUT_S - 0.02):
+        group.run(seconds)
+        with pytest.raises(Refused, match="it was asked to, and has not won within 200ms"):
+            group.ask(Transfer(to=B))
+    group.run(0.02)
+
+    assert group.ask(Transfer(to=B)) == B
+    assert group.logged("transfer_begun", "to") == [(f"{B}~new",)] * 2
+
+
+@pytest.mark.parametrize("is_new_term", [False, True])
+def test_the_pause_holds_for_one_voter_in_one_term(virtual, is_new_term):
+    group = Scene(virtual).elected()
+    group.ask(Transfer(to=B))
+    if is_new_term:
+        group.says(1, Heartbeat(term=2, commit_index=0, round=1))
+        group.says(1, TimeoutNow(term=2))
+    else:
+        group.run(TIMEOUT_S + 0.01)
+    to = B if is_new_term else C
+
+    assert group.ask(Transfer(to=to)) == to
+    assert group.logged("transfer_begun", "to", "term") == [(B, 1), (to, 3 if is_new_term else 1)]
