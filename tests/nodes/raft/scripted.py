@@ -32,7 +32,7 @@ from tests.nodes.raft.disks import StepDisk, run
 from tests.nodes.raft.ledger import Ledger
 from zactor.actor import Actor, on
 from zactor.context import Later
-from zactor.errors import Failure
+from zactor.errors import Failure, Refused
 from zactor.message import Envelope, Message, Ref
 from zactor.replication.identity import PeerIdentity, PeerMemory, write_down
 from zactor.replication.messages import OpenSession, Submit
@@ -108,6 +108,8 @@ class ScriptedPeer(Actor):
 
     @on
     def hello(self, message: Hello) -> PeerIdentity:
+        if not self.answers:
+            raise Refused("it is away")
         return PeerIdentity(TOKEN, self.genesis, self.lineage, progress=(0, 0))
 
     @on

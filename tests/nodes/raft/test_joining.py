@@ -199,9 +199,11 @@ def only_identity(token: int) -> dict[str, bytes]:
     return files_of(disk)
 
 
-def test_a_newcomer_asks_each_peer_of_the_group_and_logs_a_refusal_once(virtual):
+@pytest.mark.parametrize("answers", [False, True])
+def test_a_newcomer_asks_each_peer_of_the_group_and_logs_a_refusal_once(virtual, answers):
     group = Scene(virtual, count=5, files=only_identity(TOKEN + 1))
     group[1].genesis = {}
+    group[1].answers = answers
     group[2].replies = [NotLeader("elsewhere", "")] * 9
     group[3].replies = [Refused("first"), Refused("first"), Refused("second"), Joined(7, THREE)]
     group[4].replies = [NotLeader("elsewhere", "")] * 9
