@@ -234,7 +234,7 @@ class LogFiles(Generic[H]):
         if switched is not None and switched.number > self._length.known.number:
             self._length.note(switched)  # the sync of the snapshot has made it durable
         await remove_older(self._disk, self.snapshot_number)
-        await self._disk.remove(TAKEN)
+        await self._incoming.give_up()  # a transfer in progress must not go on behind the removed chunks
 
     # --- the log
     async def _begin(self, records: Iterable[object]) -> None:
