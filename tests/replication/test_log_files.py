@@ -143,9 +143,9 @@ def test_a_transfer_begins_again_after_the_own_snapshot_has_removed_its_chunks()
 def test_only_the_first_chunk_of_another_snapshot_discards_the_earlier_chunks() -> None:
     disk = StepDisk()
     incoming = Incoming(disk, "file")
-    chunks = [("a", 0, b"ab"), ("b", 2, b"xx"), ("a", 0, b"ab"), ("a", 3, b"x"), ("a", 2, b"cd")]
+    chunks = [("a", 0, b"ab"), ("a", 0, b"ab"), ("b", 2, b"xx"), ("a", 3, b"x"), ("a", 2, b"cd")]
 
-    assert [run(incoming.take(*chunk)) for chunk in chunks] == [2, 0, 2, 2, 4]
+    assert [run(incoming.take(*chunk)) for chunk in chunks] == [2, 2, 0, 2, 4]
     assert disk.content("file") == b"abcd"
     assert (run(incoming.take("b", 0, b"y")), disk.content("file")) == (1, b"y")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from typing import Any
 
 import pytest
@@ -12,16 +13,26 @@ from nodes.raft import messages as raft
 from tests.nodes.raft.ledger import Ledger
 from tests.replication import puppets
 from tests.replication.machines import Tally
-from tests.replication.puppets import PEER, S, entries, slow_down
+from tests.replication.puppets import NODES, PEER, S, entries, slow_down
 from zactor import Down, Message, Ref, on
 from zactor.errors import DiskFull, Refused
 from zactor.plugins.registry import machine
 from zactor.replication import EndSession, LogFiles, NotLeader, OpenSession, OtherGroup, Query, Renew, Submit, Watch
 from zactor.replication.batches import decode_batch
+from zactor.replication.comparing import DigestReport, StateDigest
 from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Superseded
-from zactor.replication.messages import FindTermStart, GiveUpState, MachineFailed, Recover, Rewind, Unavailable
+from zactor.replication.messages import (
+    FindTermStart,
+    GiveUpState,
+    MachineFailed,
+    PrepareRepair,
+    Recover,
+    Rewind,
+    Unavailable,
+)
 from zactor.replication.origin import origin_of
+from zactor.replication.replica import PendingChange
 from zactor.replication.saving import FULL_S, Full
 from zactor.replication.sessions import encode_founding
 
@@ -64,6 +75,8 @@ def test_a_member_without_a_group_refuses_clients_and_operators_and_ignores_peer
         with pytest.raises(Refused, match="no group yet"):
             virtual.ask(PEER, message)
     assert virtual.ask(PEER, GiveUpState()) is None
+    virtual.kernel(PEER).times_handlers = True  # as for metrics
+    assert virtual.inspect(PEER)["actors"][0]["lags"] == {}
 
 
 def test_a_member_that_does_not_serve_names_the_leader_as_far_as_it_knows(show_of) -> None:
@@ -75,6 +88,7 @@ def test_a_member_that_does_not_serve_names_the_leader_as_far_as_it_knows(show_o
     show.following(b"x")
     assert refusals(show) == {("kv/0 does not lead; kv/1 does", "kv/1")}
     assert show.peer.status().endswith(", 1 commands")
+    assert not show.peer.has_stopped_serving()
     with pytest.raises(Refused, match="no longer known to differ"):
         show.ask(GiveUpState())
 
@@ -82,6 +96,22 @@ def test_a_member_that_does_not_serve_names_the_leader_as_far_as_it_knows(show_o
     show.first.stores = False
     show.stage.until(lambda: show.peer.core.leadership is not None)
     assert refusals(show) == {("kv/0 was just elected, and does not know yet what is committed", PEER)}
+
+
+@pytest.mark.parametrize(("sender", "named"), [("old/2", "kv/2"), ("proposer/2", "proposer/2")])
+def test_a_leader_is_named_by_its_present_name_which_a_linked_node_has_already(show_of, sender, named) -> None:
+    show = show_of()
+    leader = show.stage.probe(sender)
+    peer = show.formed().peer
+    peer.may_accept = NODES.__contains__
+    if sender == named:
+        peer.peers = (*peer.peers, Ref(sender))
+        peer.link_changed(None)
+
+    leader.tell(PEER, HEARTBEAT)
+    show.stage.run(0.01)
+
+    assert peer.not_leader().detail == named
 
 
 def test_a_halted_member_reads_nothing_takes_no_snapshot_and_says_so_when_nobody_leads(show_of) -> None:
@@ -361,6 +391,27 @@ def test_a_session_whose_end_was_not_committed_is_no_failure_of_the_deposed_lead
     show.hears(show.first, replace(HEARTBEAT, term=9))
 
     assert (show.peer is peer, peer.is_serving, peer.sessions.ids()) == (True, False, (session,))
+
+
+def test_a_leader_keeps_no_change_that_it_has_answered(show_of) -> None:
+    show_of(is_alone=True).leading().change(b"answered long ago")
+
+    assert not [each for each in gc.get_objects() if type(each) is PendingChange and b"long ago" in each.record]
+
+
+def test_a_leader_that_differs_from_most_peers_repairs_nobody(show_of) -> None:
+    show = show_of().leading()
+    show.change(b"x")
+    show.stage.run(1.2)
+    own = [each.digests[0] for each in show.first.got(raft.Heartbeat) if each.digests][-1]
+    last = own.digests[-1]
+    theirs = (StateDigest(last.applied, last.index, last.digest ^ 1),)
+    reports = tuple(DigestReport(node, own.code, theirs) for node in NODES[1:])
+    show.hears(show.first, raft.HeartbeatReply(term=1, round=1, digests=reports))
+    show.stage.run(0.6)
+
+    with pytest.raises(Refused, match="the leader kv/0 differs from most peers, too"):
+        show.ask(PrepareRepair(node="kv/2"))
 
 
 def test_a_digest_of_each_period_travels_on_some_replies_to_heartbeats(show_of) -> None:

@@ -88,13 +88,14 @@ def test_only_a_peer_that_has_answered_lately_and_since_its_end_is_answering(sho
     assert regrouping.answering(2) == {"kv/1"}
 
 
-def test_a_member_is_not_alone_while_removed_peers_are_linked(show_of) -> None:
+def test_the_only_voter_is_not_alone_while_nodes_without_a_vote_are_linked(show_of) -> None:
     show = show_of().leading()
-    for node in NODES[1:]:
-        show.ask(raft.RemovePeer(node=node))
-    show.stage.run(0.6)
+    regrouping = show.peer.regrouping
+    show.peer.may_accept = PEER.__eq__
 
-    assert (show.peer.regrouping.members, show.peer.regrouping.is_alone) == ({PEER}, False)
+    show.stage.run(1.3)
+
+    assert (regrouping.members, regrouping.followed, regrouping.is_alone) == ({PEER}, {PEER}, False)
 
 
 def test_a_leader_is_not_alone_while_its_group_has_members_that_the_topology_lacks(show_of) -> None:
