@@ -87,7 +87,7 @@ class Saving:
         self._write_id = 0
         self._writes: deque[_Write] = deque()
         self._after: deque[_HeldMessage] = deque()
-        self._refused: list[_Save] = []  # the saves that wait for free space
+        self._refused: list[_Save] = []  # the saves that wait for free space; meanwhile `_writes` is empty
         self.is_held = False
         self.is_full = False
         self.pace = DiskPace()
@@ -131,9 +131,9 @@ class Saving:
         if number:
             self._storage.on_durable(written.length)
             self.pace.end(self._actor.now_ns(), has_more=bool(self._writes), is_electing=is_electing)
-        if number and self.is_full and not self._refused:
-            self.is_full = False
-            self._actor.log.info("log_writable", because="there_is_room_again")
+            if self.is_full:
+                self.is_full = False
+                self._actor.log.info("log_writable", because="there_is_room_again")
         while self._after and self._after[0].number <= number:
             held = self._after.popleft()
             self._send_to(held.target, held.message)
