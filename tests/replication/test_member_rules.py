@@ -88,7 +88,6 @@ def test_a_member_that_does_not_serve_names_the_leader_as_far_as_it_knows(show_o
     show.following(b"x")
     assert refusals(show) == {("kv/0 does not lead; kv/1 does", "kv/1")}
     assert show.peer.status().endswith(", 1 commands")
-    assert not show.peer.has_stopped_serving()
     with pytest.raises(Refused, match="no longer known to differ"):
         show.ask(GiveUpState())
 
@@ -96,6 +95,7 @@ def test_a_member_that_does_not_serve_names_the_leader_as_far_as_it_knows(show_o
     show.first.stores = False
     show.stage.until(lambda: show.peer.core.leadership is not None)
     assert refusals(show) == {("kv/0 was just elected, and does not know yet what is committed", PEER)}
+    assert not show.peer.has_stopped_serving()
 
 
 @pytest.mark.parametrize(("sender", "named"), [("old/2", "kv/2"), ("proposer/2", "proposer/2")])
