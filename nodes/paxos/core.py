@@ -156,7 +156,7 @@ class MultiPaxos:
         self.is_replica = is_replica
 
         # The proposer, and the election of a leader.
-        self.leader = ""  # "" while no leader is known
+        self.leader = ""  # "" while no leader is known, so always at a scout; `me` only with a `leadership`
         self.scout: Scout | None = None
         self.leadership: PaxosLeadership | None = None
         self._highest = slots.promised  # the highest ballot that was seen, promised or not
@@ -227,7 +227,7 @@ class MultiPaxos:
         """Stop leading or running for leader. Follow `leader`; "" if none is known."""
         if self.leadership is not None:
             self._refused_reads += self.leadership.give_up()
-        if self.leadership is not None or self.scout is not None or leader != self.leader:
+        if self.scout is not None or leader != self.leader:
             ballot = shown(self.slots.promised)
             self.note("became_follower", ballot=ballot, leader=leader, because=because, rule=rule)
         self.leadership = None
@@ -243,7 +243,7 @@ class MultiPaxos:
         """
         timeout_ns = self.settings.election_timeout_ns
         heartbeat_ns = self.settings.heartbeat_ns
-        if self.leader and self.scout is None:
+        if self.leader:
             self._stand_ns = self.now_ns + timeout_ns + self._turn_ns + self.rng.randrange(heartbeat_ns)
         else:
             self._stand_ns = self.now_ns + timeout_ns + self.rng.randrange(timeout_ns)
@@ -430,6 +430,10 @@ class MultiPaxos:
 
     def install(self, slot: int, configs: Iterable[Config] = ()) -> None:
         """Go on from the leader's snapshot, which is durable here and ends at `slot`. `configs` are as of that slot."""
+        if self.leadership is not None:
+            # This peer was elected while its disk stored the last chunk. A leader must count each of its slots itself:
+            # only then does it free their bytes, and notice that other acceptors follow.
+            self.follow("", because="a snapshot replaces slots that it has proposed", rule="Paxos Made Live 5.5")
         if configs:
             self.configs = Configs(configs)
             self._looked_to = slot
@@ -602,7 +606,7 @@ class MultiPaxos:
         if ballot == self._resigned and self.now_ns < self._resigned_until_ns:
             return True  # the values of a leader that has resigned count, but do not put off the election
         self.slots.promise(ballot)
-        if self.leader != source or self.scout is not None:
+        if self.leader != source:
             self.follow(source, because=f"{source} leads in ballot {shown(ballot)}", rule="Made Simple 3")
         self._heard_ns = self.now_ns
         self.wait_for_leader()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from nodes.paxos.configs import ALPHA, encode_quorums
+from nodes.paxos.configs import ALPHA, Config, encode_quorums
 from nodes.paxos.core import MultiPaxos, PaxosSettings
 from nodes.paxos.messages import NO_OP, AcceptSlots, Heartbeat, PValue, Reminder, ReminderReply, Resigned
 from nodes.paxos.slots import Slots
@@ -145,6 +145,15 @@ def test_a_value_that_was_sent_after_the_last_look_is_not_taken_for_lost(arrived
     assert sent(leader) == []
 
 
+def test_an_acceptance_that_was_overtaken_takes_nothing_back() -> None:
+    leader = elected(b"a", b"b", count=5)
+
+    for name, slot in (("p1", 2), ("p1", 1), ("p2", 2)):
+        accepts(leader, name, slot)
+
+    assert leader.slots.chosen == 2
+
+
 def with_bulk(*sizes: int) -> MultiPaxos:
     leader = leader_with()
     for size in sizes:
@@ -261,6 +270,18 @@ def test_a_leader_that_finishes_a_chosen_change_fills_its_slots_and_refuses_read
     assert (ready.reads, ready.refused_reads) == ([], [7])
     assert [name for name, _ in ready.send_now] == list(NAMES[1:4])
     assert noted(leader, "acceptors")[0] == ("acceptors_changed", "p1, p2, p3")
+
+
+def test_a_leader_that_gets_a_late_snapshot_begins_again_with_the_acceptors_after_it() -> None:
+    leader = elected(encode_quorums(NEW))
+
+    leader.install(ALPHA + 5, [Config(ALPHA + 1, NEW)])
+    leader.tick(leader.deadline_ns)
+
+    assert leader.role == "scout"
+    assert [(name, each.first_slot) for name, each in leader.ready().send_now] == [
+        (n, ALPHA + 6) for n in NEW.acceptors
+    ]
 
 
 def test_covered_slots_stay_covered_when_a_replica_comes_back_with_less() -> None:
