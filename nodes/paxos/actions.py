@@ -68,6 +68,7 @@ class PaxosActions:
         """Begin to answer clients when this leader has applied all values that earlier ballots may have chosen."""
         self._member.has_stopped_serving()
         leadership = self._paxos.leadership
+        # A passing leader steps down when its last slot is chosen, unless a recovery has declared that slot chosen.
         if leadership is None or self._member.is_serving or leadership.is_passing:
             return
         if self._member.applied_index >= leadership.last_adopted:

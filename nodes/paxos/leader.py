@@ -416,7 +416,7 @@ class PaxosLeadership:
             return
         if chosen >= self.end:
             self._paxos.follow_config()
-        elif self._named_at and chosen >= self._named_at and self.last < self.end:
+        elif chosen >= self._named_at:
             self._accept([NO_OP] * (self.end - self.last))
 
     # --- snapshots

@@ -203,7 +203,7 @@ class Reconfiguring:
     def _are_there(self, quorums: Quorums) -> bool:
         """Return whether a leader has the promises of the new acceptors, so that the former acceptors can stop."""
         core = self._actor.core
-        return core.quorums == quorums and core.leader != "" and core.scout is None
+        return core.quorums == quorums and core.leader != ""
 
     def _check(self, nodes: Sequence[str]) -> None:
         actor = self._actor

@@ -61,8 +61,8 @@ class Council:
         return effect
 
     def differs(self, named: Quorums | None) -> bool:
-        """Return whether a message belongs to other quorums. A message of zactor 0.3.0 names none."""
-        return named is not None and self.quorums is not None and named != self.quorums
+        """Return whether a message names other quorums than the saved ones. A message of zactor 0.3.0 names none."""
+        return named is not None and named != self.quorums
 
     # --- at a proposer or learner
     async def begin(self, linked: Quorums) -> None:

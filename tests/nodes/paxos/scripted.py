@@ -20,6 +20,7 @@ from nodes.paxos.messages import (
     PValue,
     Resigned,
     SlotsAccepted,
+    SnapshotChunk,
 )
 from zactor import Actor, on
 from zactor.errors import Refused
@@ -39,17 +40,25 @@ class ScriptedPeer(Actor):
     member: Ref[Said]
 
     def on_start(self) -> None:
-        self.known: PeerIdentity | None = PeerIdentity(7, {})
+        self.known: PeerIdentity | None = PeerIdentity(7, {})  # with None it refuses each ask
         self.identity = new_identity(self.ref.name, 7)
         self.ignores: tuple[type, ...] = ()
         self.claims: dict[str, Any] = {}  # fields of its answers to heartbeats
         self.accepted: tuple[PValue, ...] = ()  # the values in its promises
-        self.before_hello: list[Message[None]] = []
+        self.before_answer: list[Message[None]] = []  # what it tells the member before it answers an ask
         self.heard: list[Message[None]] = []
 
     @on
     async def hello(self, message: Hello) -> PeerIdentity:
-        for each in self.before_hello:
+        return await self._known_soon()
+
+    @on
+    async def chunk(self, message: SnapshotChunk) -> int:
+        await self._known_soon()
+        return message.offset + len(message.data)
+
+    async def _known_soon(self) -> PeerIdentity:
+        for each in self.before_answer:
             self.tell(self.member, each)
             await self.sleep(0.01)
         if self.known is None:
@@ -67,12 +76,16 @@ class ScriptedPeer(Actor):
         | BallotPreempted
         | Heartbeat
         | HeartbeatReply
-        | Resigned
-        | Full,
+        | Resigned,
     ) -> None:
         self.heard.append(message)
         if not isinstance(message, self.ignores) and (answer := self._answer(message)):
             self.tell(self.member, answer)
+
+    @on
+    def full(self, message: Full) -> None:
+        """Tell the member that this peer's disk is full."""
+        self.tell(self.member, message)
 
     def _answer(self, message: Message[None]) -> Message[None] | None:
         match message:

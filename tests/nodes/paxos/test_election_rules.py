@@ -143,6 +143,15 @@ def test_a_leader_that_has_resigned_is_followed_at_once_in_another_ballot() -> N
     assert paxos.leader == "p1"
 
 
+def test_a_lease_ends_with_the_news_that_its_leader_is_lost() -> None:
+    paxos = member()
+    paxos.receive("p1", beat(), NOW_NS)
+
+    paxos.leader_lost(NOW_NS)
+
+    assert promise_of(paxos, PrepareSlots(ballot=HIGHER, first_slot=1))
+
+
 def test_a_follower_does_nothing_that_only_a_leader_may_do() -> None:
     paxos = member()
 
@@ -231,17 +240,28 @@ def test_heartbeats_and_reminders_are_answered_with_the_progress_unless_their_ba
     acceptor.persisted(saves[1].number)
     acceptor.ready()
 
-    for message in (beat(), Reminder(ballot=HIGH, round=7), Reminder(ballot=LOW, round=7)):
-        acceptor.receive("p1", message, 0)
+    for ballot in (HIGH, LOW):
+        acceptor.receive("p1", replace(beat(), ballot=ballot), 0)
+        acceptor.receive("p1", Reminder(ballot=ballot, round=7), 0)
 
     assert [message for _, message in acceptor.take_send_now()] == [
         HeartbeatReply(ballot=HIGH, acceptor="p2", round=1, arrived=3, accepted=2, kept=1),
         ReminderReply(ballot=HIGH, round=7, arrived=3),
-        BallotPreempted(promised=HIGH),
+        *[BallotPreempted(promised=HIGH)] * 2,
     ]
     assert acceptor.ready().send_now == []
     acceptor.collect(2)
     assert (acceptor.kept, acceptor.slots.collected) == (2, 2)
+
+
+def test_values_that_a_snapshot_replaces_are_neither_loaded_nor_saved() -> None:
+    slots = Slots(LOW, collected=2, accepted=[PValue(slot, LOW, b"x") for slot in (1, 2, 3)])
+    assert [each.slot for each in slots.after(0)] == [3]
+
+    slots.accept(LOW, 4, [b"d", b"e"])
+    slots.install(4)
+
+    assert slots.take_unsaved() == (PValue(5, LOW, b"e"),)
 
 
 # --- a scout and its promises

@@ -12,6 +12,7 @@ from nodes.paxos.invariants import PaxosIsSafe, agree
 from nodes.paxos.messages import NO_OP, AcceptSlots
 from nodes.paxos.quorums import flexible
 from tests.nodes.paxos.peers import Peers
+from tests.nodes.paxos.test_peer import apart
 from tests.nodes.raft.ledger import Ledger
 from zactor.testing.faults import Simulated
 from zactor.testing.stage import Stage
@@ -113,3 +114,14 @@ def test_a_machine_that_has_halted_is_a_violation(virtual: Stage) -> None:
     virtual.until(lambda: bool(virtual.logged("machine_halted")))
 
     assert PaxosIsSafe()(actors(peers)).startswith("kv/0: it has halted")
+
+
+def test_acceptors_without_a_machine_are_not_compared_with_replicas(virtual: Stage) -> None:
+    peers = apart(virtual, 1)
+    virtual.until(lambda: len(virtual.logged("log_recovered")) == 3)
+    group = actors(peers) | {"acceptor/0": virtual.actor("acceptor/0")}
+    assert PaxosIsSafe()(group) is None
+
+    peers.leader()
+
+    assert agree(group) is None

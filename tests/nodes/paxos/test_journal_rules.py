@@ -95,11 +95,12 @@ def test_values_after_a_received_snapshot_outlive_a_crash_at_each_step_and_two_s
 
     for steps in count(5):
         peer = begun()
-        peer.save(LOW, {2: b"bbb", 3: b"ccc"})
+        peer.save(LOW, {1: b"a", 2: b"bbb", 3: b"ccc"})
         run(peer.sync())
         is_done = crashing(peer, steps, act)
         for _ in range(2):
-            assert run(peer.start()).values[-2:] == ((2, b"bbb"), (3, b"ccc"))
+            assert run(peer.start()) == peer.state
+            assert peer.found.accepted[0].slot == peer.found.head.index + 1
         if is_done:
             break
 
@@ -151,6 +152,34 @@ def test_the_first_missing_chosen_slot_is_named_with_its_likely_cause(has_snapsh
 
     with pytest.raises(Corrupt, match=f"^slot 2 was chosen, and is in no journal{cause}; remove"):
         run(peer.start())
+
+
+def test_a_snapshot_needs_its_own_journal_and_a_start_adds_nothing_to_that() -> None:
+    peer = begun()
+    peer.save(LOW, {1: b"a"}, chosen=1)
+    older = bytes(peer.disk.content("journal.1"))
+    run(peer.snapshot(1))
+    size = peer.storage.size
+    assert (run(peer.start()), peer.storage.size) == (peer.state, size)
+
+    run(done(peer.disk.append("journal.1", older)))
+    for file in ("journal.2", "length"):
+        run(done(peer.disk.remove(file)))
+
+    with pytest.raises(Corrupt, match=r"^journal\.2 is missing"):
+        run(peer.start())
+
+
+def test_an_acceptor_alone_refuses_to_start_without_its_newest_journal() -> None:
+    peer = begun()
+    next_journal(peer)
+    run(peer.sync())
+    run(done(peer.disk.remove("journal.2")))
+    storage = PaxosStorage(peer.disk, MACHINE)
+    storage.is_alone = True
+
+    with pytest.raises(Corrupt, match=r"journal\.2 is missing; put back a whole copy"):
+        run(storage.recover(list))
 
 
 # --- holes

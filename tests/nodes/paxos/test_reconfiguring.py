@@ -9,7 +9,7 @@ from nodes.paxos.configs import ALPHA, encode_quorums
 from nodes.paxos.messages import NO_OP, AcceptSlots, BallotPreempted, PrepareSlots, PValue, Reconfigure
 from nodes.paxos.regrouping import BEHIND_MAX
 from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
-from tests.nodes.paxos.test_regrouping import choose
+from tests.nodes.paxos.test_regrouping import choose, welcome
 from zactor.errors import Refused
 from zactor.replication.identity import PeerIdentity, new_identity
 from zactor.replication.messages import NotLeader, Unavailable
@@ -29,12 +29,12 @@ def _little_patience(monkeypatch: pytest.MonkeyPatch) -> None:
     ("script", "nodes", "words"),
     [
         ({"claims": {"arrived": 0}}, ("kv/2",), "kv/2 has not caught up yet: it has slots up to 0"),
-        ({"before_hello": [Full()]}, ("kv/2",), "kv/2 can accept nothing, since its disk is full"),
+        ({"before_answer": [Full()]}, ("kv/2",), "kv/2 can accept nothing, since its disk is full"),
         ({"known": PeerIdentity(7, {}, (1,))}, ("kv/2",), "kv/2 is not in this group yet"),
         ({"known": None}, ("kv/2",), "kv/2 does not say who it is: .*it is busy"),
-        ({"before_hello": [DEPOSED]}, ("kv/2",), "kv/0 does not lead"),
+        ({"before_answer": [DEPOSED]}, ("kv/2",), "kv/0 does not lead"),
         ({}, ("kv/9",), "kv/9 is no acceptor of this topology"),
-        ({}, (MEMBER,), "each once"),
+        ({}, (MEMBER,), "each once, found kv/0~"),
     ],
     ids=["behind", "full", "lineage", "silent", "deposed", "unknown", "twice"],
 )
@@ -78,7 +78,7 @@ def test_a_change_is_neither_answered_nor_followed_by_another_before_it_is_chose
     with pytest.raises(Refused, match=r"cannot be changed now: .*others are about to follow already"):
         virtual.ask(MEMBER, Reconfigure(acceptors=(MEMBER,)))
 
-    assert leader.core.slots.last == 1
+    assert (welcome(virtual, "kv/1"), leader.core.slots.last) == ("the members are being changed", 1)
 
 
 def test_a_change_is_answered_when_all_live_replicas_have_saved_it_and_is_made_once(virtual: Stage) -> None:
@@ -91,6 +91,13 @@ def test_a_change_is_answered_when_all_live_replicas_have_saved_it_and_is_made_o
 
     assert virtual.ask(MEMBER, TWO) == (MEMBER, "kv/2")
     assert (len(leader.core.configs.known), leader.core.kept >= ALPHA) == (2, True)
+
+
+def test_a_change_takes_a_few_heartbeats_and_does_not_wait_for_the_next_look_at_the_group(virtual: Stage) -> None:
+    leader, *_ = leading(virtual)
+    leader.look_at_the_group = lambda now_ns: None
+
+    assert virtual.ask(MEMBER, TWO) == (MEMBER, "kv/2")
 
 
 def test_a_leader_that_is_deposed_while_it_waits_for_the_replicas_sends_the_operator_on(virtual: Stage) -> None:

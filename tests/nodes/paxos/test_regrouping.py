@@ -10,10 +10,12 @@ from nodes.paxos.configs import ALPHA
 from nodes.paxos.messages import NO_OP, AcceptSlots, Heartbeat, Reconfigure
 from nodes.paxos.regrouping import BEHIND_MAX
 from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
+from zactor.actor import LinkChanged
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.testing.stage import Stage
 
 YES = ResizeVerdict("yes")
+CHANGING = ResizeVerdict("wait", "the acceptors are being changed")
 
 
 def choose(stage: Stage, leader: Any, count: int) -> None:
@@ -73,6 +75,7 @@ def test_no_change_begins_while_the_new_acceptors_that_count_are_no_live_quorum(
     behind.identity, lost.identity = "kv/3~new", "kv/4~new"
 
     assert (welcome(virtual, "kv/4"), leader.core.slots.last) == ("kv/4 is not an acceptor yet", BEHIND_MAX + 1)
+    assert "kv/4 is not an acceptor yet" in leader.early_warnings(frozenset())["member_behind"]
     away.ignores = ()
     welcome(virtual)
     virtual.run(BEAT_S)
@@ -97,7 +100,7 @@ def test_a_former_acceptor_is_needed_until_most_replicas_that_stay_have_saved_it
     leader, staying, _ = leading(virtual)
     staying.claims = {"kept": ALPHA - 1}
 
-    assert virtual.ask(MEMBER, LetGo(going=("kv/2",))) == ResizeVerdict("wait", "the acceptors are being changed")
+    assert virtual.ask(MEMBER, LetGo(going=("kv/2",))) == CHANGING
     virtual.run(BEAT_S)
     waits = ResizeVerdict("wait", f"the replicas that stay keep slots up to {leader.core.kept} of {ALPHA}")
     assert (virtual.ask(MEMBER, LetGo(going=("kv/2",))), leader.regrouping.voters) == (waits, {MEMBER, "kv/1"})
@@ -106,6 +109,16 @@ def test_a_former_acceptor_is_needed_until_most_replicas_that_stay_have_saved_it
         staying.claims = claims
         virtual.run(BEAT_S)
         assert virtual.ask(MEMBER, LetGo(going=("kv/2",))) == YES
+
+
+def test_an_acceptor_is_needed_while_the_one_that_stays_has_lost_its_disk(virtual: Stage) -> None:
+    leader, lost, _ = leading(virtual)
+    lost.claims = {"arrived": 0}
+    choose(virtual, leader, BEHIND_MAX + 1)
+    lost.identity = "kv/1~new"
+    virtual.run(BEAT_S)
+
+    assert virtual.ask(MEMBER, LetGo(going=("kv/2",))) == CHANGING
 
 
 def test_a_replica_that_was_left_out_stays_out_and_is_needed_for_the_slots_that_it_covers(virtual: Stage) -> None:
@@ -122,3 +135,24 @@ def test_a_replica_that_was_left_out_stays_out_and_is_needed_for_the_slots_that_
     staying.claims = {}
     virtual.run(BEAT_S)
     assert (virtual.ask(MEMBER, LetGo(going=("kv/2",))), len(leader.core.configs.known)) == (YES, 2)
+    staying.ignores = (AcceptSlots,)
+    virtual.start_ask(MEMBER, Reconfigure(acceptors=(MEMBER, "kv/1", "kv/2")))
+    virtual.run(BEAT_S)
+    assert virtual.ask(MEMBER, LetGo(going=("kv/2",))) == CHANGING
+
+
+def test_an_acceptor_that_left_the_topology_gets_no_mail_and_stays_while_the_rest_is_no_live_quorum(
+    virtual: Stage,
+) -> None:
+    leader, staying, gone = leading(virtual)
+    staying.ignores = (Heartbeat,)
+    virtual.run(0.21)
+    leader.peers = leader.peers[:1]
+    virtual.tell(MEMBER, LinkChanged(link="peers", targets=leader.peers, added=(), removed=(gone.ref,)))
+
+    virtual.ask(MEMBER, Welcome(coming=()))
+    assert (list(leader.core.leadership.progress), leader.core.slots.last) == (["kv/1"], 0)
+    assert welcome(virtual) != "yes"
+    staying.ignores = ()
+
+    virtual.until(lambda: leader.regrouping.voters == {MEMBER, "kv/1"}, within=2.0)

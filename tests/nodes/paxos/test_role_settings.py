@@ -1,0 +1,76 @@
+"""`zactor check` says exactly what is wrong with the quorums, links and times of each role, and nothing more."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from zactor.topology.costs import without_effect
+from zactor.topology.diagnostics import TopologyError
+from zactor.topology.read import read
+
+ROLES = """name: t
+nodes:
+  a: {kind: paxos.acceptor, replicas: 3, links: {acceptors: a, peers: [p, l]}, settings: {A}}
+  p: {kind: paxos.proposer, links: {acceptors: a, peers: l}, settings: {machine: kv.store, P}}
+  l: {kind: paxos.learner, links: {acceptors: a, peers: p}, settings: {machine: kv.store, L}}
+"""
+PEERS = """name: t
+nodes:
+  a: {kind: paxos.peer, links: {peers: [b]}, settings: {machine: kv.store, A}}
+  b: {kind: paxos.peer, replicas: 2, links: {peers: [a, b]}, settings: {machine: kv.store, B}}
+"""
+LESSON = """name: t
+nodes:
+  a: {kind: paxos.lesson.acceptor, links: {learners: l}, settings: {A}}
+  p: {kind: paxos.lesson.proposer, links: {acceptors: [a]}, settings: {P}}
+  l: {kind: paxos.lesson.learner, links: {acceptors: a, proposers: p}}
+"""
+
+
+def findings(text: str, changes: dict[str, str]) -> list[str]:
+    """Return the errors, or else the warnings. Capital letters stand for further settings of a node."""
+    for before, after in ({f"{letter}}}": "}" for letter in "ABLP"} | changes).items():
+        text = text.replace(before, after)
+    try:
+        return list(without_effect(read(text, Path("t.yaml"))))
+    except TopologyError as error:
+        return [line for line in str(error).splitlines() if "nodes." in line]
+
+
+@pytest.mark.parametrize(
+    ("text", "changes", "says"),
+    [
+        (ROLES, {"P}": "phase1: 3, phase2: 1}"}, []),
+        (ROLES, {"P}": "lease: 5s}"}, []),
+        (ROLES, {"P}": "phase1: 4}"}, ["p.settings.phase1: phase1: expected a quorum of 1 to 3 of 3"]),
+        (ROLES, {"A}": "phase1: 1}"}, ["a.settings.phase1: quorums of 1 and 2 of 3 acceptors need not"]),
+        (ROLES, {"L}": "phase1: 1, phase2: 3}"}, ["l: its phase1 and phase2 differ from those of p, so they have no"]),
+        (ROLES, {"L}": "phase1: 3, phase2: 1}"}, ["l: its phase1 and phase2 differ"]),
+        (ROLES, {"L}": "phase2: 3}", "P}": "phase2: 3}"}, []),
+        (
+            ROLES,
+            {"acceptors: a, peers: l": "acceptors: [], peers: l"},
+            ["p.links.acceptors: acceptors: expected one at least, and each once, found -"],
+        ),
+        (ROLES, {"peers: [p, l]": "peers: []"}, ["a.links.peers: expected a replica at least"]),
+        (ROLES, {"peers: l": "peers: []"}, []),
+        (PEERS, {"A}": "phase1: 1, phase2: 3}"}, ["a.settings.phase1: its phase1 of 1 and the phase2 of 2 of b need"]),
+        (PEERS, {"A}": "phase1: 3, phase2: 1}"}, ["b.settings.phase1: its phase1 of 2 and the phase2 of 1 of a need"]),
+        (PEERS, {"A}": "phase1: 3, phase2: 1}", "B}": "phase1: 3, phase2: 1}"}, []),
+        (PEERS, {"A}": "phase1: 3}"}, ["so the quorums depend on who leads"] * 2),
+        (PEERS, {"[a, b]": "[a]"}, ["b: its link peers lacks b/1, so its replicas do not agree"]),
+        (LESSON, {"P}": "patience: 1ms, pace: 6ms}", "A}": "pace: 5ms}"}, []),
+        (LESSON, {"P}": "patience: 1ms, pace: 8ms}", "A}": "pace: 5ms}"}, ["no ballot ends in less than 9ms"]),
+        (LESSON, {"P}": "patience: 999us}"}, ["p.settings.patience: expected at least 1ms"]),
+        (LESSON, {"[a]": "[]"}, ["p.links.acceptors: expected one at least", "expected those of 'p', nobody"]),
+    ],
+    ids=lambda value: "" if isinstance(value, str | list) else " ".join(value.values()),
+)
+def test_each_mistake_is_named_once_at_its_node(text: str, changes: dict[str, str], says: list[str]) -> None:
+    found = findings(text, changes)
+
+    assert len(found) == len(says), found
+    for words in says:
+        assert any(words in line for line in found), found
