@@ -75,6 +75,7 @@ def test_the_bulk_lane_carries_values_and_reminders_of_the_own_lineage(
     member, *_ = among_scripted(virtual, **PATIENT)
     slots = member.core.slots
     before = slots.promised
+    assert member.status() == "acceptor, ballot 0 of nobody, chosen 0, 0 commands"
 
     tell(virtual, BulkSlots(ballot=LOW, first_slot=1, chosen=1, values=encode((NO_OP,)), **more))
 
