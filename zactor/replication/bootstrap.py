@@ -119,7 +119,7 @@ class Founding(Generic[A, R]):
     @property
     def is_kept_waiting(self) -> bool:
         """Whether the member has asked its peers, and is still in no group."""
-        return not self._actor.has_group and bool(self._missing or self._joined.genesis)
+        return bool(self._missing or self._joined.genesis)
 
     @property
     def known(self) -> PeerMemory:
@@ -168,8 +168,7 @@ class Founding(Generic[A, R]):
         if setback.cause == "restored" and setback.wall_ns != known.restored_ns:
             await self.remember(lineage=next_lineage(known.lineage, setback.wall_ns), restored_ns=setback.wall_ns)
             actor.log.warning("state_restored", floor=floor_of(self._known.lineage), because="a save was restored")
-        is_empty = not known.identity and self._found is None
-        if setback.cause == "new" and is_empty and actor.regrouping.may_found(setback.founders):
+        if setback.cause == "new" and self._found is None and actor.regrouping.may_found(setback.founders):
             await self.remember(token=draw_token(actor.rng), founders=setback.founders)
             because = "the launcher knows that no peer ever had a state, and does not reach the others"
             actor.log.info("named_founder", founders=setback.founders, because=because)

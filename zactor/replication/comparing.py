@@ -99,7 +99,7 @@ class Comparison:
             against = {node: each.digest for node, each in theirs.items() if each.digest != own.digest}
             own_count = 1 + len(theirs) - len(against)
             rival_count = max(Counter(against.values()).values(), default=0)
-            is_decided = 2 * max(own_count, rival_count) > 1 + len(alike) and own_count != rival_count
+            is_decided = 2 * max(own_count, rival_count) > 1 + len(alike)
             if against and not is_decided:
                 self._tied_ns[own.applied] = tied_ns.get(own.applied, now_ns)
                 if now_ns - self._tied_ns[own.applied] < TIE_NS:

@@ -36,7 +36,7 @@ class Frozen(Generic[V]):
             self._kept[key] = was
 
     def take(self, limit: int) -> list[tuple[bytes, V]]:
-        """Return the next keys with their values, in order, up to `limit`; none at the end."""
+        """Return the next keys with their values, in order, at most twice `limit`; none at the end."""
         taken: dict[bytes, V] = {}
         while not taken:
             now = list(islice(self._keys_after(self._cursor), limit))

@@ -112,7 +112,7 @@ class GroupHealth:
             found["state_outdated"] = founding.doubt.because
         if of_quorum := self._warning_of_quorum(down):
             return found | of_quorum  # the absent peers also explain a missing leader
-        trouble = self._trouble_of_elections if self._parts.machine_health.trouble else self.trouble
+        trouble = self._trouble_of_elections
         if trouble and found.keys().isdisjoint(("state_outdated", "machine_halted")):
             found["no_leader"] = trouble
         return found
