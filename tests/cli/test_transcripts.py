@@ -9,7 +9,7 @@ import pytest
 
 from tests.cli.transcript import Place, replay
 
-pytestmark = [pytest.mark.live, pytest.mark.extra]
+pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TRANSCRIPTS = sorted((Path(__file__).parent / "transcripts").glob("*.txt"))
 
