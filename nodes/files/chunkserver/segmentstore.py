@@ -190,7 +190,6 @@ class SegmentStore:
         self._usage.segments[unsealed.number].size += entry.record_size
         unsealed.entries.append(entry)
         self._note(unsealed.number, entry)
-        self._usage.repaired(entry.chunk)
 
     async def _durable(self, unsealed: UnsealedSegment) -> None:
         """Wait until a segment's records and its name are durable. Handlers that wait together share a sync."""
@@ -298,6 +297,10 @@ class SegmentStore:
         assert location is not None
         self._usage.lost(chunk, location.segment, location.size)
 
+    def repaired(self, chunk: int) -> None:
+        """Let a merge remove a chunk's damaged record, since the chunk has a durable copy here now, or is dropped."""
+        self._usage.repaired(chunk)
+
     # --- sealing and merging
     @property
     def needs_tending(self) -> bool:
@@ -388,7 +391,7 @@ class SegmentStore:
         if self._open is not None and number == self._open.number:
             self._full.append(self._open)
             self._open = None
-        return [number] if number is not None and number in sealed else []
+        return [number] if number in sealed else []
 
     async def _merge(self, run: list[int]) -> bool:
         """Rewrite the needed records of consecutive segments as a single segment. Return whether that was done."""

@@ -110,6 +110,7 @@ class ChunkStore:
             raise BadFrame(f"{self.name(chunk)} is there, with another content")
         await self.durable()
         self.location(chunk)  # raises if the chunk was still being written, and the disk was full
+        self.repaired(chunk)  # the first request may have been a heal, and have been cancelled before its last sync
 
     async def _piece(self, chunk: int, location: ChunkLocation, offset: int, size: int) -> Piece:
         if location.segment:
@@ -164,6 +165,7 @@ class ChunkStore:
         """Forget that a chunk was damaged, since the chunk has a good copy here now, or is no longer needed."""
         self.damaged.pop(chunk, None)
         self._records.pop(chunk, None)
+        self.segments.repaired(chunk)
 
     async def durable(self) -> None:
         """Wait until all writes so far, and the names of all files, are durable."""
