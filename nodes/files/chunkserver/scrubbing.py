@@ -35,7 +35,7 @@ class Scrubber:
     def pause_s(self, round_ns: int) -> float:
         """Return the pause before the next step, such that a round over all chunks takes at most `round_ns`."""
         holdings = self._store.holdings
-        steps = 1 + holdings.used // SCRUB_SIZE + holdings.count * BLOCK_SIZE // SCRUB_SIZE
+        steps = 1 + (holdings.used + holdings.count * BLOCK_SIZE) // SCRUB_SIZE
         return min(round_ns / steps / 1e9, SCRUB_PAUSE_MAX_S)
 
     async def step(self) -> None:
@@ -51,7 +51,7 @@ class Scrubber:
                     return
             self._bucket = (self._bucket + 1) % BUCKETS
             self._chunk = 0
-            if self._bucket == 0 and self._guard.binding.volume and not self._guard.refusal:
+            if self._bucket == 0 and not self._guard.refusal:
                 await self._guard.save()  # the files of the binding can rot, too
 
     async def _verify(self, chunk: int, left: int) -> int:
@@ -66,8 +66,9 @@ class Scrubber:
                 return cost
             if not await self._store.verify(chunk, self._offset):
                 break
+            # A chunk must cost at most its size and a block, as `pause_s` assumes, or a round would take too long.
+            cost += max(BLOCK_SIZE, min(READ_SIZE, location.size - self._offset))
             self._offset += READ_SIZE
-            cost += BLOCK_SIZE if location.segment else READ_SIZE
         self._chunk = chunk + 1
         self._offset = 0
         return cost
