@@ -100,7 +100,7 @@ def tombstone_record(chunk: int) -> bytes:
 
 def content_of(stored: bytes, chunk: int, crc: int) -> bytes | None:
     """Return the content in a record's bytes, or None unless the record has this chunk with this checksum."""
-    if len(stored) < OVERHEAD or stored[HEADER.size : OVERHEAD] != HEAD.pack(CHUNK, chunk):
+    if stored[HEADER.size : OVERHEAD] != HEAD.pack(CHUNK, chunk):
         return None
     content = stored[OVERHEAD:]
     return content if content_crc(content) == crc else None
