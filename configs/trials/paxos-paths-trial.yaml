@@ -16,6 +16,7 @@ sim:
   settings: {rest_ms: 200, ballast: 96KiB}
   paths:
     - {between: [kv/2, "*"], delay: 75ms, bandwidth: 2Mbit/s}
+  heal: 90s  # six clients may write 16 MB, which take over a minute on that link
   also: [far, narrow]
   sometimes: [snapshot_installed]
   judges: [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.once, kv.leases]
