@@ -97,7 +97,11 @@ class FileLifetimes:
             if references[part]:
                 continue
             del references[part]
-            owners[inode_of(part ^ CHUNK_PART) if part & CHUNK_PART else part] = None
+            owner = inode_of(part ^ CHUNK_PART) if part & CHUNK_PART else part
+            # A mount reads the version before its writes for as long as the file is open. Repairs and drains do not
+            # find an orphan, so that version stays in `KEPT` until `unpin`.
+            if not (part & CHUNK_PART and owner in self._pins.counts):
+                owners[owner] = None
         for inode in owners:
             self._free_if_kept(inode)
 
