@@ -30,6 +30,7 @@ from ..clients.transfers import Transfer, TransferWatch
 from ..messages import (
     JOINED_SIZE_MAX,
     PAGE_SIZE_MAX,
+    RANGES_MAX,
     CopyChunk,
     FileRange,
     JoinChunks,
@@ -202,7 +203,10 @@ class PartMerger:
         used = ranges.used_sizes()
         chunks = self._namespace.inodes.chunks_in(searched)
         uses = {chunk: ChunkUse(stored.size, used[chunk]) for chunk, stored in chunks.items()}
-        return choose_cut_run(searched, uses, self._size_max, QUIET_PRICES if is_quiet else BUSY_PRICES)
+        prices = QUIET_PRICES if is_quiet else BUSY_PRICES
+        if len(ranges) >= RANGES_MAX:  # a join that only frees bytes may split a range, and would be refused for ever
+            prices = prices._replace(per_freed_byte=0)
+        return choose_cut_run(searched, uses, self._size_max, prices)
 
     # --- the steps of a join
     def _beginning(self, merge: _Merge) -> op.Begin | op.BeginJoin:

@@ -6,6 +6,10 @@ import pytest
 
 from nodes.files import operations as op
 from nodes.files.invariants import _unsound
+from nodes.files.messages import BLOCK_SIZE
+from nodes.files.metaserver import merging, splicing
+from tests.nodes.files.machine import MIB
+from tests.nodes.files.test_range_joins import JoiningLeader
 from tests.nodes.files.test_ranges import RangeMachine
 from tests.nodes.files.test_sharing import READER
 
@@ -27,3 +31,17 @@ def test_repairs_and_drains_find_the_version_that_a_writer_reads_after_a_join_ha
     assert first in [each.chunk for each in machine.namespace.inodes.scan(b"", 9).chunks]
     machine.do(op.Unpin(base.inode), READER)
     assert (machine.freed_chunks(), _unsound(machine.namespace)) == ([first], None)
+
+
+def test_a_file_at_the_limit_of_ranges_is_first_joined_where_that_saves_ranges(monkeypatch) -> None:
+    leader = JoiningLeader()
+    leader.upgrade()
+    leader.put("/log", MIB)
+    leader.splice("/log", (300_000, 1), (300_002, 1), kept=300_004)
+    leader.do(op.Configure(2, BLOCK_SIZE), 0)  # so that the first range is joined in steps, each of which splits it
+    for module in (merging, splicing):
+        monkeypatch.setattr(module, "RANGES_MAX", 5)
+
+    leader.settle()
+
+    assert (leader.sizes("/log")[0], leader.sizes("/log")[-1], leader.warnings) == (BLOCK_SIZE, 4, [])
