@@ -147,6 +147,8 @@ class Download:
         """Wait for the piece of the oldest slice, and give `take` the bytes of the slice."""
         request, start, end = window[0]
         if request is None:
+            if end - start == READ_SIZE:  # a large hole needs no server, and would keep all other tasks waiting
+                await self._caller.sleep(0)
             content = bytes(end - start)
         else:
             request.content = request.content or await self._await_verified(request)

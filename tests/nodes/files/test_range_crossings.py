@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+from io import BytesIO
+
 import pytest
 
 from nodes.files import operations as op
 from nodes.files.invariants import _unsound
-from nodes.files.messages import BLOCK_SIZE
+from nodes.files.messages import BLOCK_SIZE, READ_SIZE
 from nodes.files.metaserver import merging, splicing
 from tests.nodes.files.machine import MIB
+from tests.nodes.files.mount.mounts import with_mounts
 from tests.nodes.files.test_range_joins import JoiningLeader
 from tests.nodes.files.test_ranges import RangeMachine
 from tests.nodes.files.test_sharing import READER
@@ -45,3 +49,15 @@ def test_a_file_at_the_limit_of_ranges_is_first_joined_where_that_saves_ranges(m
     leader.settle()
 
     assert (leader.sizes("/log")[0], leader.sizes("/log")[-1], leader.warnings) == (BLOCK_SIZE, 4, [])
+
+
+@with_mounts
+async def test_a_get_can_be_cancelled_within_a_hole(m):
+    await m.files.create("/f")
+    await m.a.truncate("/f", 9 * READ_SIZE)
+    sink = BytesIO()
+
+    getting = asyncio.create_task(m.files.get("/f", sink, progress=lambda _done: getting.cancel()))
+    await asyncio.wait([getting])
+
+    assert (getting.cancelled(), sink.tell()) == (True, READ_SIZE)
