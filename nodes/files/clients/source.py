@@ -39,14 +39,12 @@ class SourceReader:
 
     async def read(self, size: int) -> bytes:
         """Return the next `size` bytes. The result is shorter only at the end of the source."""
-        parts: list[bytes | memoryview] = []
+        parts: list[bytes] = []
         missing = size
         while missing and (piece := await self._next_piece(missing)):
-            parts.append(piece[:missing])
+            parts.append(bytes(piece[:missing]))  # no view: an iterator may fill its buffer again for the next piece
             self._buffered = memoryview(piece)[missing:] if len(piece) > missing else b""
             missing -= len(parts[-1])
-        if len(parts) == 1 and isinstance(parts[0], bytes):
-            return parts[0]
         return b"".join(parts)
 
     def give_back(self, piece: bytes) -> None:
