@@ -163,11 +163,14 @@ class Reader:
             await self._metadata.change(self._by_id, Found)
             self._session = self._metadata.session
         elif self._session != self._metadata.session:
-            content = await self._metadata.change(Pin(self._path, reads_ranges=True), Content)
-            self._session = self._metadata.session
+            try:
+                content = await self._metadata.change(Pin(self._path, reads_ranges=True), Content)
+            except (NotFound, IsAFolder, NotAFolder):
+                raise self._replaced() from None
             if content.stat.inode != self.stat.inode:
                 await self._metadata.change(Unpin(content.stat.inode), Done)
                 raise self._replaced()
+            self._session = self._metadata.session
 
     async def _locate(self, chunk: Chunk) -> Chunk:
         """Ask the metadata server where a chunk is now, and return the chunk with those servers.

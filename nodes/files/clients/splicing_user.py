@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from zactor.errors import Failure
 from zactor.replication.client import OutcomeUnknown
 
-from ..messages import BadCommit, NotFound, OtherVersion
+from ..messages import BadCommit, NotFound, OtherVersion, Replaced
 from ..operations import Guard, Settings, Span, SpliceFile, Stat
 from .client import FilesClient, IdClient
 
@@ -162,7 +162,7 @@ class SplicingUser:
             await files.remove(path)
             try:
                 self._expect(path, await reader.read(0, len(copied)), copied)
-            except NotFound:  # the pin has ended with the session
+            except Replaced:  # the pin has ended with the session
                 return
         self._workload.log.info("splices_read")
 
