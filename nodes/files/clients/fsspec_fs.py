@@ -54,6 +54,9 @@ URL = f"{PROTOCOL}://"
 _SLASHES = re.compile("/{2,}")
 _TYPES = {"file": ("file", stat.S_IFREG), "folder": ("directory", stat.S_IFDIR), "link": ("link", stat.S_IFLNK)}
 
+_OPEN_MODES = {"overwrite": "wb", "create": "xb"}
+"""The modes of `pipe_file` and `put_file`, as modes of `open`. fsspec's own methods use `wb` also for "create"."""
+
 
 class StrippedPath(str):
     """A path without `zactor://TOPOLOGY`. The attribute `topology` remembers the topology that the URL named."""
@@ -415,7 +418,8 @@ class ZactorFileSystem(AbstractFileSystem):
     def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **options: Any) -> None:
         _check_mode(mode)
         if self._intrans:  # the file must wait for the end of the transaction
-            super().pipe_file(path, value, mode=mode, **options)
+            with self.open(path, _OPEN_MODES[mode], **options) as file:
+                file.write(value)
             return
         with self.locate(path) as (files, stored_path, _):
             self.make_room(files, stored_path)
@@ -440,7 +444,12 @@ class ZactorFileSystem(AbstractFileSystem):
             self.makedirs(rpath, exist_ok=True)
             return
         if self._intrans:
-            super().put_file(lpath, rpath, callback=callback, mode=mode, **options)
+            with open(lpath, "rb") as source:
+                callback.set_size(os.fstat(source.fileno()).st_size)
+                self.makedirs(self._parent(rpath), exist_ok=True)
+                with self.open(rpath, _OPEN_MODES[mode], **options) as target:
+                    while piece := source.read(PIECE_SIZE):
+                        callback.relative_update(target.write(piece))
             return
         with open(lpath, "rb", buffering=0) as file, self.locate(rpath) as (files, stored_path, _):
             before = os.fstat(file.fileno())
@@ -627,5 +636,5 @@ atexit.register(disconnect)
 
 def _check_mode(mode: str) -> None:
     """Refuse an unknown mode of `pipe_file` or `put_file`. fsspec would replace the file, also for "append"."""
-    if mode not in ("overwrite", "create"):
+    if mode not in _OPEN_MODES:
         raise ValueError(f"the mode is 'overwrite' or 'create', not {mode!r}; to append, open the file with mode 'ab'")
