@@ -1,0 +1,275 @@
+"""What each form of a call of fsspec changes, in a file system in memory. A file's content is its first name."""
+
+from __future__ import annotations
+
+import errno
+import io
+import os
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import closing, nullcontext, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from nodes.files.clients.fsspec_pairs import may_match_below
+from nodes.files.clients.os_errors import as_os_error
+from nodes.files.messages import NotFound
+from tests.nodes.files.differential import MemoryFiles, Tree, as_fsspec, fill_local, local_tree
+from zactor.errors import Refused
+
+TREE: Tree = {"/f": b"f", "/d": None, "/d/x": b"x", "/d/s": None, "/d/s/y": b"y", "/e": None, "/ld": "d", "/no": "-"}
+DEEP = {"recursive": True}
+
+
+@pytest.fixture
+def files() -> Iterator[MemoryFiles]:
+    with closing(MemoryFiles()) as found:
+        found.fill(TREE)
+        yield found
+
+
+@pytest.fixture
+def fs(files: MemoryFiles) -> Iterator[Any]:
+    with as_fsspec(files) as found:
+        yield found
+
+
+def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
+    """Describe a call's effect on `TREE`: its error or warning, `-removed`, `folder/`, `file=content`, `link>to`."""
+    words = []
+    with warnings.catch_warnings(record=True) as warned:
+        warnings.simplefilter("always", UserWarning)
+        try:
+            call()
+        except (OSError, ValueError, NotImplementedError) as error:
+            words.append(errno.errorcode[error.errno] if isinstance(error, OSError) else str(error)[:9])
+    words += [f"({str(each.message).partition('folder ')[2].partition(' is left')[0]})" for each in warned]
+    after = tree()
+    words += [f"-{path}" for path in TREE if path not in after]
+    for path, what in sorted(after.items()):
+        if TREE.get(path, ...) != what:
+            words.append(
+                f"{path}={what.decode()}" if isinstance(what, bytes) else f"{path}>{what}" if what else f"{path}/"
+            )
+    return " ".join(words)
+
+
+@pytest.mark.parametrize(
+    ("verb", "arguments", "options", "effect"),
+    [
+        ("copy", ("/f", "/e"), {}, "/e/f=f"),
+        ("copy", ("/f", "/n/"), {}, "/n/ /n/f=f"),
+        ("copy", ("/f", ["/n"]), {}, "/n=f"),
+        ("copy", ("/d/s", "/e"), DEEP, "/e/s/ /e/s/y=y"),
+        ("copy", ("/d/s", "/n/"), DEEP, "/n/ /n/s/ /n/s/y=y"),
+        ("copy", ("/d/s/", "/e"), DEEP, "/e/y=y"),
+        ("copy", ("/d/s/", "/ld"), DEEP, "/d/y=y"),
+        ("copy", (["/d/s"], ["/ld"]), DEEP, "/d/y=y"),
+        ("copy", ("/d", "/n"), {"maxdepth": 1, **DEEP}, "/n/ /n/x=x"),
+        ("copy", ("/d", "/n"), {"maxdepth": 2, **DEEP}, "/n/ /n/s/ /n/s/y=y /n/x=x"),
+        ("copy", ("/d", "/n"), {"maxdepth": 0, **DEEP}, "maxdepth "),
+        ("copy", ("/d/*", "/e"), {"maxdepth": 1, **DEEP}, "/e/x=x"),
+        ("copy", ("/[d]", "/n"), {"maxdepth": 2, **DEEP}, "/n/ /n/x=x"),
+        ("copy", ("/d/**", "/e"), {}, "/e/s/ /e/s/y=y /e/x=x"),
+        ("copy", ("/e/**", "/n"), DEEP, "/n/"),
+        ("copy", ("/d/*/*", "/e"), {}, "/e/y=y"),
+        ("copy", ("/d/**/[xy]", "/e"), {}, "/e/s/ /e/s/y=y /e/x=x"),
+        ("copy", ("/[d]/*", "/e"), DEEP, "/e/s/ /e/s/y=y /e/x=x"),
+        ("copy", ("/d/**", "/e"), {"maxdepth": 2, **DEEP}, "/e/s/ /e/s/y=y /e/x=x"),
+        ("copy", ("/ld", "/n"), DEEP, "/n/ /n/s/ /n/s/y=y /n/x=x"),
+        ("copy", ("/n?", "/e"), {}, "/e/no>-"),
+        ("copy", ("/d/?", "/e"), {}, "(/d/s) /e/x=x"),
+        ("copy", ("/d/?", "/e"), DEEP, "/e/s/ /e/s/y=y /e/x=x"),
+        ("copy", ("/[de]", "/n"), {}, "(/d and of 1 more)"),
+        ("copy", ("/z*", "/n"), {"on_error": "ignore"}, ""),
+        ("copy", ("/ld", "/n"), {}, "(/ld)"),
+        ("copy", (["/d", "/d/x", "/e"], ["/m", "/m/x", "/n"]), {}, "/m/ /m/x=x /n/"),
+        ("copy", (["/d", "/f"], ["/m"]), {}, "2 sources"),
+        ("copy", ("/no", "/n"), {}, "ENOENT"),
+        ("copy", ("/no", "/n"), DEEP, "/n>-"),
+        ("copy", (["/z", "/f"], "/e"), {"on_error": "ignore", **DEEP}, "/e/f=f"),
+        ("cp_file", ("/d", "/n"), {}, "/n/"),
+        ("mv", ("/f", "/f"), {}, ""),
+        ("mv", ("/f", "/e"), {}, "-/f /e/f=f"),
+        ("mv", ("/f", "/n/"), {}, "-/f /n/ /n/f=f"),
+        ("mv", ("/f", ["/n"]), {}, "-/f /n=f"),
+        ("mv", ("/d/s", "/n"), {}, "-/d/s -/d/s/y /n/ /n/y=y"),
+        ("mv", (["/ld", "/no"], "/e"), {}, "-/ld -/no /e/ld>d /e/no>-"),
+        ("mv", ("/d", "/n"), {"maxdepth": 1, **DEEP}, "-/d/x /n/ /n/x=x"),
+        ("rm", (["/f", "/e"],), {}, "EISDIR"),
+        ("rm", (["/f", "/z*"],), {}, "ENOENT"),
+        ("rm", (["/ld", "/ld/x"],), {}, "-/d/x -/ld"),
+        ("rm", ("/d/*",), DEEP, "-/d/x -/d/s -/d/s/y"),
+        ("rm", ("/d/*",), {"maxdepth": 1, **DEEP}, "-/d/x"),
+        ("rm", ("/",), DEEP, " ".join(f"-{path}" for path in TREE)),
+        ("rm_file", ("/e",), {}, "EISDIR"),
+        ("rmdir", ("/f",), {}, "ENOTDIR"),
+        ("mkdir", ("/n/m", False), {}, "ENOENT"),
+        ("makedirs", ("/e",), {}, "EEXIST"),
+        ("touch", ("/n", False), {}, "/n="),
+        ("touch", ("/f", False), {}, "the time "),
+        ("pipe_file", ("/f", b"new", "append"), {}, "the mode "),
+        ("open", ("/f", "xb"), {}, "EEXIST"),
+        ("open", ("/e", "wb"), {}, "EISDIR"),
+    ],
+)
+def test_a_call_changes_exactly_what_it_names(files, fs, verb, arguments, options, effect):
+    assert effect_of(lambda: getattr(fs, verb)(*arguments, **options), files.tree) == effect
+
+
+def write_and_copy_a_folder_that_was_removed(fs: Any) -> None:
+    fs.rm(["/d", "/f"], recursive=True)
+    fs.mkdir("/d")
+    fs.pipe_file("/f", b"new", mode="create")
+    fs.copy("/d", "/n", recursive=True)
+
+
+@pytest.mark.parametrize(
+    ("calls", "effect"),
+    [
+        (lambda fs: [fs.mv("/f", "/m"), fs.mv(["/m"], ["/n"]), fs.copy("/z", "/o", on_error="ignore")], "-/f /n=f"),
+        (lambda fs: [fs.rm("/d", recursive=True), fs.copy(["/d/x"], "/e")], "ENOENT"),
+        (lambda fs: [fs.rm("/d/x"), fs.pipe_file("/d/s/y", b"new", mode="create")], "EEXIST"),
+        (lambda fs: [fs.rm("/d/x"), fs.touch("/n"), fs.copy("/d", "/m", recursive=True, maxdepth=1)], "-/d/x /m/ /n="),
+        (lambda fs: [fs.rm("/f"), fs.copy("/d/x", "/f"), fs.copy("/f", "/n"), fs.mkdir("/f")], "EEXIST"),
+        (lambda fs: [fs.rm("/e", recursive=True), fs.pipe_file("/e/n", b"new")], "/e/n=new"),
+        (lambda fs: [fs.rm("/e", recursive=True), fs.put("file", "/e")], "/e=local"),
+        (lambda fs: [fs.put("file", "/n"), fs.rm("/z*")], "ENOENT"),
+        (write_and_copy_a_folder_that_was_removed, "-/d/x -/d/s -/d/s/y /f=new /n/"),
+    ],
+)
+def test_a_call_in_a_transaction_sees_the_calls_before_it(files, fs, tmp_path, monkeypatch, calls, effect):
+    monkeypatch.chdir(tmp_path)
+    Path("file").write_bytes(b"local")
+
+    def transact() -> None:
+        with fs.transaction:
+            calls(fs)
+            assert files.tree() == TREE
+
+    assert effect_of(transact, files.tree) == effect
+
+
+@pytest.mark.parametrize(("verb", "arguments"), [("pipe_file", ("/n", b"new")), ("put_file", (__file__, "/n"))])
+def test_the_mode_create_in_a_transaction_replaces_no_file_that_has_come_meanwhile(files, fs, verb, arguments):
+    def transact() -> None:
+        with fs.transaction:
+            getattr(fs, verb)(*arguments, mode="create")
+            files.put(b"other", "/n")
+
+    assert effect_of(transact, files.tree) == "EEXIST /n=other"
+
+
+@pytest.mark.parametrize("verb", ["put", "get"])
+def test_put_and_get_find_their_targets_as_copy_does(files, fs, tmp_path, verb):
+    odd: Tree = {"/[a]": None, "/[a]/1": b"1", "/[a]/2": None, "/[a]/2/3": b"3"}
+    fill_local(tmp_path, TREE | odd)
+    files.fill(odd)
+    here, there = (tmp_path, "") if verb == "put" else ("", tmp_path)
+
+    def calls() -> None:
+        for source, target in (("f", "e"), ("f", "n"), ("[a]/*/", "e"), ("[a]/1", "o")):
+            getattr(fs, verb)(f"{here}/{source}", f"{there}/{target}", recursive=True)
+        getattr(fs, verb)([f"{here}/f"], [f"{there}/m"])
+
+    def tree() -> Tree:
+        found = files.tree() if verb == "put" else local_tree(tmp_path)
+        return {path: what for path, what in found.items() if path not in odd}
+
+    assert effect_of(calls, tree) == "/e/2/ /e/2/3=3 /e/f=f /m=f /n=f /o=1"
+
+
+def test_a_pipe_is_written_in_place_and_is_not_put_with_its_folder(files: MemoryFiles, fs: Any, tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    with open(os.open(tmp_path / "pipe", os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
+        fs.get_file("/f", tmp_path / "pipe")
+        assert pipe.read() == b"f"
+
+    assert effect_of(lambda: fs.put(str(tmp_path), "/n", recursive=True), files.tree) == "EINVAL"
+
+
+def test_a_move_to_another_topology_replaces_a_link_and_not_the_file_behind_it(files: MemoryFiles) -> None:
+    with closing(MemoryFiles("other")) as other, as_fsspec(files, other) as fs:
+        other.fill({"/kept": b"kept", "/link": "kept"})
+        fs.mv("/f", "zactor://other/link")
+
+        assert other.tree() == {"/kept": b"kept", "/link": b"f"}
+        assert [fs.unstrip_protocol(each) for each in ("d", "zactor://other/d")] == [
+            "zactor://memory/d",
+            "zactor://other/d",
+        ]
+
+
+def test_names_and_bytes_are_read_as_fsspec_specifies(files: MemoryFiles, fs: Any) -> None:
+    files.fill({"/e/[a]": b"0123", "/e/file": "[a]", "/e/folder": "/d"})
+    files.chmod("/f", 0o600)
+    fs.copy("/f", "/n")
+    assert fs.info("/n")["mode"] & 0o777 == 0o600
+    sink = io.BytesIO()
+    fs.get_file("/f", sink)
+
+    listed = [(each["type"], each["islink"], each.get("destination")) for each in fs.ls("/e")]
+    assert listed == [("file", False, None), ("file", True, "[a]"), ("link", True, "/d")]
+    assert (fs.info("/ld")["type"], fs.ls("/f", detail=False), fs.glob("/d/*/")) == ("directory", ["/f"], ["/d/s"])
+    assert (fs.glob("/e/[a]"), fs.glob("/e/[a]", detail=True)["/e/[a]"]["size"]) == (["/e/[a]"], 4)
+    assert [fs.cat_file("/e/file", *ends) for ends in ((1, None), (None, -1), (3, 1))] == [b"123", b"012", b""]
+    assert (sink.getvalue(), fs.get_mapper("/d").__getitem__("z", b"default")) == (b"f", b"default")
+    assert may_match_below("/a**/c", "/ab/b/c")
+    assert may_match_below("/[a]/b", "/[a]")
+
+
+@pytest.mark.parametrize("how", [{"mode": "wb"}, {"mode": "w"}, {"mode": "wb", "compression": "gzip"}])
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_written_file_appears_only_if_its_block_succeeds(fs: Any, how: dict[str, str], fails: bool) -> None:
+    content = b"new" if "b" in how["mode"] else "new"
+
+    with pytest.raises(EOFError) if fails else nullcontext(), fs.open("/n", **how) as file:
+        file.write(content)
+        if fails:
+            raise EOFError
+
+    assert fs.exists("/n") != fails
+    if not fails:
+        with suppress(EOFError), fs.open("/n", **how | {"mode": how["mode"].replace("w", "r")}) as file:
+            assert file.read() == content
+            raise EOFError
+
+
+@pytest.mark.parametrize(("is_taken", "effect"), [(False, "/n=0123456789"), (True, "EEXIST /n=other")])
+def test_a_large_file_is_sent_while_it_is_written_and_its_close_reports_a_refusal(
+    files, fs, monkeypatch, is_taken, effect
+):
+    monkeypatch.setattr("nodes.files.clients.fsspec_file.PIECE_SIZE", 4)
+
+    def write() -> None:
+        with fs.open("/n", "xb") as file:
+            files.fill({"/n": b"other"} if is_taken else {})
+            file.write(b"0123456789")
+            assert (file.seekable(), file.seek(0, io.SEEK_END)) == (False, 10)
+            with pytest.raises(OSError, match="data that was sent cannot be changed"):
+                file.seek(9)
+
+    assert effect_of(write, files.tree) == effect
+
+
+def test_a_writer_may_seek_and_a_discarded_file_is_not_committed(fs: Any) -> None:
+    with fs.transaction:
+        with fs.open("/f", "wb") as kept, fs.open("/n", "wb") as discarded:
+            for position, content in ((0, b"abc"), (1, b"B"), (4, b"e")):
+                assert kept.seekable()
+                kept.seek(position)
+                kept.write(content)
+            discarded.discard()
+        assert not kept.seekable()
+
+    assert (fs.cat("/f"), fs.exists("/n")) == (b"aBc\0e", False)
+
+
+@pytest.mark.parametrize(("failure", "text"), [(NotFound("why"), "why"), (Refused("why"), "Refused: why")])
+def test_an_error_without_a_number_of_its_own_names_its_type(failure: Exception, text: str) -> None:
+    with pytest.raises(OSError) as raised, as_os_error("/f"):
+        raise failure
+
+    assert (raised.value.strerror, raised.value.filename) == (text, "/f")

@@ -1,0 +1,367 @@
+"""Archives, whole folders and local files: what is kept, what is replaced, and what the user is told."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import io
+import os
+import signal
+import socket
+import tarfile
+import threading
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from nodes.files import operations as op
+from nodes.files.clients import cli_transfers, localfiles, tar, trees
+from nodes.files.clients.cli_transfers import CopyOptions
+from nodes.files.clients.localfiles import BAR_STEP_BYTES, no_parts_after_signals, part_of, progress_bar, whole_file
+from nodes.files.clients.tar_checks import ContentCheck
+from nodes.files.messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, ReadChunk, Replaced, StoreSmall, WriteChunk
+from tests.nodes.files.differential import MemoryFiles, fill_local, local_tree
+from tests.nodes.files.timed import BYTES, TimedCluster, changes_in, timed
+from zactor.errors import UserError
+
+
+@pytest.fixture
+def files() -> Iterator[MemoryFiles]:
+    with closing(MemoryFiles()) as found:
+        yield found
+
+
+class Sink(io.BytesIO):
+    """A pipe that takes only a part of a large write."""
+
+    def write(self, content: Any) -> int:
+        return super().write(content[: READ_SIZE // 2])
+
+
+def member(name: str, kind: bytes = tarfile.REGTYPE, content: bytes = b"", **fields: Any) -> bytes:
+    info = tarfile.TarInfo(name)
+    for field, value in {"type": kind, "size": len(content), **fields}.items():
+        setattr(info, field, value)
+    return info.tobuf(tarfile.PAX_FORMAT) + content + bytes(-len(content) % tarfile.BLOCKSIZE)
+
+
+def restore(files: MemoryFiles, top: str, *members: bytes, **how: Any) -> tar.ArchiveReport:
+    return files.run(lambda client: tar.restore(client, io.BytesIO(b"".join(members) + bytes(1024)), top, **how))
+
+
+# --- save
+@timed
+async def test_a_save_reads_a_few_small_files_ahead_pins_large_ones_and_writes_as_it_goes(monkeypatch):
+    monkeypatch.setattr(tar, "AT_ONCE", 3)
+    monkeypatch.setattr(tar, "PIECE_SIZE", SMALL_SIZE_MAX)
+    cluster = TimedCluster()
+    for name, size in zip("abcdefg", (1, 1, 1, 1, 0, SMALL_SIZE_MAX, SMALL_SIZE_MAX + 1), strict=True):
+        await cluster.files.put(BYTES[:size], f"/{name}", mtime_ns=10**9)
+    await cluster.files.symlink("/link", "a")
+    cluster.slow({ReadChunk: 1.0})
+    sink = io.BytesIO()
+    shown = []
+
+    await tar.save(cluster.files, "/", sink, shown.append)
+
+    assert (cluster.most_at_once[ReadChunk], [each.path for each in cluster.sent(op.Pin)]) == (3, ["/g"])
+    assert (len(shown), shown[-1]) == (3, sink.tell())
+    with tarfile.open(fileobj=io.BytesIO(sink.getvalue())) as archive:
+        assert (archive.getmember("e").pax_headers, archive.getmember("link").size) == (archive.pax_headers, 0)
+
+
+@timed
+async def test_a_save_fails_if_it_loses_a_file_of_which_it_has_written_the_header():
+    cluster = TimedCluster()
+    for name in "ab":
+        await cluster.files.put(BYTES[: SMALL_SIZE_MAX + 1], f"/{name}")
+
+    def lose(_server: str, message: Any) -> None:
+        if isinstance(message, ReadChunk):
+            cluster.end_sessions()
+            cluster.own(op.Remove("/a"))
+
+    cluster.after = lose
+    cluster.slow({ReadChunk: 3.0})
+    with pytest.raises(Replaced, match="/a was replaced or removed"):
+        await tar.save(cluster.files, "/", io.BytesIO())
+
+
+# --- restore
+@pytest.mark.parametrize("top", ["", "/to"])
+def test_a_restore_gives_old_folders_their_modes_and_times_and_replaces_links_and_no_file(files, top):
+    files.fill({"/kept": b"kept", "/link": "kept", "/file": b"file"} | ({"/d": None} if top else {}), top)
+    files.create(f"{top}/d/first", parents=True)  # in the root, `d` is an implied folder
+    files.symlink(f"{top}/d/link", "../kept")
+    files.remove(f"{top}/d/first")
+    shown = []
+
+    report = restore(
+        files,
+        top or "/",
+        member(".", tarfile.DIRTYPE, mode=0o710, mtime=5),
+        member(".", tarfile.SYMTYPE, linkname="elsewhere", mode=0o777),
+        member("d", tarfile.DIRTYPE, mode=0o700, pax_headers={"mtime": "9223372036.854775808"}),
+        member("d/link", content=b"12", pax_headers={"comment": "crc32c 00000000 2x1"}),
+        member("link", content=b"345"),
+        member("file", tarfile.DIRTYPE),
+        member("soft", tarfile.SYMTYPE, linkname="kept"),
+        member("hard", tarfile.LNKTYPE, linkname="soft", size=7),
+        progress=shown.append,
+    )
+
+    tree = {"/kept": b"kept", "/d": None, "/d/link": b"12", "/link": b"345", "/file": b"file", "/soft": "kept"}
+    found = {path.removeprefix(top): what for path, what in files.tree().items() if path != top}
+    assert found == tree | {"/hard": "kept"}
+    assert ([each.partition(":")[0] for each in report.problems], shown) == (["file"], [2, 5])
+    folder = files.stat(top or "/")
+    assert (folder.mode, folder.mtime_ns, files.stat(f"{top}/d").mode) == (0o710, 5 * 10**9, 0o700)
+
+
+def test_a_restore_names_a_folder_whose_time_it_cannot_set(files: MemoryFiles) -> None:
+    def remove(_server: str, message: Any) -> None:
+        if any(isinstance(each, op.SetTime) for each in changes_in(message)):
+            files.cluster.own(op.Remove("/d"))
+
+    files.cluster.before = remove
+    (problem,) = restore(files, "/", member("d", tarfile.DIRTYPE)).problems
+
+    assert problem.startswith("/d: has no time of its own")
+
+
+def test_a_restore_holds_few_files_in_memory_and_waits_for_a_source_that_stalls(files, monkeypatch):
+    monkeypatch.setattr(tar, "AT_ONCE", 2)
+    monkeypatch.setattr(localfiles, "STALL_S", 0.001)
+    small = b"".join(member(name, content=b"1") for name in "abcde")
+    puts = []
+
+    class Stalling(io.BytesIO):
+        def read1(self, size: int = -1) -> bytes:
+            threading.Event().wait(0 if self.tell() else 0.01)
+            return self.read(size)
+
+    async def work(client: Any) -> None:
+        put = client.put
+
+        async def counted_put(*arguments: Any, **options: Any) -> None:
+            puts.append(options["size"] == 1)
+            await asyncio.sleep(0.002)
+            await put(*arguments, **options)
+            puts.append(-(options["size"] == 1))
+
+        client.put = counted_put
+        await tar.restore(client, Stalling(small + member("large", content=BYTES)[: READ_SIZE + 9_000]), "/")
+
+    with pytest.raises(UserError, match="files stored so far: 5"):
+        files.run(work)
+    assert max(sum(puts[:end]) for end in range(len(puts))) <= 2
+    assert any(isinstance(message, WriteChunk) for _, message in files.cluster.asked)
+    assert not ContentCheck("crc32c 00000000 2x1").is_right
+
+
+# --- folders
+@pytest.mark.parametrize(("size", "at_once"), [(9, 3), (10, trees.LARGE_AT_ONCE)])
+@timed
+async def test_small_and_large_files_have_their_own_limits(tmp_path, monkeypatch, size, at_once):
+    monkeypatch.setattr(trees, "SMALL_AT_ONCE", 3)
+    monkeypatch.setattr(trees, "LARGE_SIZE", 10)
+    fill_local(tmp_path, {f"/{name}": bytes(size) for name in "abcd"})
+    cluster = TimedCluster()
+    cluster.slow({StoreSmall: 1.0})
+
+    await trees.put_tree(cluster.files, tmp_path, "/to")
+
+    assert cluster.most_at_once[StoreSmall] == at_once
+    assert (await trees.copy_tree(cluster.files, "/to", "/copy")).bytes == 4 * size
+
+
+@pytest.mark.parametrize(("resume", "skipped"), [(False, 0), (True, 1)])
+@timed
+async def test_only_resume_skips_a_file_and_never_one_that_has_grown(tmp_path, resume, skipped):
+    files = TimedCluster().files
+    fill_local(tmp_path, {"/same": b"1", "/grown": b"1"})
+    await trees.put_tree(files, tmp_path, "/to")
+
+    (tmp_path / "grown").write_bytes(b"12")
+    put = await trees.put_tree(files, tmp_path, "/to", resume=resume)
+    (tmp_path / "grown").write_bytes(b"123")
+    got = await trees.get_tree(files, "/to", tmp_path, resume=resume)
+
+    assert (put.skipped, got.skipped, local_tree(tmp_path)) == (skipped, skipped, {"/same": b"1", "/grown": b"12"})
+
+
+def test_what_cannot_be_copied_is_in_the_report_and_replaces_nothing(files: MemoryFiles, tmp_path: Path) -> None:
+    files.fill({"/file": b"1", "/folder": None})
+    os.mkfifo(tmp_path / "pipe")
+
+    reports = [
+        files.put_tree(tmp_path, "/folder"),
+        files.put_tree(tmp_path, "/.."),
+        files.copy_tree("/file", "/folder"),
+    ]
+    with pytest.raises(AlreadyExists):
+        files.run(lambda client: trees.link(client, "/file", "folder"))
+
+    errors = [type(each.error).__name__ for report in reports for each in report.problems]
+    assert errors == ["OSError", "BadPath", "IsAFolder"]
+    assert files.tree() == {"/file": b"1", "/folder": None}
+
+
+def test_a_get_waits_for_the_reader_of_a_pipe_and_not_for_a_socket(files, tmp_path, monkeypatch):
+    monkeypatch.setattr(trees, "PIPE_POLL_S", 0.001)
+    monkeypatch.chdir(tmp_path)
+    files.fill({"/file": b"1"})
+    os.mkfifo("pipe")
+
+    async def work(client: Any) -> bytes:
+        get = asyncio.create_task(trees.get_tree(client, "/file", Path("pipe"), resume=True))
+        await asyncio.sleep(0.02)
+        with open(os.open("pipe", os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
+            assert (await get).problems == []
+            return pipe.read()
+
+    assert files.run(work) == b"1"
+    with socket.socket(socket.AF_UNIX) as own:
+        own.bind("socket")
+        with pytest.raises(OSError, match="socket"):
+            files.run(lambda client: trees.get_file(client, "/file", Path("socket")))
+
+
+@pytest.mark.parametrize("size", [READ_SIZE, READ_SIZE + 1])
+@timed
+async def test_a_sink_that_takes_parts_gets_all_bytes(size):
+    cluster = TimedCluster()
+    await cluster.files.put(BYTES[:size], "/a")
+    sink = Sink()
+
+    await trees.pour(cluster.files, "/a", sink)
+
+    assert (sink.getvalue() == BYTES[:size], len(cluster.sent(op.Pin))) == (True, size - READ_SIZE)
+
+
+# --- the commands
+def test_put_keeps_the_mode_of_a_file_and_not_that_of_a_pipe(files, tmp_path):
+    fill_local(tmp_path, {"/file": b"1"})
+    (tmp_path / "file").chmod(0o751)
+    reading, writing = os.pipe()
+    os.write(writing, b"2")
+    os.close(writing)
+
+    for source, target in ((f"{tmp_path}/file", "/file"), (f"/dev/fd/{reading}", "/pipe")):
+        assert files.run(lambda client: cli_transfers.put(client, [source], target, CopyOptions())) == 0  # noqa: B023
+    os.close(reading)
+
+    assert [(files.read(each), files.stat(each).mode) for each in ("/file", "/pipe")] == [(b"1", 0o751), (b"2", 0o644)]
+
+
+@pytest.mark.parametrize(("content", "code"), [(BYTES[:70_000], 0), (BYTES[1:80_000], 2)], ids=["same", "other"])
+def test_put_fails_for_a_file_that_is_written_meanwhile_only_if_its_bytes_differ(files, tmp_path, content, code):
+    local = tmp_path / "file"
+    local.write_bytes(BYTES[:70_000])
+    os.utime(local, (1, 1))
+    files.cluster.after = lambda _server, message: isinstance(message, WriteChunk) and local.write_bytes(content)
+
+    assert files.run(lambda client: cli_transfers.put(client, [str(local)], "/file", CopyOptions())) == code
+
+
+def test_get_goes_on_with_a_part_and_needs_a_folder_behind_a_slash(files, tmp_path):
+    files.fill({"/d/file": b"1"})
+    part_of(tmp_path / "file").write_bytes(b"stale")
+
+    def get(source: str, target: str, **flags: bool) -> int:
+        return files.run(
+            lambda client: cli_transfers.get(client, [source], f"{tmp_path}/{target}", CopyOptions(**flags))
+        )
+
+    assert (get("/d/file", "file", resume=True), local_tree(tmp_path)) == (0, {"/file": b"1"})
+    with pytest.raises(UserError, match="file/ is no folder"):
+        get("/d", "file/", recursive=True)
+
+
+def test_each_problem_is_one_line_with_its_path_and_the_first_gives_the_code(files, tmp_path, capsys):
+    fill_local(tmp_path, {"/d": None, "/d/folder": b"", "/d/mine": b"12", "/d/odd": b"1"})
+    os.mkfifo(tmp_path / "d/pipe")
+    files.fill({"/d/folder": None})
+    errors = {b"12": OSError(errno.EIO, "unreadable", "mine"), b"1": KeyError("bug")}
+
+    def fail(_server: str, message: Any) -> None:
+        if isinstance(message, StoreSmall):
+            raise errors[message.content]
+
+    async def work(error: Exception) -> None:
+        raise error
+
+    files.cluster.before = fail
+    assert files.run(lambda client: cli_transfers.put(client, [f"{tmp_path}/d"], "/", CopyOptions(recursive=True))) == 1
+    assert asyncio.run(cli_transfers.for_each([OSError("first"), AlreadyExists("second")], work)) == 2
+
+    lines = capsys.readouterr().err.replace(str(tmp_path.resolve()), "LOCAL").replace("zactor: ", "").splitlines()
+    assert sorted(line.partition(";")[0] for line in lines) == [
+        "/d/folder is a folder, and LOCAL/d/folder is none",
+        "/d/odd: KeyError: 'bug'",
+        "/d/pipe: LOCAL/d/pipe is neither a file nor a folder nor a link",
+        "first",
+        "mine: unreadable",
+        "second",
+    ]
+
+
+# --- local files
+@pytest.mark.parametrize(("keep_part", "mode"), [(False, 0o440), (True, 0o640)])
+def test_a_whole_file_replaces_the_file_behind_a_link_with_its_mode(tmp_path: Path, keep_part: bool, mode: int) -> None:
+    fill_local(tmp_path, {"/file": b"old", "/link": "file"})
+    (tmp_path / "file").chmod(0o440)
+
+    with whole_file(tmp_path / "link", keep_part=keep_part) as file:
+        file.write(b"new")
+
+    assert local_tree(tmp_path) == {"/file": b"new", "/link": "file"}
+    assert (tmp_path / "file").stat().st_mode & 0o777 == mode
+
+
+@pytest.mark.parametrize(("number", "name"), [(errno.ENOSPC, "other"), (errno.EIO, None)])
+def test_an_error_that_is_not_about_the_written_file_keeps_its_name(tmp_path, number, name):
+    with pytest.raises(OSError) as raised, whole_file(tmp_path / "file"):
+        raise OSError(number, "failed", name)
+
+    assert raised.value.filename == name
+
+
+def test_a_signal_removes_the_parts_that_no_resume_needs_and_an_ignored_signal_stays_so(tmp_path, monkeypatch):
+    handlers = {signal.SIGTERM: signal.SIG_DFL, signal.SIGHUP: signal.SIG_IGN}
+    raised = []
+    with monkeypatch.context() as patch:
+        patch.setattr(signal, "getsignal", handlers.get)
+        patch.setattr(signal, "signal", handlers.__setitem__)
+        patch.setattr(signal, "raise_signal", raised.append)
+        with (
+            suppress(EOFError),
+            no_parts_after_signals(),
+            whole_file(tmp_path / "a"),
+            whole_file(tmp_path / "b", keep_part=True),
+        ):
+            assert handlers[signal.SIGHUP] == signal.SIG_IGN
+            handlers[signal.SIGTERM](signal.SIGTERM, None)
+            assert (list(tmp_path.iterdir()), raised) == ([part_of(tmp_path / "b")], [signal.SIGTERM])
+            raise EOFError
+
+
+def test_a_bar_is_drawn_after_each_step_and_at_the_end_unless_it_is_quiet(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Terminal(io.StringIO):
+        def isatty(self) -> bool:
+            return True
+
+    terminal = Terminal()
+    monkeypatch.setattr("sys.stderr", terminal)
+    monkeypatch.setenv("TERM", "xterm")
+    drawn = []
+
+    with progress_bar("a", BAR_STEP_BYTES + 2) as show, progress_bar("b", None, quiet=True) as nothing:
+        for done in (0, BAR_STEP_BYTES - 1, BAR_STEP_BYTES, BAR_STEP_BYTES + 1, BAR_STEP_BYTES + 2):
+            show(done)
+            drawn.append(terminal.getvalue().count("\ra ["))
+
+    assert (drawn, nothing) == ([1, 1, 2, 2, 3], None)
