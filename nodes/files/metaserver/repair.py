@@ -226,7 +226,7 @@ class RepairPlanner:
         self._comparers[name].on_copied(number)
         chunk = self._namespace.inodes.find_chunk(number)
         if chunk is not None and name not in chunk.servers:
-            servers = self._rereplicator.servers_with(chunk, name, action.instead)
+            servers = self._rereplicator.servers_with(chunk, name, action.instead, is_last=not action.sources)
             if servers:  # the copy stays in flight, and so safe from drops, until `on_outcome`
                 return [*actions, relocation(chunk, servers)]
         del self._pending.copying[name, number]

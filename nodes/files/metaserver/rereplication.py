@@ -70,17 +70,19 @@ class Rereplicator:
         left = [each for each in chunk.servers if each in known and not known[each].is_gone]
         return left == [name] and chunk.chunk in known[name].damaged
 
-    def servers_with(self, chunk: Chunk, name: str, instead: str) -> tuple[str, ...]:
+    def servers_with(self, chunk: Chunk, name: str, instead: str, *, is_last: bool = False) -> tuple[str, ...]:
         """Return a chunk's new list of servers after a copy to `name`, or () if the chunk no longer needs that copy.
 
-        If the new copy replaces that of the server `instead`, a planned heal of that server is cancelled.
+        If the new copy replaces that of the server `instead`, a planned heal of that server is cancelled. With
+        `is_last` no listed server had the chunk, so the copy is needed even if the list is too long already.
         """
         pending = self._pending
-        if instead in chunk.servers and (pending.is_awaited(instead, chunk.chunk) or not self.has_wrong_count(chunk)):
-            pending.cancel_heal(instead, chunk.chunk)
-            return tuple([name if each == instead else each for each in chunk.servers])
         staying = self._servers.staying(chunk)
         still_missing = self._namespace.superblock.copies - len(staying) - 1
+        is_replacing = still_missing < 0 if is_last else not self.has_wrong_count(chunk)
+        if instead in chunk.servers and (pending.is_awaited(instead, chunk.chunk) or is_replacing):
+            pending.cancel_heal(instead, chunk.chunk)
+            return tuple([name if each == instead else each for each in chunk.servers])
         if still_missing < 0:
             return ()
         # A gone server may return. So the server stays in the list until the chunk has enough other copies.
