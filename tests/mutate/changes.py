@@ -39,7 +39,7 @@ class Mutant(NamedTuple):
         return f"{self.file}\t{self.function}\t{self.condition}\t{self.change}\t{self.repetition}"
 
 
-def compile_with_probes(text: str, file: str, number_of: Callable[[Mutant], int]) -> CodeType:
+def compile_with_probes(text: str | bytes, file: str, number_of: Callable[[Mutant], int]) -> CodeType:
     """Compile a module with probes. `number_of` is called once for each mutant, and returns its number."""
     module = _Probing(file, number_of).visit(ast.parse(text, file))
     start = 0 if ast.get_docstring(module) is None else 1
@@ -97,12 +97,15 @@ class _Probing(ast.NodeTransformer):
     def visit_BoolOp(self, node: ast.BoolOp) -> ast.AST:
         word = "and" if isinstance(node.op, ast.And) else "or"
         text = ast.unparse(node)
-        self._tested.update(node.values if node in self._tested else node.values[:-1] if word == "and" else ())
-        terms = []
+        if node in self._tested:
+            self._tested.update(node.values)
+        terms: list[ast.Call] = []
         for term in node.values:
             number = self._number(term, text, f"without `{ast.unparse(term)}`")
-            is_result = term is node.values[-1] and node not in self._tested
-            function = f"result_of_{word}" if is_result else f"term_of_{word}"
+            function = f"term_of_{word}"
+            if term is node.values[-1] and node not in self._tested:
+                function = f"result_of_{word}"
+                terms[-1].args.append(ast.Constant(number))
             terms.append(_call(term, function, ast.Constant(number), self.visit(term)))
         node.values = terms
         return node
@@ -119,7 +122,9 @@ class _Probing(ast.NodeTransformer):
         operands = [self.visit(each) for each in (node.left, *node.comparators)]
         if len(signs) == 1:
             return _call(node, "compare", ast.Constant(numbers[0]), ast.Constant(signs[0]), *operands)
-        return _call(node, "compare_twice", ast.Constant(tuple(numbers)), ast.Constant(tuple(signs)), *operands)
+        node.left = _call(node, "LeftOperand", ast.Constant(numbers[0]), operands[0])
+        node.comparators = [_call(node, "LeftOperand", ast.Constant(numbers[1]), operands[1]), operands[2]]
+        return node
 
     def _branch(self, test: ast.expr) -> ast.expr:
         text = ast.unparse(test)
@@ -136,6 +141,6 @@ class _Probing(ast.NodeTransformer):
         return self._number_of(mutant)
 
 
-def _call(place: ast.expr, function: str, *arguments: ast.expr) -> ast.expr:
+def _call(place: ast.expr, function: str, *arguments: ast.expr) -> ast.Call:
     called = ast.Attribute(ast.Name(probe.NAME, ast.Load()), function, ast.Load())
     return ast.copy_location(ast.Call(called, list(arguments), []), place)

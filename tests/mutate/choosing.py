@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import PurePosixPath
 
 from tests.mutate.changes import Mutant
@@ -16,6 +16,10 @@ OVERHEAD_S = 0.003
 """The time that pytest adds to each test."""
 FOREIGN = 5
 """A test of another package finds a mutant less often, so it counts as this many times as costly."""
+DIFF_OPTIONS = (
+    "--merge-base --find-renames --unified=0 --inter-hunk-context=0"
+    " --no-prefix --no-color --no-ext-diff --output-indicator-new=>"
+)
 
 
 def is_within(file: str, paths: Iterable[str]) -> bool:
@@ -23,15 +27,16 @@ def is_within(file: str, paths: Iterable[str]) -> bool:
 
 
 def changed_since(project: Project, commit: str, mutants: dict[int, Mutant]) -> dict[int, Mutant]:
-    """Return the mutants in the lines that differ from a commit, committed or not."""
+    """Return the mutants in the lines that have changed, committed or not, since this branch has left a commit."""
     lines: dict[str, set[int]] = defaultdict(set)
     file = ""
-    options = ("--unified=0", "--no-prefix", "--no-color", "--no-ext-diff", "--find-renames")
-    for line in project.git("diff", *options, commit, "--", *project.packages).split("\n"):
+    diff = project.git("-c", "core.quotePath=false", "diff", *DIFF_OPTIONS.split(), commit, "--", *project.packages)
+    for line in diff.split("\n"):
         if line.startswith("+++ "):
             file = line.removeprefix("+++ ").strip()
         elif hunk := re.match(r"@@ \S+ \+(\d+)(?:,(\d+))? @@", line):
-            lines[file].update(range(int(hunk[1]), int(hunk[1]) + int(hunk[2] or 1)))
+            first, count = int(hunk[1]), int(hunk[2] or 1)
+            lines[file].update(range(first, first + (count or 2)))  # the two lines around those that were deleted
     new_files = set(project.git("ls-files", "-z", "--others", "--exclude-standard").split("\0"))
     return {
         number: each
@@ -55,6 +60,27 @@ def plan(mutant: Mutant, reaching: Sequence[RecordedTest], fate: Fate, cpu_s_max
     new = [test for test in ordered if test.id > fate.newest_test]
     old = [test for test in ordered if test.id <= fate.newest_test]
     return _within(new, cpu_s_max) + _within(old, cpu_s_max - fate.cpu_s)
+
+
+def plan_with_followers(
+    mutant: Mutant,
+    reaching: Sequence[RecordedTest],
+    by_file: Mapping[str, Sequence[RecordedTest]],
+    fate: Fate,
+    cpu_s_max: float,
+) -> list[RecordedTest]:
+    """Return the `plan`. If it has all tests that reach the mutant, add the tests that follow them in their files.
+
+    A later test may get the changed value from a cache or from a shared object, and so reach no probe.
+    """
+    planned = plan(mutant, reaching, fate, cpu_s_max)
+    taken = fate.tried | {test.id for test in planned}
+    if any(test.id not in taken for test in reaching):
+        return planned
+    first = {test.file: test.id for test in sorted(reaching, reverse=True)}
+    followers = [test for file in first for test in by_file[file] if test.id > first[file] and test.id not in taken]
+    cpu_s_left = cpu_s_max - fate.cpu_s - sum(test.cpu_s + OVERHEAD_S for test in planned)
+    return planned + _within(cheapest_first(mutant, followers), cpu_s_left)
 
 
 def cheapest_first(mutant: Mutant, tests: Sequence[RecordedTest]) -> list[RecordedTest]:

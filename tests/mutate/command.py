@@ -5,18 +5,21 @@ from __future__ import annotations
 import argparse
 import contextlib
 import fcntl
+import json
 import os
 import shutil
 import sqlite3
 import subprocess
 import sys
 import time
+import zlib
 from collections.abc import Sequence
 from pathlib import Path
 
 from tests.mutate import choosing, report
 from tests.mutate.changes import Mutant
 from tests.mutate.records import Fate, Records
+from tests.mutate.running import BrokenTests
 from tests.mutate.sandbox import Project, WorkerEnded
 from tests.mutate.sweep import Sweep
 
@@ -45,9 +48,9 @@ def _parser() -> argparse.ArgumentParser:
     earlier = parser.add_mutually_exclusive_group().add_argument
     earlier("--survivors", action="store_true", help="only the mutants that earlier runs have not found")
     earlier("--untried", action="store_true", help="only the mutants that no earlier run had")
-    earlier("--again", action="store_true", help="forget what earlier runs have found of these mutants")
-    add("--tests", nargs="+", default=["tests"], metavar="PATH", help="use only these folders or files of tests")
-    add("--seconds", type=float, default=10, metavar="S", help="the CPU time after which a mutant has survived: 10")
+    earlier("--again", action="store_true", help="forget these mutants' results, and the reach of --tests")
+    add("--tests", nargs="+", default=[], metavar="PATH", help="use only these folders or files of tests")
+    add("--seconds", type=_seconds, default=10, metavar="S", help="the CPU time after which a mutant survives: 10")
     add("--coverage", action="store_true", help="run no mutant: only say what the tests reach")
     add("-j", type=_count, default=len(os.sched_getaffinity(0)) + 1, metavar="N", help="workers; default: cores + 1")
     return parser
@@ -57,6 +60,13 @@ def _count(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
         raise argparse.ArgumentTypeError(f"{text!r} is no whole number above 0")
     return int(text)
+
+
+def _seconds(text: str) -> float:
+    with contextlib.suppress(ValueError):
+        if float(text) > 0:
+            return float(text)
+    raise argparse.ArgumentTypeError(f"{text!r} is no number above 0")
 
 
 def main(words: Sequence[str], project: Project | None = None) -> int:
@@ -75,17 +85,25 @@ def main(words: Sequence[str], project: Project | None = None) -> int:
                 return _run(project, records, options)
     except Refused as error:
         problem = str(error)
+    except BrokenTests as error:
+        problem = f"these tests cannot be imported; `bin/test` says why: {' '.join(sorted(error.args))}"
     except SyntaxError as error:
         problem = f"{error.filename}:{error.lineno}: {error.msg}"
     except WorkerEnded as error:
         problem = f"a worker has ended, and its output ends so:\n{error}"
-    except (OSError, sqlite3.Error) as error:
+    except (OSError, sqlite3.Error, zlib.error, json.JSONDecodeError) as error:
         problem = f"{error}. If the disk has room, remove {project.state} to begin anew"
     except KeyboardInterrupt:
-        print("bin/mutate: stopped; the same command goes on from here", file=sys.stderr)
+        print(f"bin/mutate: stopped; {_how_to_go_on(options)}", file=sys.stderr)
         return 130
     print(f"bin/mutate: {problem}", file=sys.stderr)
     return 2
+
+
+def _how_to_go_on(options: argparse.Namespace) -> str:
+    if options.untried and options.sample:
+        return "the rest of this sample is no fair one, so take another --seed for a score"
+    return f"the same command {'without --again ' if options.again else ''}goes on from here"
 
 
 def _check(project: Project, options: argparse.Namespace) -> None:
@@ -93,10 +111,11 @@ def _check(project: Project, options: argparse.Namespace) -> None:
         raise Refused("mutants run in a sandbox, which needs bubblewrap: apt-get install bubblewrap")
     options.paths = [_relative(project, path, project.packages) for path in options.paths or project.packages]
     options.tests = [_relative(project, path, ["tests"]) for path in options.tests]
+    commit = "HEAD" if options.since is None else options.since
     try:
-        project.git("rev-parse", "--verify", "--end-of-options", f"{options.since or 'HEAD'}^{{commit}}")
+        project.git("merge-base", "--end-of-options", commit, "HEAD")
     except subprocess.CalledProcessError:
-        raise Refused(f"git knows no commit {options.since or 'HEAD'!r} here: `git log` lists them") from None
+        raise Refused(f"git knows no commit {commit!r} in this history: `git log` lists them") from None
 
 
 def _relative(project: Project, word: str, folders: Sequence[str]) -> str:
@@ -112,13 +131,12 @@ def _run(project: Project, records: Records, options: argparse.Namespace) -> int
     if not chosen:
         print("0 mutants: nothing is left to try")
         return 0
-    test_files = [file for file in sweep.test_files if choosing.is_within(file, options.tests)]
+    test_files = [file for file in sweep.test_files if choosing.is_within(file, options.tests or ["tests"])]
     if not test_files:
-        raise Refused(f"{' '.join(options.tests)} has no test of the gate that can find a mutant")
+        raise Refused(f"{' '.join(options.tests) or 'tests'} has no test of the gate that can find a mutant")
     if options.again:
         records.forget_fates(chosen)
-    if broken := sweep.learn_reach(chosen, test_files):
-        raise Refused(f"these tests cannot be imported; `bin/test` says why: {' '.join(sorted(broken))}")
+    sweep.learn_reach(test_files if options.again and options.tests else sweep.unknown_files(chosen, test_files))
     if not options.coverage:
         sweep.try_mutants(chosen, test_files, options.seconds)
     results = sweep.results(chosen)
@@ -126,6 +144,10 @@ def _run(project: Project, records: Records, options: argparse.Namespace) -> int
     if failing := records.failing_tests():
         print(f"{len(failing):,} tests fail in the sandbox without a mutant, so they find nothing, such as:")
         print(*(f"  {name}" for name in failing[:FAILING_SHOWN]), sep="\n")
+    if unasked := sweep.unasked_files(chosen, test_files):
+        print(f"{len(unasked):,} test files have not run since some of these conditions were written.")
+    if failing or unasked:
+        print("`--again --tests FILE` learns anew whether the tests of a file pass, and what they reach.")
     print(report.summary(results))
     return 0 if options.coverage or all(result.is_found for result in results) else 1
 

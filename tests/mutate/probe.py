@@ -26,6 +26,9 @@ COMPARISONS = {
 }
 """Each comparison, and the same with its boundary moved."""
 
+_before_result: dict[int, object] = {}
+"""The result that an `and` or an `or` would have without its last term, while that term is evaluated."""
+
 if __name__ == NAME:
     with open(FILE, "r+b") as file:
         reached = mmap.mmap(file.fileno(), 0)
@@ -41,46 +44,70 @@ def branch(never: int, always: int, value: object) -> bool:
     return active[0] == always
 
 
-def term_of_and(number: int, value: object) -> object:
+def term_of_and(number: int, value: object, result_number: int = 0) -> object:
+    """`result_number` is the mutant of the next term, if that is the last one and its value is used."""
     if value:
+        if result_number:
+            _before_result[result_number] = value
         return value
     reached[number] = 1
     return True if active[0] == number else value
 
 
-def term_of_or(number: int, value: object) -> object:
+def term_of_or(number: int, value: object, result_number: int = 0) -> object:
     if not value:
+        if result_number:
+            _before_result[result_number] = value
         return value
     reached[number] = 1
     return False if active[0] == number else value
 
 
 def result_of_and(number: int, value: object) -> object:
-    """The last term may be a result that has no truth, such as an array."""
-    if value is True:
-        return value
-    reached[number] = 1
-    return True if active[0] == number else value
+    return _result(number, value, _before_result.pop(number, True))
 
 
 def result_of_or(number: int, value: object) -> object:
-    """Without its last term, `name or "default"` gives None, and `is_full or is_old` gives False."""
-    if value is None or value is False:
-        return value
-    reached[number] = 1
-    if active[0] != number:
-        return value
-    return False if value is True else None
+    return _result(number, value, _before_result.pop(number, False))
+
+
+def _result(number: int, value: object, changed: object) -> object:
+    """The last term may be a result that has no truth, such as an array."""
+    if changed is not value:
+        reached[number] = 1
+    return changed if active[0] == number else value
 
 
 def compare(number: int, sign: str, left: Any, right: Any) -> object:
     original, moved = COMPARISONS[sign]
     result = original(left, right)
-    if type(result) is not bool or moved(left, right) is result:
-        return result
+    try:
+        if type(result) is bool and moved(left, right) is result:
+            return result
+    except TypeError:
+        pass  # an object may have `<` without `<=`, and then only the mutant raises
     reached[number] = 1
-    return not result if active[0] == number else result
+    return moved(left, right) if active[0] == number else result
 
 
-def compare_twice(numbers: tuple[int, int], signs: tuple[str, str], low: Any, value: Any, high: Any) -> object:
-    return compare(numbers[0], signs[0], low, value) and compare(numbers[1], signs[1], value, high)
+class LeftOperand:
+    """Takes the place of `a` and of `b` in `a < b < c`, so that Python still evaluates `c` only if `a < b`."""
+
+    def __init__(self, number: int, value: object) -> None:
+        self.number = number
+        self.value = value
+
+    def __lt__(self, right: object) -> object:
+        return self._compare("<", right)
+
+    def __le__(self, right: object) -> object:
+        return self._compare("<=", right)
+
+    def __gt__(self, right: object) -> object:
+        return self._compare(">", right)
+
+    def __ge__(self, right: object) -> object:
+        return self._compare(">=", right)
+
+    def _compare(self, sign: str, right: object) -> object:
+        return compare(self.number, sign, self.value, right.value if type(right) is LeftOperand else right)

@@ -10,6 +10,7 @@ import sqlite3
 import sys
 import threading
 import zlib
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -56,7 +57,7 @@ class Fate(NamedTuple):
     tried: frozenset[int] = frozenset()
     cpu_s: float = 0.0
     newest_test: int = 0
-    """The highest id of all tests at the last attempt."""
+    """The highest id of all tests at the last attempt. A finder with a higher id must find the mutant again."""
 
 
 class Records:
@@ -81,16 +82,33 @@ class Records:
         ):
             return Source({number: Mutant(*fields) for number, fields in json.loads(mutants)}, bytecode)
         found: dict[int, Mutant] = {}
+        rows = self._execute("select mutants from sources where file = ?", file)
+        present = {Mutant(*fields).key for (mutants,) in rows for _, fields in json.loads(mutants)}
 
         def number_of(mutant: Mutant) -> int:
+            if mutant.key not in present:
+                # A condition that comes back gets a new number, since the tests of the meantime have not seen it.
+                self._database.execute("update numbers set key = key || ' ' || number where key = ?", (mutant.key,))
             self._database.execute("insert or ignore into numbers (key) values (?)", (mutant.key,))
             (row,) = self._database.execute("select number from numbers where key = ?", (mutant.key,)).fetchone()
             found[row + probe.FIRST_NUMBER] = mutant
             return row + probe.FIRST_NUMBER
 
-        bytecode = sandbox.as_bytecode(changes.compile_with_probes(text.decode(), file, number_of))
+        bytecode = sandbox.as_bytecode(changes.compile_with_probes(text, file, number_of))
         self._execute("replace into sources values (?, ?, ?, ?)", file, digest, json.dumps([*found.items()]), bytecode)
         return Source(found, bytecode)
+
+    def keep_sources(self, files: Iterable[str]) -> None:
+        """Forget the source files that are gone."""
+        self._execute("delete from sources where file not in (select value from json_each(?))", json.dumps([*files]))
+
+    def functions(self) -> dict[str, dict[int, str]]:
+        """Return the function of each mutant that there ever was, by its file and its number."""
+        functions: dict[str, dict[int, str]] = defaultdict(dict)
+        for row, key in self._execute("select number, key from numbers"):
+            file, function, _ = key.split("\t", 2)
+            functions[file][row + probe.FIRST_NUMBER] = function
+        return dict(functions)
 
     def probe_count(self) -> int:
         """Return one more than the highest number of a mutant."""
@@ -115,8 +133,8 @@ class Records:
                 )
                 self._database.execute("replace into test_files values (?, ?, ?)", (file, _digest(text), probe_count))
 
-    def keep_test_files(self, files: Iterable[str]) -> None:
-        """Forget the test files that are gone."""
+    def keep_test_files(self, files: Sequence[str]) -> None:
+        """Forget all other test files."""
         for table in ("tests", "test_files"):
             self._execute(
                 f"delete from {table} where file not in (select value from json_each(?))", json.dumps([*files])
@@ -135,8 +153,9 @@ class Records:
             table[index] = numpy.frombuffer(zlib.decompress(row[-1]).ljust(probe_count, b"\0"), dtype=bool)[columns]
         return [RecordedTest(*row[:-1]) for row in rows], table
 
-    def passing_tests(self) -> list[str]:
-        return [name for (name,) in self._execute("select name from tests where outcome = 'passed'")]
+    def passing_tests(self) -> dict[str, int]:
+        """Return the id of each test that passes without a mutant, by its name."""
+        return dict(self._execute("select name, id from tests where outcome = 'passed'"))
 
     def failing_tests(self) -> list[str]:
         return [name for (name,) in self._execute("select name from tests where outcome not in ('passed', 'skipped')")]
@@ -159,6 +178,15 @@ class Records:
     def set_fate(self, number: int, fate: Fate) -> None:
         row = fate._replace(tried=json.dumps(sorted(fate.tried)))
         self._execute("replace into fates values (?, ?, ?, ?, ?)", number, *row)
+
+    def outdate_fates(self, file: str) -> None:
+        """Let the mutants of a source file run again with the tests that they have had."""
+        for (mutants,) in self._execute("select mutants from sources where file = ?", file):
+            self._execute(
+                "update fates set tried = '[]', cpu_s = 0, newest_test = iif(finder = '', newest_test, 0)"
+                " where number in (select value from json_each(?))",
+                json.dumps([number for number, _ in json.loads(mutants)]),
+            )
 
     def forget_fates(self, numbers: Iterable[int]) -> None:
         self._execute("delete from fates where number in (select value from json_each(?))", json.dumps([*numbers]))

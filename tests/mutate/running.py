@@ -12,11 +12,15 @@ from typing import Any, NamedTuple
 
 from tests.mutate.changes import Mutant
 from tests.mutate.records import Fate, RecordedTest, Records
-from tests.mutate.sandbox import Project, Sandbox, WorkerEnded
+from tests.mutate.sandbox import UNCHANGED, Import, Project, Sandbox, WorkerEnded
 
 AN_IMPORT = "an import"
 """The finder of a mutant with which the tests cannot be collected."""
 UNKNOWN_TEST_S_MAX = 600
+
+
+class BrokenTests(Exception):
+    """Test files cannot be imported without a mutant. The arguments are their names."""
 
 
 class Attempt(NamedTuple):
@@ -41,8 +45,8 @@ class Runner:
         self._failing: set[RecordedTest] = set()
         self._finders: dict[tuple[str, str], set[RecordedTest]] = defaultdict(set)  # by file and function
 
-    def learn_reach(self, files: Sequence[str]) -> list[str]:
-        """Run test files without a mutant, and record their tests. Return the files that cannot be imported."""
+    def learn_reach(self, files: Sequence[str]) -> None:
+        """Run test files without a mutant, and record their tests."""
         broken: list[str] = []
         done: list[str] = []
 
@@ -57,7 +61,8 @@ class Runner:
                     self._progress(f"test files without a mutant: {len(done):,} of {len(files):,}")
 
         self._in_threads(work, len(files))
-        return broken
+        if broken:
+            raise BrokenTests(*broken)
 
     def _learn(self, sandbox: Sandbox, file: str, names: list[str]) -> None:
         results: list[dict[str, Any]] = []
@@ -79,7 +84,7 @@ class Runner:
         def work(_: int) -> None:
             with self._sandbox(files) if files else contextlib.nullcontext() as sandbox:
                 if sandbox:
-                    sandbox.answer()
+                    _imported(sandbox)
                 for attempt in waiting:
                     fate = self._try(sandbox, attempt)._replace(newest_test=newest_test)
                     self._records.set_fate(attempt.number, fate)
@@ -91,57 +96,76 @@ class Runner:
     def _try(self, sandbox: Sandbox, attempt: Attempt) -> Fate:
         finders = self._finders[attempt.mutant.file, attempt.mutant.function]
         tests = sorted(attempt.tests, key=lambda test: test not in finders)
-        fate = self._run(sandbox, attempt.number, tests, attempt.fate, lambda test: _passes(sandbox, test))
+        fate = self._run(sandbox, attempt.number, tests, attempt.fate, unchanged=sandbox)
         finders.update(test for test in tests if test.name == fate.finder)
         if fate.finder or not attempt.tests_after_import:
             return fate
         return self._try_in_import(attempt, fate)
 
     def _try_in_import(self, attempt: Attempt, fate: Fate) -> Fate:
-        def passes(test: RecordedTest) -> bool:
-            with self._sandbox([test.file]) as unchanged:
-                unchanged.answer()
-                return _passes(unchanged, test)
+        files = {test.file for test in attempt.tests_after_import}
+        with self._sandbox(files) as unchanged:
+            usual = _imported(unchanged)
+            with self._sandbox(files, Import(attempt.number, **_limits(usual["cpu_s"], usual["wall_s"]))) as sandbox:
+                try:
+                    _imported(sandbox)
+                except (BrokenTests, WorkerEnded):
+                    self._check_running()
+                    return fate._replace(finder=AN_IMPORT)
+                return self._run(sandbox, attempt.number, attempt.tests_after_import, fate, unchanged)
 
-        with self._sandbox({test.file for test in attempt.tests_after_import}, attempt.number) as sandbox:
-            try:
-                is_broken = bool(sandbox.answer()["broken"])
-            except WorkerEnded:
-                is_broken = True
-            if is_broken and passes(attempt.tests_after_import[0]):
-                return fate._replace(finder=AN_IMPORT)
-            return self._run(sandbox, attempt.number, attempt.tests_after_import, fate, passes)
+    def _run(self, sandbox: Sandbox, number: int, tests: list[RecordedTest], fate: Fate, unchanged: Sandbox) -> Fate:
+        """Run tests with a mutant, until one finds it.
 
-    def _run(
-        self,
-        sandbox: Sandbox,
-        number: int,
-        tests: list[RecordedTest],
-        fate: Fate,
-        passes: Callable[[RecordedTest], bool],
-    ) -> Fate:
-        """Run tests with a mutant. A test that fails finds the mutant only if it `passes` without it."""
+        A test may also fail by chance, or because of the test before it. So a failed test runs twice more, alone: it
+        must pass without the mutant, and fail with it.
+        """
         while tests := [test for test in tests if test not in self._failing]:
-            results = sandbox.ask({"mutant": number, "tests": [_with_limits(test) for test in tests]})["results"]
-            cpu_s = fate.cpu_s + sum(each["cpu_s"] for each in results)
-            if not results or "is_last" not in results[-1]:
-                return fate._replace(tried=fate.tried | {test.id for test in tests}, cpu_s=cpu_s)
+            results = self._results(sandbox, number, tests)
+            fate = _after(fate, tests, results)
+            if not _has_failure(results):
+                break
             index = [test.name for test in tests].index(results[-1]["name"])
-            fate = fate._replace(tried=fate.tried | {test.id for test in tests[:index]}, cpu_s=cpu_s)
-            if passes(tests[index]):
-                return Fate(finder=tests[index].name, cpu_s=cpu_s)
-            self._failing.add(tests[index])
-            self._records.set_failing(tests[index])
-            tests = tests[index + 1 :]
+            suspect, tests = tests[index], tests[index + 1 :]
+            if [each["outcome"] for each in self._results(unchanged, 0, [suspect])] != ["passed"]:
+                self._failing.add(suspect)
+                self._records.set_failing(suspect)
+                continue
+            results = self._results(sandbox, number, [suspect])
+            fate = _after(fate, [suspect], results)
+            if _has_failure(results):
+                return Fate(finder=suspect.name, cpu_s=fate.cpu_s)
         return fate
 
+    def _results(self, sandbox: Sandbox, number: int, tests: Sequence[RecordedTest]) -> list[dict[str, Any]]:
+        """Run tests until one fails. A mutant can kill the worker itself: then the tests run one by one."""
+        wanted = [{"name": test.name, **_limits(test.cpu_s, test.wall_s)} for test in tests]
+        with contextlib.suppress(WorkerEnded):
+            results = sandbox.ask({"mutant": number, "tests": wanted})["results"]
+            self._check_running()
+            return results
+        self._check_running()
+        sandbox.restart()
+        if len(tests) == 1:
+            return [{"name": tests[0].name, "outcome": "died", "is_last": True, "cpu_s": 0}]
+        results = []
+        for test in tests:
+            results += self._results(sandbox, number, [test])
+            if _has_failure(results):
+                break
+        return results
+
+    def _check_running(self) -> None:
+        """A stop kills the workers, and their end then says nothing about a mutant or a test."""
+        if self._is_stopped:
+            raise WorkerEnded("the run was stopped")
+
     @contextlib.contextmanager
-    def _sandbox(self, files: Iterable[str], mutant: int = 0) -> Iterator[Sandbox]:
-        sandbox = Sandbox(self._project, files, self._records.probe_count(), mutant)
+    def _sandbox(self, files: Iterable[str], start: Import = UNCHANGED) -> Iterator[Sandbox]:
+        sandbox = Sandbox(self._project, files, self._records.probe_count(), start)
         self._sandboxes.add(sandbox)
         try:
-            if self._is_stopped:
-                raise WorkerEnded("the run was stopped")
+            self._check_running()
             yield sandbox
         finally:
             self._sandboxes.discard(sandbox)
@@ -176,11 +200,25 @@ class Runner:
                 thread.join()
 
 
-def _passes(sandbox: Sandbox, test: RecordedTest) -> bool:
-    results = sandbox.ask({"mutant": 0, "tests": [_with_limits(test)]})["results"]
-    return [each["outcome"] for each in results] == ["passed"]
+def _imported(sandbox: Sandbox) -> dict[str, Any]:
+    """Wait until a worker has imported its tests, and return its first answer."""
+    answer = sandbox.answer()
+    if answer["broken"]:
+        raise BrokenTests(*answer["broken"])
+    return answer
 
 
-def _with_limits(test: RecordedTest) -> dict[str, Any]:
-    """A test hangs when it takes several times its usual time. A busy machine stretches only the time of the clock."""
-    return {"name": test.name, "cpu_s_max": 2 + 4 * test.cpu_s, "wall_s_max": 20 + 10 * test.wall_s}
+def _has_failure(results: Sequence[dict[str, Any]]) -> bool:
+    return bool(results) and "is_last" in results[-1]
+
+
+def _after(fate: Fate, tests: Sequence[RecordedTest], results: Sequence[dict[str, Any]]) -> Fate:
+    """Add the time of some results to a fate, and the tests that have not failed."""
+    passed = {each["name"] for each in results if "is_last" not in each}
+    tried = fate.tried | {test.id for test in tests if test.name in passed}
+    return fate._replace(tried=tried, cpu_s=fate.cpu_s + sum(each["cpu_s"] for each in results))
+
+
+def _limits(cpu_s: float, wall_s: float) -> dict[str, float]:
+    """Work hangs when it takes several times its usual time. A busy machine stretches only the time of the clock."""
+    return {"cpu_s_max": 2 + 4 * cpu_s, "wall_s_max": 20 + 10 * wall_s}

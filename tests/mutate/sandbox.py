@@ -39,7 +39,7 @@ class Project(NamedTuple):
         return self.state / "copy"
 
     def git(self, *words: str) -> str:
-        return subprocess.run(["git", *words], cwd=self.root, check=True, capture_output=True, text=True).stdout
+        return os.fsdecode(subprocess.run(["git", *words], cwd=self.root, check=True, capture_output=True).stdout)
 
     def files(self) -> list[str]:
         """Return the files that git knows or would add, and the compiled extensions."""
@@ -58,7 +58,7 @@ def refresh_copy(project: Project, files: Sequence[str]) -> None:
         if path not in wanted and path.parent.name != "__pycache__" and path.is_file():
             path.unlink()
     for target, source in wanted.items():
-        if not target.exists() or target.read_bytes() != source.read_bytes():
+        if differs(target, source):
             target.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(source, target)
             for compiled in target.parent.glob(f"__pycache__/{target.stem}.*"):
@@ -66,6 +66,10 @@ def refresh_copy(project: Project, files: Sequence[str]) -> None:
     for name in ("pyproject.toml", "bin/constraints.txt"):  # `bin/.setup` compares their times with its stamp
         if name in files:
             shutil.copystat(project.root / name, project.copy / name)
+
+
+def differs(target: Path, source: Path) -> bool:
+    return not target.is_file() or target.read_bytes() != source.read_bytes()
 
 
 def as_bytecode(code: CodeType) -> bytes:
@@ -87,14 +91,29 @@ class WorkerEnded(Exception):
     """A worker has ended without an answer. The text is the end of its output."""
 
 
-class Sandbox:
-    """One worker in its sandbox. It has the tests of `files`, and imports them with `mutant` switched on."""
+class Import(NamedTuple):
+    """A mutant that is on while a worker imports its tests, and the times after which the worker ends: 0 for none."""
 
-    def __init__(self, project: Project, files: Iterable[str], probe_count: int, mutant: int = 0) -> None:
+    mutant: int = 0
+    cpu_s_max: float = 0
+    wall_s_max: float = 0
+
+
+UNCHANGED = Import()
+
+
+class Sandbox:
+    """One worker in its sandbox. It has the tests of `files`."""
+
+    def __init__(self, project: Project, files: Iterable[str], probe_count: int, start: Import) -> None:
+        program = [project.root / ".venv/bin/python", "-m", WORKER, *map(str, start), str(probe_count), *sorted(files)]
+        self._command = [*_bubblewrap(project), *program]
+        self._start()
+
+    def _start(self) -> None:
         self._output = tempfile.TemporaryFile()  # noqa: SIM115
-        program = [project.root / ".venv/bin/python", "-m", WORKER, str(mutant), str(probe_count), *sorted(files)]
         self._process = subprocess.Popen(
-            [*_bubblewrap(project), *program],
+            self._command,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._output,
@@ -104,7 +123,7 @@ class Sandbox:
         )
 
     def answer(self) -> dict[str, Any]:
-        """Return the next answer. The first one has the names of the tests."""
+        """Return the next answer. The first one has the names of the tests, and the time of their import."""
         line = self._process.stdout.readline()
         if not line:
             self._output.seek(0)
@@ -117,6 +136,11 @@ class Sandbox:
         except BrokenPipeError:
             pass  # `answer` reports the end
         return self.answer()
+
+    def restart(self) -> None:
+        self.close()
+        self._start()
+        self.answer()
 
     def kill(self) -> None:
         self._process.kill()

@@ -6,6 +6,7 @@ import builtins
 import itertools
 import sys
 
+import numpy
 import pytest
 
 from tests.mutate import choosing, probe
@@ -39,10 +40,14 @@ CASES = {
     "[each for each in (a, b) if each]": ["[]", "[a, b]"],
     "not (a and b and c)": ["not (b and c)", "not (a and c)", "not (a and b)"],
     "not (a or b)": ["not b", "not a"],
-    "(a or None) and b == 1": ["b == 1", "None", "(a or None) and b == 1", "(a or None) and True"],
+    "(a or None) and b == 1": ["b == 1", "None", "a and b == 1", "a or None"],
+    "a or None": ["None", "a"],
+    "a or b or 5": ["b or 5", "a or 5", "a or b"],
+    "a and b": ["b", "a"],
     "a < b": ["a <= b"],
     "a >= b": ["a > b"],
     "a <= b < c": ["a < b < c", "a <= b <= c"],
+    "c > a > b": ["c >= a > b", "c > a >= b"],
 }
 
 
@@ -72,6 +77,49 @@ def test_a_boundary_is_reached_only_by_equal_values():
     names["f"](2, 2)
 
     assert (before, probe.reached[number]) == (0, 1)
+
+
+def test_a_chain_of_comparisons_stops_at_the_first_that_is_false():
+    names, _ = probed("def f(a):\n    return 0 < a <= 2 // a")
+
+    assert [names["f"](a) for a in (0, 1, 2)] == [False, True, False]
+
+
+def test_an_object_needs_only_the_comparison_that_the_source_has():
+    names, (number,) = probed("class Rank:\n    def __lt__(self, other): return True\ndef f(): return Rank() < Rank()")
+
+    assert (names["f"](), probe.reached[number]) == (True, 1)
+    probe.active[0] = number
+    with pytest.raises(TypeError):
+        names["f"]()
+
+
+def test_the_boundary_of_arrays_moves_too():
+    names, (number,) = probed("def f(a):\n    return (a < 2).tolist()")
+
+    assert (names["f"](numpy.array([1, 2])), probe.reached[number]) == ([True, False], 1)
+    probe.active[0] = number
+    assert names["f"](numpy.array([1, 2])) == [True, True]
+
+
+SCOPES = """
+class Shop:
+    low, high = 1, 3
+    fits = low < 2 < high and (low or high)
+    sizes = [size for size in (range(high) if low <= low < high else ()) if 0 < size < 2 or not size]
+def words():
+    yield 0 < (yield) < (yield) and (yield)
+talk = words()
+said = [next(talk), talk.send(1), talk.send(2), talk.send("end")]
+result = Shop.fits, Shop.sizes, said, f"{1 < 2 = } {(lambda a=0 or 4: a)()}", 0 < (b := 2) < 3 and b
+"""
+
+
+def test_probes_change_nothing_in_classes_comprehensions_generators_and_formatted_strings():
+    plain = {}
+    exec(SCOPES, plain)
+
+    assert probed(SCOPES)[0]["result"] == plain["result"]
 
 
 MODULE = '''"""A shop."""

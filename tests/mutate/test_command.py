@@ -4,73 +4,28 @@ from __future__ import annotations
 
 import contextlib
 import re
-import shutil
 import signal
+import sqlite3
 import subprocess
 import sys
-import sysconfig
 import time
-import venv
 from pathlib import Path
 
 import pytest
 
+from tests.mutate.choosing import changed_since
 from tests.mutate.command import ROOT, main
+from tests.mutate.records import Records
 from tests.mutate.sandbox import Project
+from tests.mutate.shop import PRICES, TEST_PRICES, Shop, needs_sandbox
+from tests.mutate.sweep import Sweep
 
-EMPTY_SANDBOX = ["bwrap", "--unshare-all", "--ro-bind", "/", "/", "true"]
-HAS_SANDBOX = bool(shutil.which("bwrap")) and subprocess.call(EMPTY_SANDBOX) == 0
-
-pytestmark = [
-    pytest.mark.costly,
-    pytest.mark.linux,
-    pytest.mark.skipif(not HAS_SANDBOX, reason="needs user namespaces, and: apt-get install bubblewrap"),
-]
-
-PRICES = """\
-def price(count):
-    return 9 * count if count >= 10 else 10 * count
-"""
-TEST_PRICES = """\
-from shop.prices import price
-def test_few(): assert price(1) == 10
-def test_many(): assert price(20) == 180
-"""
-
-
-class Shop:
-    """A checkout with the package `shop`."""
-
-    def __init__(self, root, capsys):
-        self.root = root
-        self.project = Project(root, root / ".venv/mutate", ("shop",))
-        self._capsys = capsys
-        venv.create(root / ".venv", symlinks=True)
-        libraries = sysconfig.get_path("purelib", vars={"base": root / ".venv"})
-        Path(libraries, "shop.pth").write_text(f"{root}\n{sysconfig.get_path('purelib')}\n")
-        self.write({".gitignore": ".venv\n", "shop/__init__.py": ""})
-        self.write({"pytest.ini": "[pytest]\naddopts = --disable-plugin-autoload\n"})
-        self.project.git("init", "--quiet")
-        self.commit()
-
-    def write(self, files):
-        for name, text in files.items():
-            (self.root / name).parent.mkdir(exist_ok=True)
-            (self.root / name).write_text(text)
-
-    def commit(self):
-        self.project.git("add", ".")
-        self.project.git("-c", "user.name=test", "-c", "user.email=test@example.org", "commit", "-qm", "shop")
-
-    def mutate(self, *words):
-        code = main(["-j1", *words], self.project)
-        output = self._capsys.readouterr()
-        return code, output.out if code < 2 else output.err
+pytestmark = [pytest.mark.costly, pytest.mark.linux, needs_sandbox]
 
 
 @pytest.fixture
 def shop(tmp_path, capsys):
-    return Shop(tmp_path / "shop", capsys)
+    return Shop(tmp_path / "a shop", capsys)
 
 
 def test_a_survivor_is_listed_until_a_test_finds_it(shop):
@@ -232,6 +187,7 @@ def test_sleep():
         (["shop/missing"], "shop/missing is no file or folder in shop"),
         (["pytest.ini"], "pytest.ini is no file or folder in shop"),
         (["--since", "yesterday"], "git knows no commit 'yesterday'"),
+        (["--since", ""], "git knows no commit ''"),
         (["--tests", "shop"], "shop is no file or folder in tests"),
         ([], "shop/broken.py:1: "),
     ],
@@ -242,6 +198,77 @@ def test_a_wrong_command_names_its_cause(shop, words, cause):
     code, output = shop.mutate(*words)
 
     assert (code, cause in output) == (2, True), output
+
+
+@pytest.mark.parametrize("seconds", ["0", "-1", "nan", "soon"])
+def test_a_time_in_which_no_test_could_run_is_refused(seconds, capsys, tmp_path):
+    with pytest.raises(SystemExit):
+        main(["--seconds", seconds], Project(tmp_path, tmp_path))
+
+    assert f"{seconds!r} is no number above 0" in capsys.readouterr().err
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("damage", ["update tests set reached = x'00'", "update fates set tried = '[1'"])
+def test_damaged_records_are_named(shop, damage):
+    shop.write({"shop/prices.py": PRICES, "tests/test_prices.py": TEST_PRICES})
+    shop.mutate()
+    with contextlib.closing(sqlite3.connect(shop.project.state / "records.sqlite")) as database, database:
+        database.execute(damage)
+
+    code, output = shop.mutate()
+
+    assert (code, f"remove {shop.project.state} to begin anew" in output) == (2, True)
+
+
+def lines_since(shop, commit):
+    with contextlib.closing(Records(shop.root / ".venv/records")) as records:
+        mutants = Sweep(shop.project, records, 1, lambda _: None).mutants
+    return {(each.file, each.line) for each in changed_since(shop.project, commit, mutants).values()}
+
+
+@pytest.mark.parametrize(
+    ("name", "head"),
+    [
+        ("a b", b"#\r\n"),
+        ("größe", b"#\n"),
+        ("mark", b"\xef\xbb\xbf#\n"),
+        ("latin", b"# coding: latin-1 \xe4\n"),
+        ("plus", b'"""\n++ a\n"""\n'),
+    ],
+)
+def test_since_takes_the_changed_line_whatever_the_name_and_the_text_of_its_file(shop, name, head):
+    file = f"shop/{name}.py"
+    shop.write({file: "a = 1 < 2\nb = 1 < 2\n"})
+    shop.commit()
+
+    (shop.root / file).write_bytes(head + b"a = 1 < 2\nb = 1 < 3\r\n")
+
+    assert lines_since(shop, "HEAD") == {(file, head.count(b"\n") + 2)}
+
+
+def test_since_takes_a_condition_that_has_lost_a_line_and_no_file_that_was_moved_or_deleted(shop):
+    shop.write({"shop/rules.py": "ok = (\n  a\n  and b\n  and c\n)\n", "shop/old.py": PRICES, "shop/gone.py": "1 < 2"})
+    shop.commit()
+
+    shop.write({"shop/rules.py": "ok = (\n  a\n  and b\n)\n"})
+    shop.project.git("mv", "shop/old.py", "shop/new.py")
+    (shop.root / "shop/gone.py").unlink()
+
+    assert lines_since(shop, "HEAD") == {("shop/rules.py", 3)}
+
+
+def test_since_leaves_out_what_others_have_changed_on_that_branch_meanwhile(shop):
+    shop.write({"shop/theirs.py": "a = 1 < 2\n"})
+    shop.commit()
+    shop.write({"shop/theirs.py": "a = 1 < 3\n"})
+    shop.commit()
+    shop.project.git("branch", "theirs")
+
+    shop.project.git("checkout", "HEAD~")
+    shop.write({"shop/mine.py": "a = 1 < 2\n"})
+
+    assert lines_since(shop, "theirs") == {("shop/mine.py", 1)}
 
 
 @pytest.mark.extra

@@ -2,7 +2,7 @@
 
 It runs only in the sandbox, since it kills all other processes and empties /tmp after each request. Requests and
 answers are lines of JSON on the standard input and output. The arguments are the mutant that is on while modules are
-imported, the number of probes, and the files.
+imported, the limits of that import in seconds of the CPU and of the clock, the number of probes, and the files.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Worker:
         self._outcome = "passed"
         self._own = Usage()
         self._shared: dict[str, Usage] = {}  # of each fixture that outlives a test, by its name
-        self._since = (0.0, 0.0)
+        self._since = (0.0, time.monotonic())
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
@@ -61,19 +61,22 @@ class Worker:
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         items = {item.nodeid: item for item in session.items}
-        self._answer({"tests": list(items), "broken": self._broken_files})
+        _end_after(0, 0)
+        is_import_changed = bool(self._probe.active[0])
+        at_import, cpu_s, wall_s = self._take_usage()
+        self._answer({"tests": list(items), "broken": self._broken_files, "cpu_s": cpu_s, "wall_s": wall_s})
         for line in self._requests:
-            request = json.loads(line)
-            at_import = self._take_usage().reached
             gc.freeze()
-            results, modules = self._in_fork(request, items)
+            results, modules = self._in_fork(json.loads(line), items)
             _clean_up()
             self._probe.active[0] = 0
             self._take_usage()
+            if not is_import_changed:
+                for name in modules:  # the next fork need not import them again
+                    with contextlib.suppress(Exception):
+                        importlib.import_module(name)
+            at_import |= self._take_usage().reached
             self._answer({"results": results, "at_import": self._packed(at_import)})
-            for name in modules:  # the next fork need not import them again
-                with contextlib.suppress(Exception):
-                    importlib.import_module(name)
         return True
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -218,12 +221,19 @@ def _clean_up() -> None:
         subprocess.run(["rm", "-rf", *left], check=False, stderr=subprocess.DEVNULL)
 
 
-def main(mutant: str, probe_count: str, *files: str) -> int:
+def _end_after(cpu_s: float, wall_s: float) -> None:
+    """Let a signal end this process after one of these times. 0 takes that back."""
+    signal.setitimer(signal.ITIMER_PROF, cpu_s)
+    signal.setitimer(signal.ITIMER_REAL, wall_s)
+
+
+def main(mutant: str, cpu_s_max: str, wall_s_max: str, probe_count: str, *files: str) -> int:
     assert (os.getpid(), os.getppid()) == (2, 1), "a worker needs a process namespace of its own"
     Path("/var/tmp/probes").write_bytes(int(mutant).to_bytes(4, sys.byteorder).ljust(int(probe_count), b"\0"))
     requests, answers = os.fdopen(os.dup(0)), os.fdopen(os.dup(1), "w")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)
+    _end_after(float(cpu_s_max), float(wall_s_max))
     return pytest.main(
         [*OPTIONS.split(), *files], [Worker(importlib.import_module("_mutate_probe"), requests, answers)]
     )
