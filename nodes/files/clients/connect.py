@@ -15,7 +15,7 @@ from typing import Any, Self, TypeAlias, TypeVar
 
 import msgspec
 
-from zactor.clients.blocking import AsyncClient, Client
+from zactor.clients.blocking import AsyncClient, Client, ClientClosed
 from zactor.errors import Failure, UserError
 from zactor.home.discovery import find_running
 from zactor.home.folders import Home
@@ -140,7 +140,8 @@ class Files:
     def close(self) -> None:
         """End the session and disconnect. Calls in other threads fail."""
         try:
-            self._client.run(lambda _client: self._session.close())
+            with suppress(ClientClosed):
+                self._client.run(lambda _client: self._session.close())
         finally:
             self._client.close()
 
