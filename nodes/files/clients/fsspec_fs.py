@@ -446,7 +446,6 @@ class ZactorFileSystem(AbstractFileSystem):
         if self._intrans:
             with open(lpath, "rb") as source:
                 callback.set_size(os.fstat(source.fileno()).st_size)
-                self.makedirs(self._parent(rpath), exist_ok=True)
                 with self.open(rpath, _OPEN_MODES[mode], **options) as target:
                     while piece := source.read(PIECE_SIZE):
                         callback.relative_update(target.write(piece))
