@@ -1,0 +1,185 @@
+"""What the simulated users of trials record and report when calls fail, or the file system begins again."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from nodes.files.clients.client import FilesClient, IdClient
+from nodes.files.clients.sharing_user import RECORD_HEAD, SharingUser
+from nodes.files.clients.splicing_user import TEXTS, SplicingUser
+from nodes.files.messages import BadCommit, NoRoom, NotFound, OtherVersion
+from tests.nodes.files.conftest import System
+from tests.nodes.files.test_rules_trial_users import Dice, Scripted
+from zactor.errors import OutcomeUnknown
+from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
+
+APPEND, READ, STORY = 9, 13, 14
+RESTORED = "the file system begins again"
+
+
+class User(Scripted):
+    """Runs the `script` of a test."""
+
+    async def run(self) -> None:
+        files = FilesClient(self, self.metadata)
+        await files.create("/first")
+        await self.script(files)
+
+    def throw(self, bits: int, *values: int) -> None:
+        self._dice = Dice(bits, *values)
+
+
+@pytest.fixture
+def trial(monkeypatch):
+    def trial(script: Any) -> System:
+        monkeypatch.setattr(User, "script", script, raising=False)
+        system = System(servers=1, copies=1)
+        system.virtual.add("trial")
+        system.virtual.processes["trial"].kernel.life.add("trial", User, {}, {"metadata": system.metadata})
+        system.virtual.start()
+        for _ in range(20):
+            system.run(0.5)
+            if system.events(FINISHED):
+                return system
+        raise AssertionError("the script does not end")
+
+    return trial
+
+
+def tampered(method: Any, files: FilesClient, *faults: Any) -> Any:
+    """Return a method that works, and then meets `RESTORED`, an error, or a function that changes its result."""
+
+    async def call(*arguments: Any, **options: Any) -> Any:
+        result = await method(*arguments, **options)
+        for fault in faults:
+            if fault is RESTORED:
+                files.origin = 1
+            elif isinstance(fault, type):
+                raise fault("it has failed")
+            else:
+                result = fault(result)
+        return result
+
+    return call
+
+
+def check_reports(system: System, words: str) -> None:
+    assert [words in each["because"] for each in system.events(BAD_ANSWER)] == [True] * bool(words)
+
+
+@pytest.mark.parametrize(
+    ("verb", "faults", "words"),
+    [
+        ("append", [OutcomeUnknown], ""),
+        ("append", [NoRoom], "{3} failed"),
+        ("append", [lambda stat: replace(stat, size=1)], "3: 1} have succeeded"),
+        ("append", [RESTORED, lambda stat: replace(stat, size=1)], ""),
+        ("read", [lambda content: content + RECORD_HEAD.pack(7, 2, 0)], ""),
+        ("read", [RESTORED, lambda _content: b""], ""),
+        ("read", [NotFound], "and yet NotFound"),
+        ("read", [RESTORED, NotFound], ""),
+        ("snapshots", [lambda found: [replace(found[0], is_complete=False), replace(found[0], name="x")]], ""),
+    ],
+)
+def test_a_sharing_user_reports_what_no_failure_and_no_restore_explains(trial, verb, faults, words):
+    async def script(user: User, files: FilesClient) -> None:
+        sharing = SharingUser(user, files, lambda: b"content")
+        files.origin = 2  # an earlier restore ends no check
+        user.throw(4, READ, APPEND)
+        await sharing.do_one()
+        await sharing.do_one()
+        setattr(files, verb, tampered(getattr(files, verb), files, *faults))
+        user.throw(4, APPEND, STORY if verb == "snapshots" else READ)
+        await sharing.do_one()
+        await sharing.do_one()
+
+    system = trial(script)
+
+    check_reports(system, words)
+    assert [name for name, _ in system.listing()] == ["first", "log-1"]
+    assert not system.events("snapshot_brought_back")
+
+
+@pytest.mark.parametrize(("lasting_id", "words"), [(0, ""), (5, "/.snapshots/story-0-1/a has the id of /story-0-1/a")])
+def test_a_file_in_a_snapshot_must_not_have_the_id_of_its_original(trial, lasting_id, words):
+    async def script(user: User, files: FilesClient) -> None:
+        for verb in ("put", "stat"):
+            setattr(files, verb, tampered(getattr(files, verb), files, lambda stat: replace(stat, id=lasting_id)))
+        user.throw(4, STORY)
+        await SharingUser(user, files, lambda: b"content").do_one()
+
+    check_reports(trial(script), words)
+
+
+def test_a_user_leaves_only_a_few_files_for_good(trial):
+    async def script(user: User, files: FilesClient) -> None:
+        sharing, splicing = (kind(user, files, lambda: b"content") for kind in (SharingUser, SplicingUser))
+        user.throw(2)
+        for _ in range(4):
+            await sharing.keep_for_good()
+            await splicing.do_one(is_judged=False)
+        metadata = IdClient(files).metadata
+        metadata.has_format = tampered(metadata.has_format, files, lambda _has: False)
+        await SplicingUser(user, files, lambda: b"content").do_one(is_judged=True)
+
+    system = trial(script)
+
+    shared = ["shared-0-1", "shared-0-2", "shared-0-3"]
+    assert [name for name, _ in system.listing()] == ["first", *shared, "spliced-0-1", "spliced-0-2"]
+    assert system.listing("/.snapshots/shared-0-3") == [("a", 7), ("b", 14)]
+
+
+@pytest.mark.parametrize(
+    ("is_judged", "faults", "words"),
+    [
+        (True, [BadCommit], "and yet BadCommit"),
+        (True, [RESTORED, BadCommit], ""),
+        (False, [BadCommit], ""),
+        (True, [NoRoom], ""),
+        (True, [lambda stat: replace(stat, size=-1)], "has made it"),
+        (True, [lambda stat: replace(stat, origin=-1)], "has made it"),
+    ],
+)
+def test_a_splicing_user_reports_what_no_failure_and_no_restore_explains(trial, monkeypatch, is_judged, faults, words):
+    async def script(user: User, files: FilesClient) -> None:
+        monkeypatch.setattr(IdClient, "store", tampered(IdClient.store, files, *faults))
+        files.put = tampered(files.put, files, lambda stat: replace(stat, origin=-1))
+        files.copy = tampered(files.copy, files, NoRoom)  # ends the story after its first splice
+        user.throw(3, 0)
+        await SplicingUser(user, files, lambda: b"content").do_one(is_judged=is_judged)
+
+    check_reports(trial(script), words)
+
+
+@pytest.mark.parametrize(
+    ("size", "dice", "verb", "fault", "history"),
+    [
+        (None, 1, "put", lambda stat: replace(stat, id=5), ["get", None, "put", 5]),
+        (201, 1, "put", lambda stat: replace(stat, id=0), ["get", 5, "put", None]),
+        (200, 0, "put", OutcomeUnknown, ["get", 5, "put", UNKNOWN]),
+        (200, 1, "store", OtherVersion, ["get", 5, "splice", False]),
+        (200, 1, "store", NoRoom, ["get", 5, "splice", FAILED]),
+        (201, 1, "get", lambda stat: replace(stat, id=0), ["get", None, "put", 5]),
+        (200, 1, "get", NoRoom, ["get", FAILED]),
+    ],
+)
+def test_each_change_of_a_text_is_recorded_with_its_outcome(trial, monkeypatch, size, dice, verb, fault, history):
+    async def script(user: User, files: FilesClient) -> None:
+        for name in TEXTS if size else ():
+            await files.put(b"x" * size, f"/{name}")
+        owner = IdClient if verb == "store" else files
+        monkeypatch.setattr(owner, verb, tampered(getattr(owner, verb), files, fault))
+        user.throw(4, dice)
+        await SplicingUser(user, files, lambda: b"content").do_one(is_judged=True)
+
+    found = []
+    for _, _, event, fields in trial(script).virtual.logs:
+        if event == ANSWERED:
+            answer = fields["result"][1] if isinstance(fields["result"], tuple | list) else fields["result"]
+            found.append(answer and 5)  # 5 stands for any id
+        elif event in (INVOKED, FAILED, UNKNOWN):
+            found.append(fields.get("function", event))
+    assert repr(found) == repr(history)
