@@ -13,6 +13,7 @@ from zactor.actor import Actor
 from .chunkserver.actor import FileServer
 from .messages import (
     AlreadyExists,
+    AttributesTooLarge,
     BadCommit,
     BadPath,
     FileTooLarge,
@@ -27,6 +28,7 @@ from .messages import (
     OtherVersion,
     ReadOnly,
     Replaced,
+    TooManyLinks,
 )
 from .metaserver.actor import Metadata
 from .operations import Part, Snapshot, Stat
@@ -44,6 +46,7 @@ moved.lend_names(
 __all__ = [
     "AlreadyExists",
     "AsyncFiles",
+    "AttributesTooLarge",
     "BadCommit",
     "BadPath",
     "FileTooLarge",
@@ -63,6 +66,7 @@ __all__ = [
     "Replaced",
     "Snapshot",
     "Stat",
+    "TooManyLinks",
 ]
 
 KINDS: dict[str, type[Actor]] = {

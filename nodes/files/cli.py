@@ -171,12 +171,15 @@ def restore(
     path: PathArgument = "/",
     quiet: QuietOption = False,
     flags: FilesFlags = DEFAULT_FLAGS,
+    hard_links: Annotated[
+        bool, typer.Option("--hard-links", help="Make the hard links of another program's archive, and not copies.")
+    ] = False,
 ) -> None:
     """Unpack a tar archive into a folder; files of the same name are replaced."""
 
     async def work(files: FilesClient) -> int:
         with opened(file) as source, progress_bar(path, None, quiet=quiet) as progress:
-            report = await tar.restore(files, source, plain_path(path), progress)
+            report = await tar.restore(files, source, plain_path(path), progress, hard_links=hard_links)
         return _print_totals("restored", report)
 
     _run(work, *flags)

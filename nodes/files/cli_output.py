@@ -55,6 +55,9 @@ def card(item: Stat) -> list[str]:
     if item.kind == "link":
         rows += [("target", item.target)]
     rows += [("mode", f"{item.mode:04o} {_mode(item)}"), ("mtime", _time(item.mtime_ns))]
+    if item.links > 1:
+        rows += [("links", item.links)]
+    rows += [("xattr", f"{_xattr_name(name)}  {repr(value)[1:]}") for name, value in item.xattrs]
     return [f"{name:<8}  {value}" for name, value in rows]
 
 
@@ -66,7 +69,7 @@ def with_bytes(row: dict[str, Any]) -> dict[str, Any]:
 
 def json_of(item: Stat) -> dict[str, Any]:
     """Return the JSON object of a file, folder or link. Times are nanoseconds since 1970; checksums are hexadecimal."""
-    found = {
+    found: dict[str, Any] = {
         "name": item.name,
         "kind": item.kind,
         "inode": item.inode,
@@ -80,7 +83,15 @@ def json_of(item: Stat) -> dict[str, Any]:
         found["target"] = item.target
     if item.id:  # older metadata servers have none
         found["id"] = item.id
+    if item.links > 1:
+        found["links"] = item.links
+    if item.xattrs:
+        found["xattrs"] = {_xattr_name(name): b64encode(value).decode() for name, value in item.xattrs}
     return found
+
+
+def _xattr_name(name: bytes) -> str:
+    return name.decode(errors="backslashreplace")
 
 
 # --- chunks
@@ -161,6 +172,7 @@ class _Listing(NamedTuple):
     file_bytes: int
     subfolders: list[str]
     shares: Shares
+    linked: dict[int, int]  # as in `_Total`
 
 
 class _Total(NamedTuple):
@@ -169,19 +181,27 @@ class _Total(NamedTuple):
     size: int
     stored: int
     shared: dict[int, int]  # bytes, by inode
+    linked: dict[int, int]  # the sizes of the files with several names, by id
 
     def plus(self, other: _Total) -> _Total:
-        """Return the total of both. The larger `shared` is reused, so neither total is valid afterwards."""
-        smaller, larger = sorted((self.shared, other.shared), key=len)
-        twice = sum(size for inode, size in smaller.items() if inode in larger)
-        larger.update(smaller)
-        return _Total(self.size + other.size, self.stored + other.stored - twice, larger)
+        """Return the total of both. Their tables are reused, so neither total is valid afterwards."""
+        shared, stored_twice = _united(self.shared, other.shared)
+        linked, size_twice = _united(self.linked, other.linked)
+        return _Total(self.size + other.size - size_twice, self.stored + other.stored - stored_twice, shared, linked)
+
+
+def _united(one: dict[int, int], other: dict[int, int]) -> tuple[dict[int, int], int]:
+    """Add the smaller of two tables of sizes to the larger. Return that, and the bytes that both had."""
+    smaller, larger = sorted((one, other), key=len)
+    twice = sum(size for key, size in smaller.items() if key in larger)
+    larger.update(smaller)
+    return larger, twice
 
 
 async def sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int]]:
     """Yield each folder at and below `path` with the bytes of all its files, subfolders first, as du(1) does.
 
-    If `path` is a file, yield only that file and its size.
+    A file counts once in a total, however many names it has there. If `path` is a file, yield only that file.
     """
     async for where, size, _ in stored_sizes(files, path, None):
         yield where, size
@@ -203,7 +223,7 @@ async def stored_sizes(files: FilesClient, path: str, usage: Usage | None) -> As
         listing = listings[folder]
         if has_totals:
             shares = listing.shares
-            total = _Total(listing.file_bytes, shares.own + sum(shares.shared.values()), shares.shared)
+            total = _Total(listing.file_bytes, shares.own + sum(shares.shared.values()), shares.shared, listing.linked)
             for subfolder in listing.subfolders:
                 total = total.plus(totals.pop(subfolder))
             totals[folder] = total
@@ -229,15 +249,18 @@ async def _list_folder(files: FilesClient, folder: str, *, is_shared: bool) -> _
     file_bytes = 0
     shares = None
     subfolders = []
+    linked: dict[int, int] = {}
     with suppress(NotFound):  # another client has removed the folder meanwhile
         async for item in files.list(folder):
             if item.kind == "folder":
                 subfolders.append(join(folder, item.name))
-            elif item.kind == "file":
+            elif item.kind == "file" and item.id not in linked:
                 file_bytes += item.size
+                if item.links > 1:
+                    linked[item.id] = item.size
         if is_shared and file_bytes:
             shares = await files.shares(folder)
-    return _Listing(file_bytes, subfolders, shares or Shares(file_bytes, {}, b""))
+    return _Listing(file_bytes, subfolders, shares or Shares(file_bytes, {}, b""), linked)
 
 
 def size_line(size: int, path: str, stored: int | None = None) -> str:

@@ -205,14 +205,19 @@ def ids_are_given_once(namespace: Namespace, held: Iterable[tuple[str, int]]) ->
 
 
 def ids_lead_to_their_files(namespace: Namespace) -> str | None:
-    """Check that each name has an id of its own, that the id leads back to the name, and that no other id does."""
+    """Check that all names with one id have one version, that the id leads back to just those, and no other id does."""
     tables = namespace.tables
-    keys = tables.keys_after(b"", len(tables.entries), key_of(PARTS, b""))
-    for key in keys:
-        lasting_id = tables.id_of(tables.entries[key])
-        if tables.places.get(lasting_id) != key or lasting_id >= namespace.superblock.next_inode:
-            return f"{namespace.tree.path_of(key)} has the id {lasting_id:x}, which is not its own"
-    return None if len(keys) == len(tables.places) else "an id still leads to a name that it has lost"
+    names: dict[int, list[bytes]] = {}
+    for key in tables.keys_after(b"", len(tables.entries), key_of(PARTS, b"")):
+        names.setdefault(tables.id_of(tables.entries[key]), []).append(key)
+    for lasting_id, keys in names.items():
+        is_known = tables.places.get(lasting_id) == keys[-1] and tables.hard_links.get(lasting_id, keys[:1]) == keys
+        if not is_known or lasting_id >= namespace.superblock.next_inode:
+            return f"{namespace.tree.path_of(keys[0])} has the id {lasting_id:x}, which is not its own"
+        if len({tables.entries[key] for key in keys}) > 1:
+            return f"the names of {namespace.tree.path_of(keys[0])} have different versions"
+    is_exact = len(names) == len(tables.places) and tables.hard_links.keys() <= names.keys()
+    return None if is_exact else "an id still leads to a name that it has lost"
 
 
 def room_adds_up(namespace: Namespace) -> str | None:

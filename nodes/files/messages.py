@@ -52,6 +52,12 @@ So an id names its file. Inodes are never assigned twice, and therefore neither 
 ATTRIBUTES_SIZE_MAX = 4 << 10
 """The most bytes of a file's attributes, names and values together."""
 
+XATTRS_SIZE_MAX = 4 << 10
+"""The most bytes of the extended attributes of a file or folder, names and values together, as in ext4."""
+
+HARD_LINKS_MAX = 10_000
+"""The most names of a file. Each new version is entered under all of them, in about 10 ms for so many."""
+
 COPIES_MAX = 8
 
 PAGE_SIZE_MAX = 1_000
@@ -106,7 +112,15 @@ class OtherVersion(Refused):
 
 
 class AttributesTooLarge(Refused):
-    """The attributes of a file have more than `ATTRIBUTES_SIZE_MAX` bytes."""
+    """The attributes of a file have more than `ATTRIBUTES_SIZE_MAX` bytes, or its extended ones `XATTRS_SIZE_MAX`."""
+
+
+class NoSuchXattr(Refused):
+    """The file or folder has no extended attribute of this name (ENODATA)."""
+
+
+class TooManyLinks(Refused):
+    """The file has `HARD_LINKS_MAX` names already (EMLINK)."""
 
 
 class NotAFolder(Refused):
@@ -186,7 +200,7 @@ class ReadOnly(Refused):
 
 
 class NotUpgraded(Refused):
-    """The request needs shared content, ids or ranges, which a metadata server or the client may not know."""
+    """The request needs a feature, such as ranges or hard links, that a metadata server or the client may lack."""
 
 
 class FileGone(NotFound):

@@ -42,6 +42,12 @@ Attributes = tuple[tuple[str, bytes], ...]
 The file system only stores and returns the pairs. Together they have at most `ATTRIBUTES_SIZE_MAX` bytes.
 """
 
+Xattrs = tuple[tuple[bytes, bytes], ...]
+"""The extended attributes of a file or folder, as pairs of a name and a value, sorted (`metaserver/xattrs.py`).
+
+Unlike `Attributes`, they stay when the content changes.
+"""
+
 Index = Annotated[int, msgspec.Meta(ge=0, lt=1 << 16)]
 Servers = Annotated[tuple[str, ...], msgspec.Meta(max_length=COPIES_MAX)]
 Kind = Literal["file", "folder", "link"]
@@ -103,6 +109,17 @@ class MakeLink(Change, frozen=True, tag="symlink"):
     target: Path
 
 
+class MakeHardLink(Change, frozen=True, tag="link"):
+    """Give the file or symbolic link `source` the further name `path`. Outcome: `Stat`. Not before `AllowFormat`.
+
+    With `replace`, a file or link at `path` loses that name; without, the outcome is `AlreadyExists`.
+    """
+
+    source: Path
+    path: Path
+    replace: bool = False
+
+
 class Remove(Change, frozen=True, tag="remove"):
     """Remove a file, a link, or an empty folder. Outcome: `Done`."""
 
@@ -123,7 +140,8 @@ class Rename(Change, frozen=True, tag="rename"):
     """Rename `path` to `to`, as rename(2) does. Outcome: `Done`.
 
     A file may replace a file, and a folder may replace an empty folder. Without `replace` the new name must be free;
-    otherwise `AlreadyExists`. Moving a folder below itself is refused with `Loop`.
+    otherwise `AlreadyExists`. Moving a folder below itself is refused with `Loop`. Unlike in rename(2), `path` also
+    goes if `to` is another name of the same file.
     """
 
     path: Path
@@ -332,12 +350,18 @@ class Place(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Settings(msgspec.Struct, frozen=True, array_like=True):
-    """The values that a change gives a file, a folder or a link. None leaves a value as it is, or at its default."""
+    """The values that a change gives a file, a folder or a link. None leaves a value as it is, or at its default.
+
+    `ctime_ns` is the time that the sender has shown for the change; it is raised if the file's ctime would not advance.
+    `xattrs` replace all extended attributes. Before `AllowFormat` both are ignored, as version 0.5 does.
+    """
 
     mode: Mode | None = None
     owner: Account | None = None
     group: Account | None = None
     mtime_ns: Time | None = None
+    ctime_ns: Time | None = None
+    xattrs: Xattrs | None = None
 
 
 class ChangeById(Change, frozen=True):
@@ -363,6 +387,13 @@ class MakeEntry(ChangeById, frozen=True, tag="make"):
     device: Account = 0
 
 
+class LinkEntry(ChangeById, frozen=True, tag="linkid"):
+    """Do as `MakeHardLink` does: give the file `id` a further name, which must be free. Outcome: `Stat`."""
+
+    id: Inode
+    place: Place
+
+
 class RemoveEntry(ChangeById, frozen=True, tag="unlink"):
     """Remove a name, as rmdir(2) or unlink(2) does. Outcome: the last `Stat` of what had the name.
 
@@ -375,7 +406,7 @@ class RemoveEntry(ChangeById, frozen=True, tag="unlink"):
 
 
 class MoveEntry(ChangeById, frozen=True, tag="move"):
-    """Rename as `Rename` does. The folder that loses the name stays, also if it was implied. Outcome: `Moved`."""
+    """Rename as rename(2) does. The folder that loses the name stays, also if it was implied. Outcome: `Moved`."""
 
     place: Place
     to: Place
@@ -388,6 +419,17 @@ class SetSettings(ChangeById, frozen=True, tag="set"):
     id: Inode
     settings: Settings
     expected: Inode | None = None
+
+
+class SetXattrs(ChangeById, frozen=True, tag="xattrs"):
+    """Set extended attributes; the value None removes one. Outcome: `Stat`. Not before `AllowFormat`.
+
+    `must_exist` True or False says whether the names must be there already: else `NoSuchXattr`, or `AlreadyExists`.
+    """
+
+    id: Inode
+    values: tuple[tuple[bytes, bytes | None], ...]
+    must_exist: bool | None = None
 
 
 class Written(msgspec.Struct, frozen=True, array_like=True):
@@ -603,7 +645,8 @@ Operation: TypeAlias = (
     | Compose | Abandon | Pin | Unpin | Where | Format | Configure | Lead | Report | Lost | Drain | Relocate | RemoveKey
     | CopyFile | Append | TakeSnapshot | RemoveSnapshot | AllowSharing | ContinueSnapshots | MergeParts
     | SetLinkTime | AllowIds | ReserveIds | MakeEntry | RemoveEntry | MoveEntry | SetSettings | StoreFile | PinFile
-    | SetLock | DropLocks | SetClock | AllowFormat | SpliceFile | BeginJoin | CommitJoin
+    | SetLock | DropLocks | SetClock | AllowFormat | SpliceFile | BeginJoin | CommitJoin | MakeHardLink | LinkEntry
+    | SetXattrs
 )  # fmt: skip
 
 
@@ -656,7 +699,8 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     while a metadata server runs version 0.4 or older. `ctime_ns` is the time of the last change of any kind. `owner`
     and `group` are None unless a mount has set them. Of two versions with the same `id` and `origin`, the longer is the
     shorter with appends. `folders` counts the folders in a folder. `is_read_only` marks what is in a snapshot.
-    `hole_size` counts the bytes of a file that are in holes, and so take no space.
+    `hole_size` counts the bytes of a file that are in holes, and so take no space. `links` counts the names of a
+    file or symbolic link, which differ in nothing but `name`.
     """
 
     # `NameTree.stat` in `metaserver/tree.py` fills these fields; `metaserver/keyorder.py` does so for the groups of an
@@ -681,6 +725,8 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     folders: int = 0
     is_read_only: bool = False
     hole_size: int = 0
+    links: int = 1
+    xattrs: Xattrs = ()
 
 
 class Chunk(msgspec.Struct, frozen=True, array_like=True):
@@ -725,7 +771,7 @@ class Reserved(msgspec.Struct, frozen=True, array_like=True, tag="reserved"):
 
 
 class Moved(msgspec.Struct, frozen=True, array_like=True, tag="moved"):
-    """The outcome of `MoveEntry`: what was moved, and the id of what it has replaced, or 0."""
+    """The outcome of `MoveEntry`: what was moved, and the id of what has lost its last name by that, or 0."""
 
     stat: Stat
     replaced: int = 0
@@ -824,9 +870,13 @@ class QuestionById(msgspec.Struct, frozen=True, array_like=True):
 
 
 class GetEntry(QuestionById, frozen=True, tag="entry"):
-    """Look up `name` in the folder `id`, or with "" what has the id itself. Answer: `Found`."""
+    """Look up `name` in the folder `id`, or with "" what has the id itself. Answer: `Found`.
+
+    `knows_links`: the mount shows `Stat.links`. Without it, a file with several names is refused with `NotUpgraded`.
+    """
 
     name: Path = ""
+    knows_links: bool = False
 
 
 class GetWay(QuestionById, frozen=True, tag="way"):
@@ -834,12 +884,14 @@ class GetWay(QuestionById, frozen=True, tag="way"):
 
     way: Path
     wants_names: bool = False
+    knows_links: bool = False  # as in `GetEntry`
 
 
 class GetEntries(QuestionById, frozen=True, tag="entries"):
     """List the entries of a folder whose names follow `after`, sorted. Answer: `Entries`."""
 
     after: str = ""
+    knows_links: bool = False  # as in `GetEntry`
 
 
 class GetFile(QuestionById, frozen=True, tag="file"):
@@ -944,7 +996,7 @@ class Usage(msgspec.Struct, frozen=True, array_like=True, tag="usage"):
     """The bytes of all stored content, and the number of snapshots.
 
     `stored` counts shared content once, and does not count the copies on further servers. `is_shared`: some file has
-    content of another file, or was appended to or written in place.
+    content of another file, has several names, or was appended to or written in place.
     """
 
     stored: Size

@@ -52,7 +52,7 @@ The last class needs more than a chunk if chunks have at most 384 KiB.
 _NOISE = b"".join(blake2b(index.to_bytes(4, "little")).digest() for index in range(2 * BLOCK_SIZE // 64))
 
 TEXTS = ("text-a", "text-b", "text-c")
-"""The shared files in the root that users also copy and append to. The judge gets their whole content."""
+"""The shared files in the root that users also copy, link and append to. The judge gets their whole content."""
 
 LIVES_LONG_AFTER = 8
 """Every eighth private operation of a client is `_fill_session_window`, which makes more changes than all others."""
@@ -105,7 +105,7 @@ class FilesWorkload(Workload):
     The user rests up to `rest_ms` between two operations. `rewinds`: operators of this trial restore older states. The
     user then never reads private files, which may be gone, and removes a file that has come back without content, as
     the manual advises. `slips`: the user also gives wrong commands, and checks that no file is lost. `shares`: the user
-    also copies, appends, writes in place and takes snapshots.
+    also copies, links, appends, writes in place and takes snapshots.
     """
 
     metadata: Refs[Submit | Query | OpenSession | Renew | EndSession]
@@ -294,7 +294,7 @@ class FilesWorkload(Workload):
         await self._record(operation, lambda: self._files.remove(f"{folder}/{name}"), NotFound)
 
     async def _use_text(self) -> None:
-        """Put, append to, copy, rename, remove or read one of the `TEXTS`."""
+        """Put, append to, copy, link, rename, remove or read one of the `TEXTS`."""
         files = self._files
         name, other = self.rng.sample(TEXTS, 2)
         self._words += 1
@@ -315,6 +315,9 @@ class FilesWorkload(Workload):
         elif dice < 11:
             operation = self.invoke("delete", name, key="/")
             await self._record(operation, lambda: files.remove(f"/{name}"), NotFound)
+        elif dice < 13:
+            operation = self.invoke("link", name, other, key="/")
+            await self._record(operation, lambda: files.hard_link(f"/{name}", f"/{other}", replace=True), NotFound)
         else:
             await self._get_text(name)
 
@@ -328,7 +331,7 @@ class FilesWorkload(Workload):
         except Failure as error:
             self.failed(operation, error)
         else:
-            self.answered(operation, (sink.getvalue().decode(errors="replace"), _id_of(stat)))
+            self.answered(operation, (sink.getvalue().decode(errors="replace"), _id_of(stat), stat.links))
 
     async def _record(
         self, operation: int, change: Callable[[], Awaitable[Stat | None]], *refusals: type[Refused]

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from nodes.files import Files
+from nodes.files import Files, NotUpgraded
 from nodes.files.clients.client import IdClient
 from nodes.files.clients.splicing_user import TrialSplice
 from tests.compatibility.upgraded import Installation
@@ -53,6 +53,8 @@ def test_ranges_begin_once_all_replicas_have_left_0_5_and_its_clients_are_refuse
                 installation.install(ROOT)
                 for number in range(3):
                     assert not has_ranges()
+                    with pytest.raises(NotUpgraded, match="hard links and extended attributes need"):
+                        files.hard_link("/old", "/linked")
                     zactor(f"restart metadata/{number}")
                 eventually(has_ranges, 60)
                 files.run(lambda client: splice.store(client, old))
@@ -63,9 +65,11 @@ def test_ranges_begin_once_all_replicas_have_left_0_5_and_its_clients_are_refuse
                 is_over.set()
             log = load.result()
             zactor("restart store")
+            files.hard_link("/old", "/linked")
+            files.set_xattrs("/old", {b"user.a": b"b"})
             eventually(lambda: not files.content("/old").ranges, 60)
-        zactor("fs get /old /log .", older)
-        assert [(place.folder / name).read_bytes() for name in ("old", "log")] == [splice.applied(OLD), log]
+        zactor("fs get /linked /log .", older)
+        assert [(place.folder / name).read_bytes() for name in ("linked", "log")] == [splice.applied(OLD), log]
         assert "no problem" in zactor("fs fsck --verify", older).out
         assert "differ" not in zactor("logs", ROOT).out
         zactor("down")

@@ -93,6 +93,7 @@ FILES = (
             *files_others.DISCARDS,
             *files_others.IDS,
             *files_others.RANGES_WITHOUT_FAULTS,
+            *files_others.LINKS,
             *start_mutants.MUTANTS,
         ),
         _FILES_UNITS,

@@ -40,6 +40,7 @@ from ..operations import (
     GetUsage,
     Guard,
     MakeFolder,
+    MakeHardLink,
     MakeLink,
     Operation,
     Outcome,
@@ -55,6 +56,7 @@ from ..operations import (
     SealedChunk,
     SetMode,
     SetTime,
+    SetXattrs,
     Shares,
     Snapshot,
     Snapshots,
@@ -251,7 +253,7 @@ class FilesClient:
         """Make a file that shares the content of the file `source`, in one step, and return its `Stat`.
 
         No byte is copied. A `Part` also names the source's version. By default the copy has the mode and the attributes
-        of the source. The other arguments are those of `put`.
+        of the source, and it gets the extended ones. The other arguments are those of `put`.
 
         Raises:
             IsAFolder: The source or `path` is a folder.
@@ -435,12 +437,26 @@ class FilesClient:
         """Make a symbolic link at `path` to `target`, which need not exist. Raises `AlreadyExists`."""
         await self._metadata.change(MakeLink(path, target), Done)
 
+    async def hard_link(self, source: str, path: str, *, replace: bool = False) -> Stat:
+        """Give the file or symbolic link `source` the further name `path`, as link(2) does. Return its `Stat`.
+
+        An append reaches all names of a file. A put replaces only its own name, by a new file.
+
+        Raises:
+            AlreadyExists: `path` exists, and `replace` is False.
+            IsAFolder: The source or `path` is a folder.
+            TooManyLinks: The file has 10,000 names.
+            NotUpgraded: A metadata server runs a version before 0.6.
+        """
+        await self._metadata.check_format()
+        return await self._metadata.change(MakeHardLink(source, path, replace), Stat)
+
     async def remove(self, path: str) -> None:
         """Remove a file, a link, or an empty folder. Raises `NotEmpty`."""
         await self._metadata.change(Remove(path), Done)
 
     async def rename(self, path: str, to: str, replace: bool = True) -> None:
-        """Rename a file or folder in one step, as rename(2) does.
+        """Rename a file or folder in one step, as rename(2) does. But `path` also goes if `to` is a hard link to it.
 
         Raises:
             AlreadyExists: `to` exists, and `replace` is False.
@@ -457,6 +473,18 @@ class FilesClient:
     async def set_time(self, path: str, mtime_ns: int) -> None:
         """Set the time of the last change of a file or folder, in nanoseconds since 1970."""
         await self._metadata.change(SetTime(path, mtime_ns), Done)
+
+    async def set_xattrs(self, path: str, values: Mapping[bytes, bytes | None]) -> Stat:
+        """Set these extended attributes of a file or folder, and return its `Stat`. The value None removes one.
+
+        Raises:
+            BadPath: A name does not begin with `user.`, or has more than 255 bytes.
+            AttributesTooLarge: All names and values together would have more than 4 KiB.
+            NotUpgraded: A metadata server runs a version before 0.6.
+        """
+        await self._metadata.check_format()
+        found = await self._metadata.latest(GetStat(path), Stat)
+        return await self._metadata.change(SetXattrs(Guard(), found.id, tuple(values.items())), Stat)
 
     async def create(
         self,

@@ -249,6 +249,10 @@ class Files:
         """Make a symbolic link at `path` to `target`, which need not exist. Raises `AlreadyExists`."""
         self.run(lambda files: files.symlink(path, target))
 
+    def hard_link(self, source: str, path: str, *, replace: bool = False) -> Stat:
+        """Give the file `source` the further name `path`, as link(2) does: `FilesClient.hard_link`."""
+        return self.run(lambda files: files.hard_link(source, path, replace=replace))
+
     def remove(self, path: str) -> None:
         """Remove a file, a link, or an empty folder. Raises `NotFound`, `NotEmpty`."""
         self.run(lambda files: files.remove(path))
@@ -264,6 +268,10 @@ class Files:
     def set_time(self, path: str, mtime_ns: int) -> None:
         """Set the time of the last change of a file or folder, in nanoseconds since 1970."""
         self.run(lambda files: files.set_time(path, mtime_ns))
+
+    def set_xattrs(self, path: str, values: Mapping[bytes, bytes | None]) -> Stat:
+        """Set extended attributes of a file or folder; the value None removes one: `FilesClient.set_xattrs`."""
+        return self.run(lambda files: files.set_xattrs(path, values))
 
     def create(
         self,

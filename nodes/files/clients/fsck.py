@@ -2,13 +2,14 @@
 
 The namespace has the checksum and the servers of each chunk. Normally each server reports the block checksums that it
 stored with its copy. With `verify` the client reads every block of every copy, and computes the checksums itself.
-A chunk that several files share is counted once. It is read again only if it has a problem, so that each file is named.
+A chunk that several files share is counted once, and so is a file with several names. A chunk is read again only if it
+has a problem, so that each name is listed.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Container, Iterator
 
 import msgspec
 
@@ -79,6 +80,8 @@ async def check(files: FilesClient, path: str, *, verify: bool = False) -> Async
     """
     space = await files.space()
     seen: dict[int, bool] = {}
+    linked: set[int] = set()  # the ids of the files with several names that were found so far
+    further_names: set[str] = set()  # the paths in the batch that lead to one of those again
     batch: list[str] = []
     tops = [path, *(each.path for each in await files.snapshots() if each.is_complete)] if path == "/" else [path]
     for top in tops:
@@ -86,20 +89,33 @@ async def check(files: FilesClient, path: str, *, verify: bool = False) -> Async
             async for where, stat in walk(files, top):
                 if stat.kind == "file":
                     batch.append(where)
+                    if stat.id in linked:
+                        further_names.add(where)
+                    elif stat.links > 1:
+                        linked.add(stat.id)
                 if len(batch) == AT_ONCE:
-                    yield await _check_files(files, batch, space, verify, seen)
+                    yield await _check_files(files, batch, space, verify, seen, further_names)
                     batch = []
+                    further_names.clear()
         except NotFound:
             if top == path:  # any other is a snapshot that was removed meanwhile
                 raise
-    yield await _check_files(files, batch, space, verify, seen)
+    yield await _check_files(files, batch, space, verify, seen, further_names)
 
 
 async def _check_files(
-    files: FilesClient, paths: list[str], space: Space, verify: bool, seen: dict[int, bool]
+    files: FilesClient,
+    paths: list[str],
+    space: Space,
+    verify: bool,
+    seen: dict[int, bool],
+    uncounted: Container[str] = (),
 ) -> CheckReport:
     report = CheckReport()
-    for found in await asyncio.gather(*(_check_file(files, path, space, verify, seen) for path in paths)):
+    reports = await asyncio.gather(*(_check_file(files, path, space, verify, seen) for path in paths))
+    for path, found in zip(paths, reports, strict=True):
+        if path in uncounted:
+            found.files = 0
         report.add(found)
     return report
 

@@ -58,7 +58,11 @@ def copy_file(fs: ZactorFileSystem, source: str, target: str) -> int:
             return 0
     with fs.open(source, "rb") as reader, fs.open(target, "wb", autocommit=True) as writer:
         shutil.copyfileobj(reader, writer, PIECE_SIZE)
-        return int(reader.details["ino"])
+        inode = int(reader.details["ino"])
+    with fs.locate(source) as (files, path, _):
+        if xattrs := files.stat(path).xattrs:
+            other.set_xattrs(to, dict(xattrs))
+    return inode
 
 
 def move(fs: ZactorFileSystem, call: TransferCall) -> None:
@@ -245,7 +249,7 @@ def _is_into(fs: ZactorFileSystem, target: Paths) -> bool:
 def _make_folder_or_link(fs: ZactorFileSystem, step: TransferStep) -> None:
     with fs.locate(step.target) as (files, stored_path, _):
         if step.found.kind == "folder":
-            files.mkdir(stored_path, parents=True, mode=step.found.mode)
+            files.run(lambda client: trees.make_folder(client, stored_path, step.found))
             return
         fs.make_room(files, stored_path)
         if fs.kind(step.target, follow=False) == "folder":  # a link may replace an empty folder

@@ -67,10 +67,10 @@ LATER_MAX = 64
 """The most postponed changes that one request takes along."""
 
 UPGRADE_WAIT_S = 3.0
-"""Seconds to wait for a new file system to allow shared content, which takes one answer from each replica."""
+"""Seconds to wait for a new file system to allow what its replicas know, which takes one answer from each replica."""
 
 UPGRADE_ASK_AGAIN_NS = 5 * 10**9
-"""How long a client remembers that shared content is not allowed, so that many copies do not each wait."""
+"""How long a client remembers that an upgrade is missing, so that many copies or links do not each wait."""
 
 _decode_text = decoder(str)
 
@@ -160,8 +160,7 @@ class MetadataClient:
         self.can_share = False
         """Whether the metadata server is known to allow shared content. If not, call `check_sharing`."""
         self._has_format = False
-        self._why_not_shared = ""  # the last refusal
-        self._ask_again_ns = 0  # until when that refusal holds
+        self._missing_upgrades: dict[bytes, tuple[str, int]] = {}  # by question: the refusal, and until when it holds
 
     @property
     def session(self) -> int:
@@ -232,17 +231,25 @@ class MetadataClient:
 
     async def check_sharing(self) -> None:
         """Raise `NotUpgraded` unless all metadata servers know copies that share content, appends and snapshots."""
-        if self.can_share:
-            return
-        if self._why_not_shared and self._caller.now_ns() < self._ask_again_ns:
-            raise NotUpgraded(self._why_not_shared)
+        if not self.can_share:
+            await self._check_upgrade(ASK_SHARING, "appends and snapshots need zactor 0.4 or later")
+            self.can_share = True
+
+    async def check_format(self) -> None:
+        """Raise `NotUpgraded` unless all metadata servers know hard links and extended attributes."""
+        if not self._has_format:
+            await self._check_upgrade(ASK_FORMAT, "hard links and extended attributes need zactor 0.6 or later")
+            self._has_format = True
+
+    async def _check_upgrade(self, question: bytes, needed: str) -> None:
+        text, until_ns = self._missing_upgrades.get(question, ("", 0))
+        if text and self._caller.now_ns() < until_ns:
+            raise NotUpgraded(text)
         try:
-            await self._wait_for_upgrade(ASK_SHARING, "appends and snapshots need zactor 0.4 or later")
+            await self._wait_for_upgrade(question, needed)
         except NotUpgraded as error:
-            self._why_not_shared = str(error)
-            self._ask_again_ns = self._caller.now_ns() + UPGRADE_ASK_AGAIN_NS
+            self._missing_upgrades[question] = (str(error), self._caller.now_ns() + UPGRADE_ASK_AGAIN_NS)
             raise
-        self.can_share = True
 
     async def check_ids(self) -> None:
         """Raise `NotUpgraded` unless all metadata servers know the requests by id."""

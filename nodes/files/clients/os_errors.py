@@ -15,11 +15,13 @@ from ..messages import (
     IsAFolder,
     Loop,
     NoRoom,
+    NoSuchXattr,
     NotAFolder,
     NotEmpty,
     NotFound,
     NotUpgraded,
     ReadOnly,
+    TooManyLinks,
 )
 
 _ERRNO: dict[type[Failure], int] = {
@@ -31,6 +33,8 @@ _ERRNO: dict[type[Failure], int] = {
     BadPath: errno.EINVAL,
     Loop: errno.ELOOP,
     ReadOnly: errno.EROFS,
+    TooManyLinks: errno.EMLINK,
+    NoSuchXattr: errno.ENODATA,
     NotUpgraded: errno.ENOTSUP,
     NoRoom: errno.ENOSPC,
     DiskFull: errno.ENOSPC,

@@ -1,4 +1,4 @@
-"""The copies, appends and snapshots of a simulated user, for trials. `workload.py` calls them among its operations.
+"""The copies, links, appends and snapshots of a simulated user, for trials. `workload.py` calls them.
 
 All users append numbered records to a few shared logs. Each record must be whole, and must be there once if its append
 has succeeded, and never if its append has failed. Each user also lives through a private story in which files share
@@ -35,12 +35,15 @@ LARGE_SIZE = 70_000
 STORY_APPENDS = 4
 """The appends of a story: enough for a merge."""
 
+XATTRS = ((b"user.story", b"\0\xff"),)
+"""The extended attributes of a story's first file."""
+
 WAITS = 8
 WAIT_S = 0.2
 """A story waits up to `WAITS` times this long: for its snapshot, and with an open file for a merge."""
 
 PERMANENT_MAX = 3
-"""How often a user makes a copy, an append and a snapshot that nobody touches again."""
+"""How often a user makes a copy, an append, a link and a snapshot that nobody touches again."""
 
 
 class SharingUser:
@@ -86,6 +89,7 @@ class SharingUser:
             await self._files.put(self._new_content(), f"/{name}/a", parents=True)
             await self._files.copy(f"/{name}/a", f"/{name}/b")
             await self._files.append(self._new_content(), f"/{name}/b")
+            await self._files.hard_link(f"/{name}/b", f"/{name}/c")
             await self._files.snapshot(f"/{name}", name)
         except Failure as error:
             self._workload.log.info("sharing_left", because=str(error))
@@ -124,13 +128,15 @@ class SharingUser:
 
     # --- a private story
     async def _story(self, name: str) -> None:
-        """Share a file's content by a copy, appends and a snapshot. Each must outlive the removal of the others."""
+        """Share a file's content by a copy, a link, appends and a snapshot. Each must outlive all the others."""
         files = self._files
         top = f"/{name}"
         first = self._new_content()
         grown = first
         await files.mkdir(top)
         original = await files.put(first, f"{top}/a")
+        await files.set_xattrs(f"{top}/a", dict(XATTRS))
+        await files.hard_link(f"{top}/a", f"{top}/c")
         await files.copy(f"{top}/a", f"{top}/b")
         for index in range(STORY_APPENDS):
             record = _record(self._workload.number, index, 100)
@@ -144,11 +150,11 @@ class SharingUser:
                 await files.renew()
             self._expect(f"{top}/b", await reader.read(0, len(grown)), grown)
         await files.remove(f"{top}/b")
+        await files.remove(f"{top}/c")
         if await self._is_complete(name):
             await files.copy(f"{SNAPSHOTS}/{name}/b", f"{top}/b")
             self._expect(f"{SNAPSHOTS}/{name}/a", await files.read(f"{SNAPSHOTS}/{name}/a"), first)
-            if (await files.stat(f"{SNAPSHOTS}/{name}/a")).id == original.id != 0:
-                self._workload.bad_answer(f"{SNAPSHOTS}/{name}/a has the id of {top}/a")
+            await self._check_facts(f"{SNAPSHOTS}/{name}", original.id)
             with suppress(ReadOnly):
                 await files.remove(f"{SNAPSHOTS}/{name}/a")
                 self._workload.bad_answer(f"{SNAPSHOTS}/{name}/a was removed")
@@ -159,6 +165,15 @@ class SharingUser:
         else:
             await files.remove_snapshot(name)
         await files.remove(top)
+
+    async def _check_facts(self, snapshot: str, original_id: int) -> None:
+        """Report a story's snapshot unless `a` and `c` are one new file, `b` another, and all have the `XATTRS`."""
+        found = [stat async for stat in self._files.list(snapshot)]
+        shown = [(stat.name, stat.links, stat.xattrs) for stat in found]
+        if shown != [("a", 2, XATTRS), ("b", 1, XATTRS), ("c", 2, XATTRS)]:
+            self._workload.bad_answer(f"{snapshot} has these names, counts and extended attributes: {shown}")
+        elif len({stat.id for stat in found} - {original_id}) != 2:
+            self._workload.bad_answer(f"{snapshot} has the ids {[stat.id for stat in found]}; a had {original_id}")
 
     async def _is_complete(self, name: str) -> bool:
         return any(each.name == name and each.is_complete for each in await self._files.snapshots())

@@ -2,7 +2,7 @@
 
 The user splices as a mount does. All users change a few shared texts, each time against the version that they have
 read, and the model `files.names` judges those. Each user also lives through a private story, in which a file of several
-chunks is overwritten, cut and grown while it is joined, copied and read.
+chunks is overwritten, cut and grown while it is joined, copied, linked and read.
 """
 
 from __future__ import annotations
@@ -144,7 +144,10 @@ class SplicingUser:
             await self._draw(stat.size, [self._new_content()]).store(self._files, stat)
 
     async def _story(self, path: str) -> None:
-        """Splice a file a few times. A copy and a reader from the middle of that must keep their versions."""
+        """Splice a file a few times. A copy and a reader from the middle of that must keep their versions.
+
+        A hard link must follow each splice, and keep the content when the first name has gone.
+        """
         files = self._files
         rng = self._workload.rng
         content = self._new_content() * rng.choice((1, 1, 3))
@@ -152,6 +155,7 @@ class SplicingUser:
         stat, content = await self._splice(path, stat, content)
         copied = content
         await files.copy(path, f"{path}-copy")
+        await files.hard_link(path, f"{path}-link")
         async with await files.open(path) as reader:
             for _ in range(STORY_SPLICES):
                 await self._workload.sleep(rng.choice(PAUSES_S))
@@ -160,6 +164,8 @@ class SplicingUser:
             await files.remove(f"{path}-copy")
             self._expect(path, await files.read(path), content)
             await files.remove(path)
+            self._expect(f"{path}-link", await files.read(f"{path}-link"), content)
+            await files.remove(f"{path}-link")
             try:
                 self._expect(path, await reader.read(0, len(copied)), copied)
             except Replaced:  # the pin has ended with the session

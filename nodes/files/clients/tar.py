@@ -1,11 +1,11 @@
 """Saves a folder as a tar archive, and restores an archive into a folder. The format is pax (POSIX.1-2001).
 
 `save` writes each file in one version, and verifies the bytes as it reads them. If other clients change the folder
-meanwhile, the files are not all of the same moment.
+meanwhile, the files are not all of the same moment. The later names of a file become hard links to its first.
 
-`restore` stores names, modes, times, links and contents, and the attributes of files, which other tar programs ignore.
-An archive must not write outside the folder. So `restore` refuses a name that leads out of the folder, or through a
-link of the same archive. A link that has the name of a member is replaced, and is not followed.
+`restore` stores names, modes, times, links, contents and extended attributes, and the attributes of files, which other
+tar programs ignore. An archive must not write outside the folder. So `restore` refuses a name that leads out of the
+folder, or through a link of the same archive. A link that has the name of a member is replaced, and is not followed.
 
 `tar_checks` adds checksums to an archive, and verifies them. `zactor.storage.tar_reader` notices a cut or damaged tar.
 """
@@ -13,6 +13,7 @@ link of the same archive. A link that has the name of a member is replaced, and 
 from __future__ import annotations
 
 import asyncio
+import io
 import tarfile
 import threading
 from base64 import b64decode, b64encode
@@ -29,14 +30,17 @@ from zactor.message import UNDECODABLE, decoder, encode
 from zactor.version import VERSION
 
 from ..chunks import content_crc, file_checksum
-from ..messages import SMALL_SIZE_MAX, IsAFolder, NotFound
-from ..operations import Attributes, Denied, MakeFolder, MakeLink, Remove, SetMode, SetTime, Stat
+from ..messages import SMALL_SIZE_MAX, IsAFolder, NotFound, NotUpgraded
+from ..operations import Attributes, Denied, MakeFolder, MakeLink, Remove, SetMode, SetTime, Stat, Xattrs
 from .client import FilesClient, Writable
 from .localfiles import PIECE_SIZE, NobodyReads, ThreadQueue
 from .metadata import raise_if_denied
 from .plans import StoredSide
 from .source import Readable, Source
 from .tar_checks import RECORD_SIZE, WRITER, ArchiveItem, DamagedContent, content_comment, read_archive, sealed
+from .tar_xattrs import ATTRIBUTES as ATTRIBUTES
+from .tar_xattrs import IMPLIED as IMPLIED
+from .tar_xattrs import with_xattrs, xattrs_of
 from .trees import copy, join, link
 from .upload import Progress
 
@@ -46,12 +50,6 @@ AT_ONCE = 16
 PART_SIZE = 4 << 20
 """The bytes of a large file that are read in one step, while the part before is written to the archive."""
 
-ATTRIBUTES = "SCHILY.xattr.user.zactor"
-"""The pax record with the attributes of a file, in base64. No tar program warns of unknown keys with this prefix."""
-
-IMPLIED = "SCHILY.xattr.user.zactor.implied"
-"""The pax record that marks an implied folder, which disappears with its last entry."""
-
 TIMES_AT_ONCE = 256
 """The most modification times that one request sets."""
 
@@ -59,7 +57,10 @@ _decode_attributes = decoder(Attributes)
 
 
 class ArchiveReport(msgspec.Struct):
-    """The totals of a save or a restore. `problems` has a line with the reason for each name that was left out."""
+    """The totals of a save or a restore. `problems` has a line with the reason for each name that was left out.
+
+    `links` counts symbolic links, and the further names of files.
+    """
 
     files: int = 0
     folders: int = 0
@@ -73,16 +74,19 @@ async def save(files: FilesClient, path: str, sink: Writable, progress: Progress
     return await _ArchiveWriter(files, sink, progress).run(path)
 
 
-async def restore(files: FilesClient, source: Readable, path: str, progress: Progress | None = None) -> ArchiveReport:
+async def restore(
+    files: FilesClient, source: Readable, path: str, progress: Progress | None = None, *, hard_links: bool = False
+) -> ArchiveReport:
     """Unpack a tar archive into the folder `path`, which is made if it is missing. A thread calls `source.read`.
 
     The archive may be compressed by gzip, bzip2 or xz. Raises `UserError` if the source is no archive, or is cut or
-    damaged. The members before that point are stored.
+    damaged. The members before that point are stored. The hard links in an archive of another program become copies,
+    unless `hard_links` is set.
     """
     await files.mkdir(path, parents=True)
     # Resolve the links in the path first: the archive may replace a link that leads to its own folder.
     folder = await StoredSide(files).place(path, True)
-    return await _ArchiveRestorer(files, folder, progress).run(source)
+    return await _ArchiveRestorer(files, folder, progress, hard_links=hard_links).run(source)
 
 
 class _Member(msgspec.Struct):
@@ -91,7 +95,7 @@ class _Member(msgspec.Struct):
     path: str  # in the file system
     name: str  # in the archive
     stat: Stat
-    content: asyncio.Task[bytes] | None = None  # the read of a small file, which begins ahead
+    content: asyncio.Task[tuple[Stat, bytes]] | None = None  # the read of a small file, which begins ahead
 
 
 class _ArchiveWriter:
@@ -104,6 +108,8 @@ class _ArchiveWriter:
         self._report = ArchiveReport()
         self._buffer = bytearray()
         self._written = 0
+        self._listed: set[int] = set()  # the ids of the files with several names that were found so far
+        self._first_names: dict[int, str] = {}  # by such an id: the member that has the content
 
     async def run(self, path: str) -> ArchiveReport:
         top = await self._files.stat(path)
@@ -113,8 +119,11 @@ class _ArchiveWriter:
         window: deque[_Member] = deque()
         try:
             async for member in members:
-                if member.stat.kind == "file" and member.stat.size <= SMALL_SIZE_MAX:
-                    member.content = asyncio.ensure_future(self._files.read(member.path))
+                stat = member.stat
+                if stat.kind == "file" and stat.size <= SMALL_SIZE_MAX and stat.id not in self._listed:
+                    member.content = asyncio.ensure_future(self._read_small(member.path))
+                if stat.links > 1:
+                    self._listed.add(stat.id)
                 window.append(member)
                 if len(window) == AT_ONCE:
                     await self._add(window.popleft())
@@ -139,22 +148,38 @@ class _ArchiveWriter:
     async def _single_member(self, path: str, stat: Stat) -> AsyncIterator[_Member]:
         yield _Member(path, stat.name, stat)
 
+    async def _read_small(self, path: str) -> tuple[Stat, bytes]:
+        sink = io.BytesIO()
+        return await self._files.get(path, sink), sink.getvalue()
+
     async def _add(self, member: _Member) -> None:
-        if member.stat.kind == "folder":
+        if member.content is None and member.stat.id in self._first_names:
+            self._report.links += 1
+            first_name = self._first_names[member.stat.id]
+            stat = msgspec.structs.replace(member.stat, target=first_name, attributes=(), xattrs=())
+            await self._write(_header(member.name, stat, tarfile.LNKTYPE))
+        elif member.stat.kind == "folder":
             self._report.folders += 1
             await self._write(_header(member.name, member.stat, tarfile.DIRTYPE))
         elif member.stat.kind == "link":
             self._report.links += 1
             await self._write(_header(member.name, member.stat, tarfile.SYMTYPE))
+            self._note_content(member, member.stat)
         else:
             await self._add_file(member)
+
+    def _note_content(self, member: _Member, written: Stat) -> None:
+        """Let later names refer to a member. `written` is another file if the name was replaced since the listing."""
+        if member.stat.links > 1:
+            self._first_names[written.id] = member.name
 
     async def _add_file(self, member: _Member) -> None:
         try:
             if member.content is None:
-                size = await self._add_large(member)
+                written = await self._add_large(member)
+                size = written.size
             else:
-                body = await member.content
+                written, body = await member.content
                 size = len(body)
                 comment = content_comment(file_checksum([content_crc(body)]), [size]) if body else ""
                 stat = msgspec.structs.replace(member.stat, size=size)  # the file may have changed since the listing
@@ -163,11 +188,12 @@ class _ArchiveWriter:
             self._report.problems.append(f"{member.path}: was removed before it was read")
             return
         await self._write(bytes(-size % tarfile.BLOCKSIZE))
+        self._note_content(member, written)
         self._report.files += 1
         self._report.bytes += size
 
-    async def _add_large(self, member: _Member) -> int:
-        """Write the header and the content of one pinned version of a file. Return its size."""
+    async def _add_large(self, member: _Member) -> Stat:
+        """Write the header and the content of one pinned version of a file. Return its `Stat`."""
         reader = await self._files.open(member.path)
         try:
             stat = reader.stat
@@ -183,7 +209,7 @@ class _ArchiveWriter:
                     part = await next_part
         finally:
             await reader.close()
-        return stat.size
+        return stat
 
     async def _write(self, content: bytes) -> None:
         self._buffer += content
@@ -224,7 +250,7 @@ def _header(name: str, stat: Stat, kind: bytes, comment: str = "") -> bytes:
     if stat.attributes:
         headers[ATTRIBUTES] = b64encode(encode(stat.attributes)).decode()
     info.pax_headers = headers
-    return sealed(info.tobuf(tarfile.PAX_FORMAT))
+    return sealed(with_xattrs(info.tobuf(tarfile.PAX_FORMAT), stat.xattrs))
 
 
 def _attributes_of(info: tarfile.TarInfo) -> dict[str, bytes]:
@@ -246,9 +272,10 @@ def _time_of(info: tarfile.TarInfo) -> int | None:
 class _ArchiveRestorer:
     """Restores one archive: a thread parses it, and this class stores its members."""
 
-    def __init__(self, files: FilesClient, path: str, progress: Progress | None) -> None:
+    def __init__(self, files: FilesClient, path: str, progress: Progress | None, *, hard_links: bool) -> None:
         self._files = files
         self._path = path.rstrip("/")
+        self._makes_hard_links = hard_links
         self._progress = progress
         self._report = ArchiveReport()
         self._read_size = 0
@@ -296,6 +323,7 @@ class _ArchiveRestorer:
             elif info.isdir():  # the member `./` describes the target folder itself
                 await self._files.chmod(path or "/", info.mode & 0o7777)
                 self._keep_time(path or "/", info)
+                await self._set_xattrs(path or "/", info)
         except (Failure, DamagedContent) as failure:
             self._report.problems.append(f"{info.name}: {failure}")
         with suppress(DamagedContent):  # the member is among the problems already
@@ -339,7 +367,18 @@ class _ArchiveRestorer:
     async def _store(self, source: Source, path: str, info: tarfile.TarInfo) -> None:
         mode = info.mode & 0o7777
         attributes = _attributes_of(info)
-        await self._files.put(source, path, size=info.size, mode=mode, attributes=attributes, mtime_ns=_time_of(info))
+        time_ns = _time_of(info)
+        stat = await self._files.put(source, path, size=info.size, mode=mode, attributes=attributes, mtime_ns=time_ns)
+        await self._set_xattrs(path, info, replaced=stat.xattrs)
+
+    async def _set_xattrs(self, path: str, info: tarfile.TarInfo, replaced: Xattrs = ()) -> None:
+        """Give a file or folder the extended attributes of its member, in the place of those in `replaced`."""
+        values: dict[bytes, bytes | None] = {**dict.fromkeys(dict(replaced)), **xattrs_of(info)}
+        if values != dict(replaced):
+            try:
+                await self._files.set_xattrs(path, values)
+            except Refused as error:
+                self._report.problems.append(f"{info.name}: lacks its extended attributes: {error}")
 
     async def _clear_name(self, path: str) -> None:
         """Prepare a member's path: make the folder above it, and remove a link there, which a put would follow.
@@ -372,24 +411,49 @@ class _ArchiveRestorer:
         self._folders = {folder for folder in self._folders if not f"{folder}/".startswith(f"{path}/")}
 
     async def _make(self, path: str, info: tarfile.TarInfo) -> None:
-        """Restore a member without content: a folder, a symbolic link, or a hard link, which becomes a copy."""
+        """Restore a member without content: a folder, a symbolic link, or a hard link."""
         if info.isdir():
             await self._make_folder(path, info)
         elif info.issym():
             await self._make_link(path, info.linkname)
         elif info.islnk():
-            await self._await_puts()
-            source = self._path_of(info.linkname)
-            found = await self._files.stat(source, follow=False)
-            if found.kind == "link":
-                await self._make_link(path, found.target)
-                return
-            await self._clear_name(path)
-            stat = await copy(self._files, source, path)
-            self._keep_time(path, info)
-            self._count_file(stat.size)
+            await self._make_hard_link(path, info)
         else:
             raise Refused("is no file, folder or link, and is left out")
+
+    async def _make_hard_link(self, path: str, info: tarfile.TarInfo) -> None:
+        """Give an earlier member a further name, or else copy it."""
+        await self._await_puts()
+        source = self._path_of(info.linkname)
+        found = await self._files.stat(source, follow=False)
+        is_from_save = info.pax_headers.get("comment", "").startswith(WRITER)  # of the archive's first header
+        if self._makes_hard_links or is_from_save:
+            try:
+                await self._add_name(source, path, is_link=found.kind == "link")
+            except NotUpgraded as error:
+                self._report.problems.append(f"{info.name}: is a copy of {info.linkname}, since {error}")
+            else:
+                return
+        if found.kind == "link":
+            await self._make_link(path, found.target)
+            return
+        await self._clear_name(path)
+        stat = await copy(self._files, source, path)
+        self._keep_time(path, info)
+        self._count_file(stat.size)
+
+    async def _add_name(self, source: str, path: str, *, is_link: bool) -> None:
+        await self._ensure_folder(path.rpartition("/")[0])
+        await self._files.hard_link(source, path, replace=True)
+        if path in self._links or path in self._old_kinds:
+            self._old_kinds.pop(path, None)
+            self._forget_below(path)
+        self._times.pop(path, None)
+        if is_link:
+            self._links.add(path)
+        else:
+            self._links.discard(path)
+        self._report.links += 1
 
     async def _make_folder(self, path: str, info: tarfile.TarInfo) -> None:
         await self._await_puts(path)
@@ -404,6 +468,7 @@ class _ArchiveRestorer:
             await self._ensure_folder(path)
         self._folders.add(path)
         self._keep_time(path, info)
+        await self._set_xattrs(path, info)
         self._report.folders += 1
 
     async def _make_link(self, path: str, target: str) -> None:

@@ -31,6 +31,7 @@ from .client import FilesClient
 from .localfiles import LocalSide, link_locally, part_of, whole_file
 from .metadata import raise_if_denied, refusal
 from .plans import (
+    LocalStat,
     RefusedStep,
     StoredSide,
     TransferPair,
@@ -414,9 +415,16 @@ async def _resume_get(files: FilesClient, source: Part, local: Path, kept_size: 
 
 async def _make_folder_or_link(files: FilesClient, step: TransferStep) -> None:
     if step.found.kind == "folder":
-        await files.mkdir(step.target, parents=True, mode=step.found.mode)
+        await make_folder(files, step.target, step.found)
     else:
         await link(files, step.target, step.found.target)
+
+
+async def make_folder(files: FilesClient, path: str, original: Stat | LocalStat) -> None:
+    """Make the copy of a folder, without its entries. The copy of a stored folder gets its extended attributes."""
+    await files.mkdir(path, parents=True, mode=original.mode)
+    if isinstance(original, Stat) and original.xattrs:
+        await files.set_xattrs(path, dict(original.xattrs))
 
 
 async def link(files: FilesClient, path: str, target: str, *, replaces_file: bool = False) -> None:

@@ -22,6 +22,7 @@ from zactor.judges.search import NOTHING_SHOWN, CallFacts, Guard, SearchItem
 class _File(NamedTuple):
     value: Any
     id: int | None = None
+    names: frozenset[str] = frozenset()  # all of them, if the file has several
 
 
 class _Folder(NamedTuple):
@@ -35,22 +36,24 @@ class FolderModel(Keyed):
     """The model of a folder, which the key of a call names.
 
         function             answer                          the file under the name
-        put name value       id                              keeps its id, or is new
+        put name value       id                              keeps its id; is new if it had none or several names
         append name text     id                              keeps its id, or is new
         splice name old      id; False if the file is not    keeps its id. It had the value `old`, is cut to `kept`,
           kept size writes     the version that was read     grows by zeros to `size`, and gets each (start, text)
         create name value    id; False if the name exists    is new
         copy name to         id; False if `name` is missing  `to` is new, also if it existed
+        link name to         id; False if `name` is missing  has the name `to`, too
         rename name to       whether `name` existed          takes its id to `to`
         delete name          whether `name` existed
-        get name             value and id, or None
+        get name             value and id, or None           (the count of its names may follow the id)
         list                 name, value and id of each file
 
-    A new file has an id that was never given. An id is None until all replicas know ids.
+    A new file has an id that was never given. An id is None until all replicas know ids. An append and a splice reach
+    all names of a file.
     """
 
     reads = frozenset({"get", "list"})
-    writes = frozenset({"put", "append", "splice", "create", "copy", "rename", "delete"})
+    writes = frozenset({"put", "append", "splice", "create", "copy", "link", "rename", "delete"})
     initial: Any = _Folder()
 
     def step(self, state: _Folder, call: Call) -> tuple[bool, _Folder]:
@@ -74,21 +77,25 @@ class FolderModel(Keyed):
         assert old is not None, "each case of a missing name has returned"
         match call.function:
             case "put":
-                return _store(state, call, name, _File(call.arguments[1], old.id))
+                return _store(state, call, name, _File(call.arguments[1], None if old.names else old.id))
             case "append":
-                return _store(state, call, name, _File(old.value + call.arguments[1], old.id))
+                return _store(state, call, name, old._replace(value=old.value + call.arguments[1]))
             case "splice":
                 return _splice(state, call, old)
             case "copy":
                 return _store(state, call, call.arguments[1], _File(old.value))
-        del files[name]
+            case "link":
+                return _store(state, call, call.arguments[1], _linked(old, name, call.arguments[1]))
         if call.function == "rename":
-            files[call.arguments[1]] = old
+            if call.arguments[1] == name:
+                return call.answered(True), state
+            _enter(files, call.arguments[1], _linked(old, name, call.arguments[1]))
+        _remove(files, name)
         return call.answered(True), _Folder(tuple(sorted(files.items())), state.given)
 
     def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
-        """Return the hints of the model `names`. They hold only where no value is copied, extended or spliced."""
-        if any(item.call.function in ("append", "splice", "copy") for item in items):
+        """Return the hints of the model `names`. They hold only where no value is shared, extended or spliced."""
+        if any(item.call.function in ("append", "splice", "copy", "link") for item in items):
             return NOTHING_SHOWN
         facts = shown_of_names([item._replace(call=_without_ids(item.call)) for item in items])
         guards: dict[int, Guard] = {number: partial(_ask_guard, guard) for number, guard in facts.guards.items()}
@@ -102,10 +109,30 @@ def _store(folder: _Folder, call: Call, name: str, file: _File) -> tuple[bool, _
         if call.result is False or not _may_have(folder, file, call.result):
             return False, folder
         if call.result is not None:
-            file = _File(file.value, call.result)
+            file = file._replace(id=call.result)
             given |= {call.result}
-    files = dict(folder.files) | {name: file}
+    files = dict(folder.files)
+    _enter(files, name, file)
     return True, _Folder(tuple(sorted(files.items())), given)
+
+
+def _linked(file: _File, name: str, to: str) -> _File:
+    """Return the file under `name` with the further name `to`."""
+    return file if name == to else file._replace(names=file.names | {name, to})
+
+
+def _enter(files: dict[str, _File], name: str, file: _File) -> None:
+    """Put a file under a name, and under its other names."""
+    if name in files:
+        _remove(files, name)
+    files.update(dict.fromkeys(file.names or (name,), file))
+
+
+def _remove(files: dict[str, _File], name: str) -> None:
+    """Take a name from its file."""
+    file = files.pop(name)
+    others = file.names - {name}
+    files.update(dict.fromkeys(others, file._replace(names=others if len(others) > 1 else frozenset())))
 
 
 def _splice(folder: _Folder, call: Call, file: _File) -> tuple[bool, _Folder]:
@@ -118,7 +145,7 @@ def _splice(folder: _Folder, call: Call, file: _File) -> tuple[bool, _Folder]:
     value = old[:kept].ljust(size, "\0")
     for start, text in writes:
         value = value[:start] + text + value[start + len(text) :]
-    return _store(folder, call, name, _File(value, file.id))
+    return _store(folder, call, name, file._replace(value=value))
 
 
 def _may_have(folder: _Folder, file: _File, lasting_id: int | None) -> bool:
@@ -131,11 +158,11 @@ def _may_have(folder: _Folder, file: _File, lasting_id: int | None) -> bool:
 
 
 def _may_show(folder: _Folder, file: _File, shown: Sequence[Any] | None) -> bool:
-    """Return whether a value and an id in an answer fit a file."""
+    """Return whether a value, an id and any count of names in an answer fit a file."""
     if shown is None:
         return False
-    value, lasting_id = shown
-    return value == file.value and _may_have(folder, file, lasting_id)
+    value, lasting_id, *count = shown
+    return value == file.value and count in ([], [len(file.names) or 1]) and _may_have(folder, file, lasting_id)
 
 
 def _may_list(folder: _Folder, call: Call) -> bool:
@@ -152,7 +179,7 @@ def _without_ids(call: Call) -> Call:
     if call.result is None:
         return call
     if call.function == "get":
-        value, _ = call.result
+        value, *_ = call.result
         return replace(call, result=value)
     if call.function == "list":
         return replace(call, result=tuple([(name, value) for name, value, _ in call.result]))

@@ -1,15 +1,16 @@
 """The requests of mounts, which name a file by its lasting id, and a name by the id of its folder.
 
 A path may lead to another file at any moment, and a descriptor or a working folder must not. So nothing here walks a
-path: `Tables.places` leads from an id to its entry. The changes themselves are those of the requests by path. As in
-`changes.py`, each method first does all that can refuse.
+path: `Tables.places` leads from an id to one of its entries. The changes themselves are those of the requests by path.
+As in `changes.py`, each method first does all that can refuse.
 
 Ids mean nothing after the state has gone back in time, and locks are lost then. So each request names its *era*.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -35,6 +36,7 @@ from .sharing import SharingChanges
 from .splicing import SpliceChanges
 from .tables import NAME_AT, ROOT, Facts, SymlinkInode
 from .tree import ResolvedPath
+from .xattrs import changed_xattrs
 
 if TYPE_CHECKING:
     from .namespace import Namespace
@@ -71,12 +73,18 @@ class RequestsById:
                 return op.Reserved(first)
             case op.MakeEntry():
                 return self._make(change, entry.time_ns)
+            case op.LinkEntry():
+                source, _ = self._find(change.id)
+                goal = self._free_place(change.place)
+                return self._tree.add_name(source, goal, source.name.decode(), change.place.name, entry.time_ns)
             case op.RemoveEntry():
                 return self._remove(change, entry.time_ns)
             case op.MoveEntry():
                 return self._move(change, entry.time_ns)
             case op.SetSettings():
                 return self._set(change, entry.time_ns)
+            case op.SetXattrs():
+                return self._set_xattrs(change, entry.time_ns)
             case op.StoreFile():
                 return self._store(change, entry)
             case op.SetLock():
@@ -98,8 +106,9 @@ class RequestsById:
     def _make(self, change: op.MakeEntry, time_ns: int) -> op.Stat:
         resolved = self._free_place(change.place)
         settings = change.settings
+        given = self._facts_in(settings, None)
         if change.kind == "file":
-            facts = Facts(time_ns, 0, 0, settings.owner, settings.group, change.special, change.device)
+            facts = msgspec.structs.replace(Facts(time_ns, special=change.special, device=change.device), **given)
             create = op.Create("", mode=settings.mode, mtime_ns=settings.mtime_ns)
             return self._contents.create_at(resolved, create, time_ns, facts)
         if change.kind == "link":
@@ -107,7 +116,7 @@ class RequestsById:
             inode = self._tree.add_link(resolved, change.target, time_ns)
         else:
             inode = self._tree.add_folder(resolved.parent, resolved.name, FOLDER_MODE, time_ns, is_implied=False)
-        return self._apply_settings(resolved, inode, settings, time_ns)
+        return self._apply_settings(resolved, inode, settings, given, time_ns)
 
     def _remove(self, change: op.RemoveEntry, time_ns: int) -> op.Stat:
         name = change.place.name
@@ -129,12 +138,14 @@ class RequestsById:
     def _move(self, change: op.MoveEntry, time_ns: int) -> op.Moved:
         resolved = self._resolve(change.place)
         goal = self._resolve(change.to)
+        if change.replace and resolved != goal and resolved.inode is not None and resolved.inode == goal.inode:
+            goal = resolved  # rename(2) leaves both names of a file
         names = (change.place.name, change.to.name)
         replaced = self._tree.move(resolved, goal, *names, replace=change.replace, time_ns=time_ns)
         assert resolved.inode is not None, "a missing name is refused"
         self._keep_folder(resolved.parent, time_ns)
         stat = self._tree.stat(goal.name, resolved.inode)
-        if replaced is None:
+        if replaced is None or self._tables.has_name(replaced):
             return op.Moved(stat)
         replaced_id = self._tables.id_of(replaced)
         self._lifetimes.unlinked(replaced)
@@ -149,20 +160,40 @@ class RequestsById:
         name = resolved.name.decode()
         self._tree.check_writable(resolved, name)
         check_expected(op.Part(name, change.expected), inode)
-        return self._apply_settings(resolved, inode, change.settings, time_ns)
+        return self._apply_settings(resolved, inode, change.settings, self._facts_in(change.settings, inode), time_ns)
 
-    def _apply_settings(self, resolved: ResolvedPath, inode: int, settings: op.Settings, time_ns: int) -> op.Stat:
+    def _set_xattrs(self, change: op.SetXattrs, time_ns: int) -> op.Stat:
+        resolved, inode = self._find(change.id)
+        self._tree.check_writable(resolved, resolved.name.decode())
+        xattrs = changed_xattrs(self._tables.facts(inode).xattrs, change.values, change.must_exist)
+        return self._apply_settings(resolved, inode, op.Settings(), {"xattrs": xattrs}, time_ns)
+
+    def _facts_in(self, settings: op.Settings, inode: int | None) -> dict[str, Any]:
+        """Return the fields of `Facts` that settings give to `inode`, or to a new file. Raises for wrong `xattrs`."""
+        given: dict[str, Any] = _given(owner=settings.owner, group=settings.group)
+        if not self._superblock.allowed_format:
+            return given
+        if settings.xattrs is not None:
+            given["xattrs"] = changed_xattrs((), settings.xattrs)
+        if settings.ctime_ns is not None:
+            next_ns = 0 if inode is None else self._tables.facts(inode).ctime_ns + 1
+            given["ctime_ns"] = max(settings.ctime_ns, next_ns)
+        return given
+
+    def _apply_settings(
+        self, resolved: ResolvedPath, inode: int, settings: op.Settings, facts: dict[str, Any], time_ns: int
+    ) -> op.Stat:
         fields = _given(mode=settings.mode, mtime_ns=settings.mtime_ns)
         if inode not in self._tables.folders and isinstance(self._tables.leaf(inode), SymlinkInode):
             fields.pop("mode", None)
         self._tree.set_at(resolved, inode, time_ns, **fields)
-        self._tree.stamp(inode, time_ns, **_given(owner=settings.owner, group=settings.group))
+        self._tables.set_facts(inode, msgspec.structs.replace(self._tables.facts(inode), **facts))
         return self._tree.stat(resolved.name, inode)
 
     def _store(self, change: op.StoreFile, entry: Entry) -> op.Stat:
         resolved, facts = self._prepare_store(change, entry.time_ns)
         settings = change.settings
-        facts = msgspec.structs.replace(facts, **_given(owner=settings.owner, group=settings.group))
+        facts = msgspec.structs.replace(facts, **self._facts_in(settings, resolved.inode))
         if isinstance(change, op.SpliceFile):
             return self._splices.store_at(resolved, change, entry, facts)
         name = resolved.name.decode()
@@ -181,7 +212,7 @@ class RequestsById:
         )
         chunks = self._writes.check(entry.session, commit)
         if change.is_append:
-            return self._sharing.append_at(resolved, commit, chunks, entry.time_ns)
+            return self._sharing.append_at(resolved, commit, chunks, facts.ctime_ns)
         return self._contents.commit_at(resolved, commit, chunks, entry.time_ns, facts)
 
     def _prepare_store(self, change: op.StoreFile, time_ns: int) -> tuple[ResolvedPath, Facts]:
@@ -217,14 +248,20 @@ class RequestsById:
             raise NotUpgraded("not all metadata servers are known to run 0.5 or later")
         self._check_era(query.era)
         match query:
-            case op.GetEntry(name=""):
-                return self._found_by_id(query.id, index)
             case op.GetEntry():
-                return self._found(self._resolve(op.Place(query.id, query.name)), index)
+                if query.name:
+                    found = self._found(self._resolve(op.Place(query.id, query.name)), index)
+                else:
+                    found = self._found_by_id(query.id, index)
+                _check_links(query, (found.stat,))
+                return found
             case op.GetWay():
-                return self._way(query, index)
+                way = self._way(query, index)
+                _check_links(query, (way.steps[-1].stat,))
+                return way
             case op.GetEntries():
                 page = self._tree.page_of(self._folder(query.id), query.after, PAGE_SIZE_MAX)
+                _check_links(query, page.items)
                 return op.Entries(self._found_by_id(query.id, index), page)
             case op.GetFile():
                 return self.content(query, index)
@@ -271,7 +308,7 @@ class RequestsById:
 
     # --- finding entries
     def _find(self, lasting_id: int) -> tuple[ResolvedPath, int]:
-        """Return the name and the present inode of an id. Raises `FileGone`."""
+        """Return a name and the present inode of an id. Raises `FileGone`."""
         if lasting_id == ROOT:
             return ResolvedPath(ROOT, b"", ROOT), ROOT
         key = self._tables.places.get(lasting_id)
@@ -298,6 +335,13 @@ class RequestsById:
             raise AlreadyExists(f"there is a {place.name} already")
         self._tree.check_writable(resolved, place.name)
         return resolved
+
+
+def _check_links(query: op.GetEntry | op.GetWay | op.GetEntries, stats: Iterable[op.Stat | None]) -> None:
+    """Refuse a mount that would show a single name for a file with several. tar and rsync would believe that."""
+    for stat in () if query.knows_links else stats:
+        if stat is not None and stat.links > 1:
+            raise NotUpgraded(f"{stat.name} has hard links; upgrade this mount to zactor 0.6 or later to use it")
 
 
 def _given(**values: int | None) -> dict[str, int]:

@@ -20,6 +20,7 @@ from ..messages import (
     CHUNKS_MAX,
     FILE_SIZE_MAX,
     RANGES_MAX,
+    AlreadyExists,
     AttributesTooLarge,
     BadCommit,
     FileTooLarge,
@@ -74,6 +75,17 @@ class NameChanges:
     def make_link(self, change: op.MakeLink, entry: Entry) -> None:
         """Make a symbolic link."""
         self._tree.make_link(change.path, change.target, entry.time_ns)
+
+    def make_hard_link(self, change: op.MakeHardLink, entry: Entry) -> op.Stat:
+        """Give a file or link a further name, and free whatever had that name before."""
+        source, _ = self._tree.inode(change.source, follow=False)
+        goal = self._tree.resolve(change.path, follow=False)
+        if goal.inode is not None and not change.replace:
+            raise AlreadyExists(f"there is a {change.path} already")
+        stat = self._tree.add_name(source, goal, change.source, change.path, entry.time_ns)
+        if goal.inode is not None:
+            self._lifetimes.unlinked(goal.inode)
+        return stat
 
     def remove(self, change: op.Remove, entry: Entry) -> None:
         """Remove a name, and free the file, link or empty folder that had the name."""
@@ -187,7 +199,7 @@ class ContentChanges:
         resolved = self.prepare_path(change, entry.time_ns)  # the last check, since it may make folders
         for part in parts.values():
             self._tables.will_change(part.resolved.parent, part.resolved.name)
-        if any(isinstance(part.file, SharedFileInode) for part in parts.values()):
+        if self._must_share(parts):
             return self._compose_shared(change, resolved, parts, ranges, file_checksum(crcs), entry.time_ns)
         facts = self._facts_of_composed(resolved, parts, entry.time_ns)
         if len(parts) == 1:
@@ -209,6 +221,12 @@ class ContentChanges:
         self._tree.unlink_files([part.resolved for part in parts.values()], entry.time_ns)
         return stat
 
+    def _must_share(self, parts: dict[int, _Part]) -> bool:
+        """Return whether a composed file cannot take its parts over: one has no chunks, or keeps another name."""
+        return any(
+            isinstance(part.file, SharedFileInode) or self._tables.is_linked(inode) for inode, part in parts.items()
+        )
+
     def _ranges_of(self, parts: dict[int, _Part]) -> RangeList | None:
         """Return the ranges of a composed file, if any of its parts has ranges. Raises `FileTooLarge`."""
         if not any(isinstance(part.file, RangedFileInode) for part in parts.values()):
@@ -226,8 +244,8 @@ class ContentChanges:
         if not self._tables.keeps_facts:
             return None
         if resolved.inode is not None:
-            return self.next_facts(resolved.inode, time_ns)
-        return self.next_facts(next(iter(parts)), time_ns) if len(parts) == 1 else Facts(time_ns)
+            return self._facts_of_put(resolved.inode, time_ns)
+        return self._facts_of_put(next(iter(parts)), time_ns) if len(parts) == 1 else Facts(time_ns)
 
     def _compose_shared(
         self,
@@ -238,7 +256,7 @@ class ContentChanges:
         checksum: int,
         time_ns: int,
     ) -> op.Stat:
-        """Make a file of parts of which some have no chunks of their own. The new file shares the content of all."""
+        """Make a file of parts that it cannot take over. The new file shares the content of all."""
         size = sum(part.file.size for part in parts.values())
         file = self._record(change, resolved, time_ns, size, checksum, b"")
         packed = b"".join([content_parts(inode, part.file) for inode, part in parts.items()])
@@ -247,8 +265,10 @@ class ContentChanges:
             shared = ranges.record(shared)
         self._lifetimes.refer(unpack_parts(shared.parts))  # before the parts lose their names, which would free them
         facts = self._facts_of_composed(resolved, parts, time_ns)
+        if resolved.inode is None and facts is not None:
+            self._tables.places.pop(facts.id, None)  # a single part hands its id over, and is no second name
         stat = self.link(resolved, self._superblock.new_inode(), shared, time_ns, facts)
-        others = {inode: part.resolved for inode, part in parts.items() if inode != resolved.inode}
+        others = {inode: part.resolved for inode, part in parts.items() if part.resolved != resolved}
         self._tree.unlink_files(list(others.values()), time_ns)
         for inode in others:
             self._lifetimes.unlinked(inode)
@@ -264,9 +284,8 @@ class ContentChanges:
             parts[inode] = _Part(resolved, file)
         if len(parts) != len(change.parts):
             raise BadCommit("a file is named twice among the parts; copy it first")
-        files = [part.file for part in parts.values()]
-        is_shared = any(isinstance(file, SharedFileInode) for file in files)
-        if len(files) > 1 and not is_shared and any(file.chunks == COMPOSED for file in files):
+        has_composed = any(part.file.chunks == COMPOSED for part in parts.values())
+        if len(parts) > 1 and has_composed and not self._must_share(parts):
             raise BadCommit("a part is composed itself; copy it first")
         return parts
 
@@ -312,27 +331,38 @@ class ContentChanges:
         if old.special:
             return Facts(time_ns)
         origin = (old.origin or inode) if is_append else 0
-        return Facts(time_ns, old.id or inode, origin, old.owner, old.group)
+        return Facts(time_ns, old.id or inode, origin, old.owner, old.group, xattrs=old.xattrs)
+
+    def _facts_of_put(self, inode: int, time_ns: int) -> Facts:
+        """Return the facts of a put onto a name of `inode`. A file with other names stays, so the put is a new one."""
+        facts = self.next_facts(inode, time_ns)
+        if facts.id in self._tables.hard_links:
+            return msgspec.structs.replace(facts, id=self._superblock.new_inode())
+        return facts
 
     def link(
         self, resolved: ResolvedPath, inode: int, file: FileInode, time_ns: int, facts: Facts | None = None
     ) -> op.Stat:
         """Store a file's record, point the name to the file, and free the file that had the name before.
 
-        Without `facts` the file is the next version of the file with that name, or else a new file without an owner.
+        Without `facts` the file is a put onto that name, or else a new file without an owner. The next version of a
+        file with several names gets all of them.
         """
         tables = self._tables
         folder_time_ns: int | None = time_ns
         if not tables.keeps_facts:
             facts = None
         elif facts is None and resolved.inode is not None:
-            facts = self.next_facts(resolved.inode, time_ns)
+            facts = self._facts_of_put(resolved.inode, time_ns)
         elif facts is None and file.mtime_ns != time_ns:
             facts = Facts(time_ns)
         if facts is not None and tables.places.get(facts.id) == key_of(resolved.parent, resolved.name):
             folder_time_ns = None  # the name stays with its file
         tables.set_leaf(inode, file, facts)
-        tables.link(resolved.parent, resolved.name, inode, folder_time_ns)
+        if facts is not None and facts.id in tables.hard_links:
+            tables.relink(facts.id, inode)
+        else:
+            tables.link(resolved.parent, resolved.name, inode, folder_time_ns)
         self._lifetimes.file_count += 1
         self._lifetimes.byte_count += file.size
         if resolved.inode is not None:

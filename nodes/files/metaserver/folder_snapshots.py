@@ -7,6 +7,9 @@ steps that each copy a few names. Still the snapshot is of the moment of `take`,
 the snapshot has not copied yet, that name is copied out of turn (`_preserve`). The tree gets its name when all is
 copied. A removed snapshot loses its name at once, and is freed in steps, too.
 
+The names of one file become names of one copy, which counts only those within the snapshot. A change of such a file, or
+of any of its names, first copies all of them (`Tables.will_change`).
+
 All progress is replicated state, so a new leader goes on where the last one stopped.
 """
 
@@ -83,6 +86,8 @@ class FolderSnapshots:
         self._tables = tree.tables
         self._inodes = inodes
         self._lifetimes = lifetimes
+        self.linked_copies: dict[int, dict[int, int]] = {}
+        """By the `top` of an unfinished snapshot: its copy of each inode with several names."""
         self.restore(SnapshotCatalog())
 
     def restore(self, catalog: SnapshotCatalog) -> None:
@@ -156,6 +161,7 @@ class FolderSnapshots:
             tables.unlink(folder, name.encode(), time_ns)
             self._hide(snapshot.top, name)
         self.catalog.removing.append(snapshot.top)
+        self.linked_copies.pop(snapshot.top, None)
         self._note_progress()
         if not self.by_name:
             tables.unlink(ROOT, FOLDER_NAME, None)
@@ -180,7 +186,7 @@ class FolderSnapshots:
         self._tables.link(parent, name, inode, None)
 
     def _copy_facts(self, original: int, inode: int) -> None:
-        """Give a copy the owner, the ctime and the kind of its original. The copy has an id of its own."""
+        """Give a copy the owner, the ctime and the other facts of its original. The copy has an id of its own."""
         tables = self._tables
         if tables.keeps_facts:
             facts = msgspec.structs.replace(tables.facts(original), id=0, origin=0)
@@ -221,7 +227,12 @@ class FolderSnapshots:
         tables = self._tables
         if original in tables.read_only:  # a snapshot of the root does not have the other snapshots
             return 1
+        if original in self.linked_copies.get(snapshot.top, ()):
+            self._link(target, name, self.linked_copies[snapshot.top][original])
+            return 1
         inode = self._superblock.new_inode()
+        if tables.is_linked(original):
+            self.linked_copies.setdefault(snapshot.top, {})[original] = inode
         work = 1
         folder = tables.folders.get(original)
         if folder is not None:
@@ -276,6 +287,7 @@ class FolderSnapshots:
         top.name = name.encode()
         self._link(top.parent, top.name, snapshot.top)
         del self._unfinished[name]
+        self.linked_copies.pop(snapshot.top, None)
 
     def _free_next(self) -> int:
         """Free the first entry of the innermost folder of a removed snapshot, or that folder. Return the work."""

@@ -13,7 +13,10 @@ import msgspec
 from ..operations import Content, Found, Stat
 
 FORMAT = 5
-"""The highest format that this version reads, and the format from `AllowFormat` on. Format 5 adds ranges and holes."""
+"""The highest format that this version reads, and the format from `AllowFormat` on.
+
+Format 5 adds ranges and holes, hard links, extended attributes, and the ctime that a mount has shown.
+"""
 
 FORMAT_WITHOUT_RANGES = 4
 """The format from `AllowIds` on, which version 0.5 reads. Format 4 adds ids, owners and locks."""

@@ -206,18 +206,21 @@ class Inodes:
         """Return the stored chunks of the names after `cursor`. To stay short, stop at `limit` names or chunks.
 
         Each part without a name counts as a name, after all real names. With `by_path` the parts are found under the
-        names of the files that have them instead, so that every key has a path.
+        names of the files that have them instead, so that every key has a path. Without, a file counts once in a slice;
+        but each of its names leads to it, so that the removal of one name hides it from no scan.
         """
         end = key_of(PARTS, b"") if by_path else None
         keys = self._tables.keys_after(cursor, limit, end)
         chunks: list[tuple[bytes, int, int, StoredChunk]] = []
+        seen: set[int] = set()
         for names, key in enumerate(keys, 1):
             inode = self._tables.entries[key]
             if by_path:
                 file = self.file(inode)
                 if file is not None:
                     chunks += [(key, *piece) for piece in self.pieces(inode, file)]
-            elif buckets is None or inode % BUCKETS in buckets:
+            elif (buckets is None or inode % BUCKETS in buckets) and inode not in seen:
+                seen.add(inode)
                 chunks += [
                     (key, inode, index, stored) for index, stored in enumerate(self.chunks(inode)) if stored.servers
                 ]

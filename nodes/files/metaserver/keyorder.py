@@ -60,7 +60,7 @@ def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
                 items.append(group if tree.tables.keeps_facts else former_stat(group))
         elif (stat := tree.stat(key, inode)).kind != "link":
             items.append(stat)
-    return Page(tuple(items[: query.limit]), more=len(items) > query.limit)
+    return tree.bounded_page(items[: query.limit], more=len(items) > query.limit)
 
 
 def _keys(tables: Tables, top: int, start: bytes, is_complete: bool) -> Iterator[tuple[bytes, int]]:

@@ -56,9 +56,11 @@ class FileLifetimes:
         """By `log_id`: the position from which a file may need joins. This is a hint, and the leader removes items."""
 
     def unlinked(self, inode: int) -> None:
-        """Free a file, folder or link that has just lost its name. A file with a pin or a reference stays."""
+        """Free a file, folder or link that has lost a name. A file with another name, a pin or a reference stays."""
         if inode in self._tables.folders:
             self._tables.remove_folder(inode)
+            return
+        if self._tables.has_name(inode):
             return
         record = self._tables.leaf(inode)
         if isinstance(record, FileInode):

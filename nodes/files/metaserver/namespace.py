@@ -72,7 +72,9 @@ _NEW_CHANGES = _SHARING_CHANGES | {op.SetLinkTime}
 _CHANGES_BY_ID = frozenset(op.ChangeById.__subclasses__())
 """The changes that version 0.4 does not know, and that need `AllowIds` first."""
 
-_CHANGES_OF_THE_FORMAT = frozenset({op.SpliceFile, op.BeginJoin, op.CommitJoin})
+_CHANGES_OF_THE_FORMAT = frozenset(
+    {op.SpliceFile, op.BeginJoin, op.CommitJoin, op.MakeHardLink, op.LinkEntry, op.SetXattrs}
+)
 """The changes that version 0.5 does not know, and that need `AllowFormat` first."""
 
 _Handler: TypeAlias = Callable[[Any, Entry], op.Outcome | None]
@@ -122,6 +124,7 @@ class Namespace:
             # Names.
             op.MakeFolder: names.make_folder,
             op.MakeLink: names.make_link,
+            op.MakeHardLink: names.make_hard_link,
             op.Remove: names.remove,
             op.RemoveKey: names.remove_key,
             op.Rename: names.rename,
@@ -304,7 +307,8 @@ class Namespace:
                 return self.inodes.version(query.inode, query.reads_ranges)
             case op.GetUsage():
                 snapshots = len(self.folder_snapshots.by_name)
-                return op.Usage(self.servers.stored, snapshots, is_shared=bool(self.lifetimes.references))
+                is_shared = bool(self.lifetimes.references or self.tables.hard_links)
+                return op.Usage(self.servers.stored, snapshots, is_shared)
             case op.GetShares():
                 return self._shares(query)
             case op.GetSnapshots():
@@ -337,8 +341,8 @@ class Namespace:
         return op.Shares(own, shared, b"")
 
     def _own_bytes(self, inode: int, file: FileInode, shared: dict[int, int]) -> int:
-        """Return the bytes that no other file can have. Enter the size of all other content into `shared`, by inode."""
-        if not isinstance(file, SharedFileInode) and file.chunks != COMPOSED:
+        """Return the bytes that no other name can have. Enter the size of all other content into `shared`, by inode."""
+        if not isinstance(file, SharedFileInode) and file.chunks != COMPOSED and not self.tables.is_linked(inode):
             own_parts = [CHUNK_PART | chunk_id(inode, index) for index in range(len(chunks_of(file)))]
             if self.lifetimes.references.keys().isdisjoint((inode, *own_parts)):
                 return file.size

@@ -63,7 +63,8 @@ class SharingChanges:
         mtime_ns = entry.time_ns if change.mtime_ns is None else change.mtime_ns
         file = sharing_record(inode, source, mode, mtime_ns, attributes)
         self._lifetimes.refer(unpack_parts(file.parts))  # before the link, which may replace the source itself
-        return self._contents.link(resolved, self._superblock.new_inode(), file, entry.time_ns, Facts(entry.time_ns))
+        facts = Facts(entry.time_ns, xattrs=self._tables.facts(inode).xattrs)
+        return self._contents.link(resolved, self._superblock.new_inode(), file, entry.time_ns, facts)
 
     def append(self, change: op.Append, entry: Entry) -> op.Stat:
         """Make a new version of a file, which has the old content and then that of a put."""

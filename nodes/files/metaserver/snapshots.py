@@ -23,7 +23,7 @@ from .formats import FORMAT, FORMAT_WITHOUT_IDS, FORMAT_WITHOUT_RANGES, FORMAT_W
 from .open_files import OpenPut, Pins, Writes
 from .servers import ServerRecord
 from .superblock import Sharing, Superblock
-from .tables import PART_SIZE, ROOT, Block, Facts, FolderInode, Tables
+from .tables import PART_SIZE, ROOT, Block, Facts, FolderInode, Tables, stored_facts
 
 if TYPE_CHECKING:
     from .namespace import Namespace
@@ -81,10 +81,14 @@ class OrphansPart(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class SharingState(msgspec.Struct, frozen=True, array_like=True):
-    """The state of shared content beside the records: `FileLifetimes.retired`, and the snapshots of folders."""
+    """The state of shared content beside the records: `FileLifetimes.retired`, and the snapshots of folders.
+
+    `linked_copies` is left out while it is empty, so that replicas of version 0.5 have the same digest.
+    """
 
     retired: list[tuple[int, tuple[int, ...]]]
     catalog: SnapshotCatalog
+    linked_copies: dict[int, dict[int, int]] = {}
 
 
 class SharingPart(msgspec.Struct, frozen=True, array_like=True, tag=5):
@@ -121,6 +125,7 @@ def first_parts(namespace: Namespace, index: int) -> list[bytes]:
     superblock = namespace.superblock
     entry_count, put_count, pin_count, orphan_count = _counts(namespace)
     locks = namespace.locks.all()
+    root_facts = namespace.tables.folder_facts.get(ROOT)
     head = NamespaceHead(
         format=format_of(superblock),
         volume=superblock.volume,
@@ -137,7 +142,7 @@ def first_parts(namespace: Namespace, index: int) -> list[bytes]:
         index=index,
         sharing=superblock.sharing,
         era=superblock.era,
-        root_facts=namespace.tables.folder_facts.get(ROOT),
+        root_facts=None if root_facts is None else stored_facts(root_facts),
         lock_count=len(locks),
         lag_ends_ns=superblock.lag_ends_ns,
     )
@@ -157,7 +162,9 @@ def _encode_head(head: NamespaceHead) -> bytes:
 def _sharing_parts(namespace: Namespace) -> list[bytes]:
     if namespace.superblock.sharing is not Sharing.USED:
         return []
-    state = encode(SharingState(sorted(namespace.lifetimes.retired.items()), namespace.folder_snapshots.catalog))
+    fields = (sorted(namespace.lifetimes.retired.items()), namespace.folder_snapshots.catalog)
+    linked_copies = namespace.folder_snapshots.linked_copies
+    state = encode(SharingState(*fields, linked_copies) if linked_copies else fields)
     return [encode(SharingPart(state[start : start + PART_SIZE])) for start in range(0, len(state), PART_SIZE)]
 
 
@@ -191,6 +198,7 @@ def load(namespace: Namespace, head: NamespaceHead, parts: Iterable[bytes]) -> N
             state: SharingState = _decode_sharing(bytes(sharing))
             namespace.lifetimes.retired = dict(state.retired)
             namespace.folder_snapshots.restore(state.catalog)
+            namespace.folder_snapshots.linked_copies = state.linked_copies
         namespace.tables.folders[ROOT] = head.root
         if head.root_facts is not None:
             namespace.tables.folder_facts[ROOT] = head.root_facts

@@ -61,7 +61,7 @@ class SpliceChanges:
         checksum = file_checksum([stored.crc for stored in chunks], old.checksum)
         file = SharedFileInode(old.mode, mtime_ns, 0, checksum, b"", change.attributes, b"")
         facts = self._contents.next_facts(resolved.inode, time_ns, is_append=True)
-        return self._link(resolved, old, edit, file, facts, changed_from=old.size)
+        return self._link(resolved, old, edit, file, facts, time_ns, changed_from=old.size)
 
     def store_at(self, resolved: ResolvedPath, change: op.SpliceFile, entry: Entry, facts: Facts) -> op.Stat:
         """Make the version that a `SpliceFile` describes, under a checked name. Raises `BadCommit`, `FileTooLarge`."""
@@ -83,7 +83,7 @@ class SpliceChanges:
         places = (change.kept_size, change.size, *[each.start for each in patches])
         checksum = crc32c(struct.pack(f"<{len(places)}Q", *places), old.checksum)
         file = SharedFileInode(mode, mtime_ns, 0, file_checksum([each.crc for each in chunks], checksum), b"", (), b"")
-        return self._link(resolved, old, edit, file, facts, changed_from=0)
+        return self._link(resolved, old, edit, file, facts, entry.time_ns, changed_from=0)
 
     def _edit(
         self, resolved: ResolvedPath, old: FileInode, patches: list[FileRange], kept_size: int, size: int
@@ -105,6 +105,7 @@ class SpliceChanges:
         edit: RangeEdit,
         file: SharedFileInode,
         facts: Facts,
+        time_ns: int,
         changed_from: int,
     ) -> op.Stat:
         """Give the name to a new version, which has the ranges of `edit` and the other values of `file`."""
@@ -115,11 +116,11 @@ class SpliceChanges:
         lifetimes.appended(log_id, inode, changed_from)
         if resolved.inode is None or resolved.inode in self._pins.counts or not isinstance(old, RangedFileInode):
             lifetimes.refer(edit.ranges.parts)
-            return self._contents.link(resolved, inode, record, facts.ctime_ns, facts)
+            return self._contents.link(resolved, inode, record, time_ns, facts)
         # The new version takes the references over. So the cost of a change does not grow with the ranges.
         lifetimes.refer(edit.added)
         free_name = ResolvedPath(resolved.parent, resolved.name, None)
-        stat = self._contents.link(free_name, inode, record, facts.ctime_ns, facts)
+        stat = self._contents.link(free_name, inode, record, time_ns, facts)
         lifetimes.uncount(resolved.inode, old)
         self._tables.remove_leaf(resolved.inode)
         lifetimes.release(edit.removed)

@@ -50,7 +50,7 @@ class Superblock(msgspec.Struct):
     sharing: Sharing = Sharing.UNKNOWN
     era: int = 0  # 0 before `AllowIds`; then a number that tells this history from a restored or another file system
     lag_ends_ns: int = 0  # the log's time at which it will have caught up with the time of day
-    allowed_format: int = 0  # 0 before `AllowFormat`, which allows ranges
+    allowed_format: int = 0  # 0 before `AllowFormat`, which allows ranges, hard links and extended attributes
     first_inode: int = 0  # follows from the group's origin, and is not stored here
 
     def new_inode(self) -> int:

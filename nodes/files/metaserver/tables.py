@@ -14,6 +14,9 @@ Ids. An inode is a version, and a file has one *id* through all its versions. Th
 change are the `Facts` of an inode. They are stored only where they differ from their defaults: the id is the inode, and
 ctime is mtime. So the records of versions before 0.5 need no conversion, and a plain put costs no memory for them.
 
+Hard links. All names of a file are entries with the same inode, so a reader needs no second step. The count of names is
+not stored: it follows from the entries (`Tables.hard_links`). A new version is entered under all names.
+
 The digest. Each entry and each record has a *weight*, the square of a checksum, and every change updates the sum of all
 weights. So the digest needs no walk. A folder changes often and in place, and is weighed only when the sum is needed.
 """
@@ -21,10 +24,11 @@ weights. So the digest needs no walk. A folder changes often and in place, and i
 from __future__ import annotations
 
 import struct
+from bisect import insort
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import islice, repeat, tee
-from operator import and_, mul
-from typing import Annotated, TypeAlias
+from operator import and_, itemgetter, mul
+from typing import Annotated, TypeAlias, cast
 
 import msgspec
 from sortedcontainers import SortedDict
@@ -35,7 +39,7 @@ from zactor.replication.frozen import Frozen
 from zactor.replication.parts import in_parts
 from zactor.system.checksum import crc32c
 
-from ..operations import Attributes, Special
+from ..operations import Attributes, Special, Xattrs
 
 ROOT = 1
 """The inode of '/', which is the only folder without an entry."""
@@ -66,6 +70,9 @@ BLOCK_ENTRIES = 1_024
 
 PART_SIZE = 256 << 10
 """The bytes at which a `Block` of a snapshot ends early. A single larger record still is a block."""
+
+REPEATED_SIZE_MAX = 256
+"""The largest record that a snapshot repeats for each name of its file. A larger one is b"" after the first name."""
 
 UNWEIGHED_MAX = 4_096
 """How many folders may change before all changed folders are weighed, which takes some milliseconds."""
@@ -154,6 +161,12 @@ class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     group: int | None = None
     special: Special = ""
     device: int = 0
+    xattrs: Xattrs = ()
+
+
+def stored_facts(facts: Facts) -> Facts:
+    """Return facts to encode. Without extended attributes they have the bytes of version 0.5, as the digest needs."""
+    return facts if facts.xattrs else cast("Facts", msgspec.structs.astuple(facts)[:-1])
 
 
 class LeafWithFacts(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -283,13 +296,14 @@ def _row_size(row: tuple[bytes, int, bytes]) -> int:
 class _Frozen:
     """The state that a running snapshot reads: a frozen view of the entries, and the old records of changed inodes."""
 
-    __slots__ = ("entries", "records")
+    __slots__ = ("entries", "large", "records")
 
     def __init__(self, tables: Tables) -> None:
         self.entries: Frozen[int] = Frozen(
             tables.entries, lambda key: tables.entries.irange(key, inclusive=(False, False))
         )
         self.records: dict[int, bytes] = {}
+        self.large: set[int] = set()  # the inodes with large records that the snapshot has already
 
 
 class Tables:
@@ -303,6 +317,8 @@ class Tables:
         self.keeps_facts = False  # from `AllowIds` on
         self.folder_facts: dict[int, Facts] = {}
         self.places: dict[int, bytes] = {}  # the key of the entry of each id that has a name; not stored
+        self.hard_links: dict[int, list[bytes]] = {}
+        """The sorted keys of each id that has several names; not stored. `places` has the last, on every replica."""
         self.subfolders: dict[int, int] = {}  # how many folders are in a folder, if any; not stored
         self.before_change: Callable[[int, bytes], None] | None = None
         """While snapshots of folders are being copied: gets a folder and a name, before that entry changes."""
@@ -344,6 +360,19 @@ class Tables:
         record: LeafWithFacts = _decode_leaf(packed)
         return record.facts.id or inode
 
+    def is_linked(self, inode: int) -> bool:
+        """Return whether an inode is of a file that has several names."""
+        return bool(self.hard_links) and self.id_of(inode) in self.hard_links
+
+    def link_count(self, lasting_id: int) -> int:
+        """Return how many names a file has. One that has lost its last name still counts 1."""
+        return len(self.hard_links[lasting_id]) if lasting_id in self.hard_links else 1
+
+    def has_name(self, inode: int) -> bool:
+        """Return whether a name leads to this very inode."""
+        key = self.places.get(self.id_of(inode))
+        return key is not None and self.entries[key] == inode
+
     def keys_after(self, key: bytes, limit: int, end: bytes | None = None) -> list[bytes]:
         """Return up to `limit` keys of entries between `key` and `end`, both excluded, in order."""
         return list(islice(self.entries.irange(key, end, inclusive=(False, False)), limit))
@@ -375,10 +404,11 @@ class Tables:
     def link(self, parent: int, name: bytes, inode: int, time_ns: int | None) -> None:
         """Point a name in the folder `parent` to an inode that has its record, and replace any entry there.
 
-        The folder gets the time `time_ns`. With None it keeps its times.
+        The folder gets the time `time_ns`. With None it keeps its times. If the inode's id has a name already, the file
+        gets a further one.
         """
         if self.before_change is not None:
-            self.before_change(parent, name)
+            self.will_change(parent, name)
         key = parent.to_bytes(NAME_AT, "big") + name
         if self._frozen is not None:
             self._keep_entry(key)
@@ -386,30 +416,51 @@ class Tables:
         if key not in self.entries:
             folder.count += 1
         else:
-            self._forget_entry(parent, key)
+            self._forget_entry(parent, key, time_ns)
         self._weight += _weight_of(key, inode)
         self.entries[key] = inode
-        self.places[self.id_of(inode)] = key
+        lasting_id = self.id_of(inode)
+        if self.places.setdefault(lasting_id, key) != key:
+            keys = self.hard_links.setdefault(lasting_id, [self.places[lasting_id]])
+            insort(keys, key)
+            self.places[lasting_id] = keys[-1]
         if inode in self.folders:
             self.subfolders[parent] = self.subfolders.get(parent, 0) + 1
+
+    def relink(self, lasting_id: int, inode: int) -> None:
+        """Point all names of a file that has several to its next version."""
+        self._announce(self.hard_links[lasting_id])
+        for key in self.hard_links[lasting_id]:
+            if self._frozen is not None:
+                self._keep_entry(key)
+            self._weight += _weight_of(key, inode) - _weight_of(key, self.entries[key])
+            self.entries[key] = inode
 
     def unlink(self, parent: int, name: bytes, time_ns: int | None) -> None:
         """Remove a name from the folder `parent`, which gets the time as in `link`. The inode's record stays."""
         if self.before_change is not None:
-            self.before_change(parent, name)
+            self.will_change(parent, name)
         key = parent.to_bytes(NAME_AT, "big") + name
         if self._frozen is not None:
             self._keep_entry(key)
         self.changing(parent, time_ns).count -= 1
-        self._forget_entry(parent, key)
+        self._forget_entry(parent, key, time_ns)
         del self.entries[key]
 
-    def _forget_entry(self, parent: int, key: bytes) -> None:
-        """Take an entry that is about to go out of the digest, of `places` and of `subfolders`."""
+    def _forget_entry(self, parent: int, key: bytes, time_ns: int | None) -> None:
+        """Take an entry that is about to go out of the digest and the indices. A file that stays gets the ctime."""
         inode = self.entries[key]
         self._weight -= _weight_of(key, inode)
         lasting_id = self.id_of(inode)
-        if self.places.get(lasting_id) == key:  # else the file has got its new name already
+        if lasting_id in self.hard_links:
+            keys = self.hard_links[lasting_id]
+            keys.remove(key)
+            self.places[lasting_id] = keys[-1]
+            if len(keys) == 1:
+                del self.hard_links[lasting_id]
+            if time_ns is not None:
+                self.set_facts(inode, msgspec.structs.replace(self.facts(inode), ctime_ns=time_ns))
+        elif self.places.get(lasting_id) == key:  # else the file has got its new name already
             del self.places[lasting_id]
         if inode in self.folders:
             self.subfolders[parent] -= 1
@@ -417,9 +468,16 @@ class Tables:
                 del self.subfolders[parent]
 
     def will_change(self, parent: int, name: bytes) -> None:
-        """Announce that the record which has this name in the folder `parent` is about to change in place."""
+        """Announce that a name in the folder `parent`, or its record, is about to change. So do all its hard links."""
         if self.before_change is not None:
-            self.before_change(parent, name)
+            key = key_of(parent, name)
+            is_linked = key in self.entries and self.is_linked(self.entries[key])
+            self._announce(self.hard_links[self.id_of(self.entries[key])] if is_linked else [key])
+
+    def _announce(self, keys: list[bytes]) -> None:
+        if self.before_change is not None:
+            for key in keys:
+                self.before_change(int.from_bytes(key[:NAME_AT], "big"), key[NAME_AT:])
 
     def keep(self, inode: int) -> None:
         """Give a record without a name an entry in `KEPT`, so that repairs and stored snapshots find the record."""
@@ -461,7 +519,7 @@ class Tables:
             self._weight -= _weight_of(self.leaves[inode], inode)
             if facts is None and self.leaves[inode][_TAG_AT] == _FACTS_TAG:
                 facts = self.facts(inode)
-        packed = encode(record if facts is None else LeafWithFacts(record, facts))
+        packed = encode(record if facts is None else LeafWithFacts(record, stored_facts(facts)))
         self._weight += _weight_of(packed, inode)
         self.leaves[inode] = packed
 
@@ -555,10 +613,16 @@ class Tables:
 
     def _blocks(self, frozen: _Frozen) -> Iterator[bytes]:
         while taken := frozen.entries.take(BLOCK_ENTRIES):
-            rows = ((key, inode, frozen.records.get(inode) or self.packed(inode)) for key, inode in taken)
-            for some_rows in in_parts(rows, _row_size, PART_SIZE):
+            for some_rows in in_parts(self._rows(frozen, taken), _row_size, PART_SIZE):
                 keys, inodes, records = zip(*some_rows, strict=True)
                 yield encode(Block(list(keys), list(inodes), list(records)))
+
+    def _rows(self, frozen: _Frozen, entries: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, int, bytes]]:
+        for key, inode in entries:
+            record = b"" if inode in frozen.large else frozen.records.get(inode) or self.packed(inode)
+            if len(record) > REPEATED_SIZE_MAX:
+                frozen.large.add(inode)
+            yield key, inode, record
 
     def packed(self, inode: int) -> bytes:
         """Return the record of any inode as bytes."""
@@ -566,7 +630,7 @@ class Tables:
         if folder is None:
             return self.leaves[inode]
         facts = self.folder_facts.get(inode)
-        return encode(folder if facts is None else FolderWithFacts(folder, facts))
+        return encode(folder if facts is None else FolderWithFacts(folder, stored_facts(facts)))
 
     def _keep_entry(self, key: bytes) -> None:
         """Save an entry's present value for the running snapshot. Call this before the entry changes."""
@@ -588,7 +652,7 @@ class Tables:
             if not len(block.keys) == len(block.inodes) == len(block.records):
                 raise Corrupt("a snapshot has a block whose columns differ in length")
             entries.update(zip(block.keys, block.inodes, strict=True))
-            self.leaves.update(zip(block.inodes, block.records, strict=True))
+            self.leaves.update(filter(itemgetter(1), zip(block.inodes, block.records, strict=True)))
         self.entries = SortedDict(entries)
         for inode in [inode for inode, record in self.leaves.items() if record[_TAG_AT] in _FOLDER_TAGS]:
             record = decode_record(self.leaves.pop(inode))
@@ -602,8 +666,12 @@ class Tables:
         self._weigh()
 
     def _find_places(self, entries: dict[bytes, int]) -> None:
-        """Compute `places` and `subfolders`, after the tables were loaded."""
+        """Compute `places`, `hard_links` and `subfolders`, after the tables were loaded. The entries are sorted."""
         places = dict(zip(entries.values(), entries, strict=True))
+        if len(places) < len(entries):
+            for key, inode in entries.items():
+                if key != places[inode]:
+                    self.hard_links.setdefault(self.id_of(inode), [places[inode]]).insert(-1, key)
         for inode in self.all_parts():
             del places[inode]
         for inode in self.folders.keys() & places.keys():

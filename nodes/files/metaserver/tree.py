@@ -17,13 +17,29 @@ from typing import Any, cast
 
 import msgspec
 
-from ..messages import AlreadyExists, BadPath, IsAFolder, Loop, NotAFolder, NotEmpty, NotFound, ReadOnly
+from zactor.message import encode
+
+from ..messages import (
+    HARD_LINKS_MAX,
+    AlreadyExists,
+    BadPath,
+    IsAFolder,
+    Loop,
+    NotAFolder,
+    NotEmpty,
+    NotFound,
+    ReadOnly,
+    TooManyLinks,
+)
 from ..operations import SNAPSHOTS, Attributes, Page, Stat
 from ..paths import PATH_SIZE_MAX, check_target, plain_name, split, split_target
 from .tables import NAME_AT, ROOT, FolderInode, RangedFileInode, SharedFileInode, SymlinkInode, Tables, attributes_of
 
 LINKS_MAX = 40
 """The most symbolic links that the resolution of a path follows, as in Linux."""
+
+PAGE_XATTRS_SIZE_MAX = 1 << 20
+"""The bytes of extended attributes at which a page of a listing ends early, so that it fits into a message."""
 
 KNOWN_FOLDERS_MAX = 4_096
 """The most folders in the cache. A full cache is cleared."""
@@ -175,6 +191,7 @@ class NameTree:
                 group=facts.group,
                 folders=tables.subfolders.get(inode, 0),
                 is_read_only=inode in tables.read_only,
+                xattrs=facts.xattrs,
             )
             return stat if tables.keeps_facts else former_stat(stat)
         record, facts = tables.leaf_and_facts(inode)
@@ -191,6 +208,8 @@ class NameTree:
                 ctime_ns=facts.ctime_ns,
                 owner=facts.owner,
                 group=facts.group,
+                links=tables.link_count(inode),
+                xattrs=facts.xattrs,
             )
         else:
             stat = Stat(
@@ -211,6 +230,8 @@ class NameTree:
                 origin=facts.origin or inode,
                 is_read_only=isinstance(record, SharedFileInode) and record.is_in_snapshot,
                 hole_size=record.hole_size if record.__class__ is RangedFileInode else 0,
+                links=tables.link_count(facts.id or inode) if tables.hard_links else 1,
+                xattrs=facts.xattrs,
             )
         return stat if tables.keeps_facts else former_stat(stat)
 
@@ -230,7 +251,18 @@ class NameTree:
             keys = [key for key in keys if entries[key] not in self.tables.read_only]
         else:
             keys = self.tables.names_in(inode, after.encode(), limit + 1)
-        return Page(tuple(self.stat(key[NAME_AT:], entries[key]) for key in keys[:limit]), more=len(keys) > limit)
+        items = [self.stat(key[NAME_AT:], entries[key]) for key in keys[:limit]]
+        return self.bounded_page(items, more=len(keys) > limit)
+
+    def bounded_page(self, items: list[Stat], *, more: bool) -> Page:
+        """Return a page with these items, or with the first of them if they have many extended attributes."""
+        size = 0
+        for index, stat in enumerate(items if self.tables.keeps_facts else ()):
+            if stat.xattrs:
+                size += len(encode(stat.xattrs))
+                if size > PAGE_XATTRS_SIZE_MAX:
+                    return Page(tuple(items[:index]), more=True)
+        return Page(tuple(items), more)
 
     def path_of(self, key: bytes) -> str:
         """Return the absolute path of the entry with this key."""
@@ -347,6 +379,30 @@ class NameTree:
         self.tables.link(resolved.parent, resolved.name, inode, time_ns)
         return inode
 
+    def add_name(self, source: ResolvedPath, goal: ResolvedPath, path: str, to: str, time_ns: int) -> Stat:
+        """Give a file or link a further name, as link(2) does. The caller frees what had that name.
+
+        `path` and `to` are for errors. Raises `IsAFolder`, `ReadOnly`, `TooManyLinks`.
+        """
+        tables = self.tables
+        inode = source.inode
+        assert inode is not None, "the source was found"
+        if inode in tables.folders:
+            raise IsAFolder(f"{path} is a folder, and a folder has only one name; make a symbolic link")
+        if goal.inode in tables.folders:
+            raise IsAFolder(f"{to} is a folder")
+        self.check_writable(source, path)
+        self.check_writable(goal, to)
+        if goal.inode != inode:
+            if tables.link_count(tables.id_of(inode)) >= HARD_LINKS_MAX:
+                raise TooManyLinks(f"{path} has {HARD_LINKS_MAX} names, which is the limit; copy it")
+            tables.will_change(source.parent, source.name)
+            tables.link(goal.parent, goal.name, inode, time_ns)
+            self.stamp(inode, time_ns)
+            if goal.inode is not None:
+                self._invalidate_cache(goal.inode)
+        return self.stat(goal.name, inode)
+
     def remove(self, path: str, time_ns: int) -> int:
         """Remove the name of a file, link or empty folder, and return its inode. Raises `NotFound`, `NotEmpty`.
 
@@ -383,7 +439,7 @@ class NameTree:
             self._prune(resolved.parent, time_ns)
 
     def rename(self, path: str, to: str, *, replace: bool, time_ns: int) -> int | None:
-        """Rename as rename(2) does, and return the inode that was replaced, or None. A refusal changes nothing."""
+        """Rename as `Rename` says, and return the inode that was replaced, or None. A refusal changes nothing."""
         resolved = self.resolve(path, follow=False)
         goal = self.resolve(to, follow=False)
         replaced = self.move(resolved, goal, path, to, replace=replace, time_ns=time_ns)
@@ -402,7 +458,7 @@ class NameTree:
         if self.tables.read_only:
             self.check_writable(resolved, path)
             self.check_writable(goal, to)
-        if goal.inode == inode:
+        if goal == resolved:
             return None
         folder = self.tables.folders.get(inode)
         if folder is not None:

@@ -1,4 +1,4 @@
-"""Finds out when all replicas of the metadata server know shared content, ids or ranges, and then allows those.
+"""Finds out when all replicas of the metadata server know shared content, ids or the latest format, and allows those.
 
 An older replica cannot decode the new changes, and skips them. Its state would differ from that of the others, and as a
 leader it would delete content. So all replicas act as the older version does, until the leader has had an answer from

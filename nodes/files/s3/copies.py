@@ -12,6 +12,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from ..clients.client import Reader
+from ..clients.plans import StoredSide
 from ..messages import READ_SIZE, NotFound, NotUpgraded, OtherVersion
 from ..operations import Part, Stat
 from . import checksums
@@ -155,7 +156,10 @@ async def _attributes_of_content(reader: Reader, wanted: list[str]) -> dict[str,
 async def _refuse_same_file(request: S3Request, path: str, found: Stat) -> None:
     """Refuse a copy to a key that is the source, through a link. A client's move would then delete the only file."""
     with contextlib.suppress(*ABSENT):
-        if (await request.files.stat(path)).inode == found.inode:
+        if (await request.files.stat(path)).inode != found.inode:
+            return
+        side = StoredSide(request.files)  # two hard links are two keys, and each may go without the other
+        if found.links == 1 or await side.place(path, True) == await side.place(path_of(*_source_of(request)), True):
             raise S3Error("InvalidRequest", "the source and the target are the same file, by way of a link")
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.nodes.files.mutants import NAMESPACE, REBALANCE, SPLICING
+from tests.nodes.files.mutants import LIFETIMES, NAMESPACE, REBALANCE, SPLICING
 from tests.support.mutants import Mutant
 
 PLANS = "nodes/files/clients/plans.py"
@@ -22,7 +22,7 @@ DISCARDS = (
 
 CHANGES, SHARING = (f"nodes/files/metaserver/{stem}.py" for stem in ("changes", "sharing"))
 
-_NEXT_FACTS = "        return Facts(time_ns, old.id or inode, origin, old.owner, old.group)\n"
+_NEXT_FACTS = "        return Facts(time_ns, old.id or inode, origin, old.owner, old.group, xattrs=old.xattrs)\n"
 
 _IDS_AFTER_FAULTS = (
     Mutant(
@@ -47,14 +47,26 @@ IDS_WITHOUT_FAULTS = (
         "old.id or inode, origin",
         "0 if origin else old.id or inode, origin",
     ),
-    Mutant("an id lasts for one version only", CHANGES, "old.id or inode, origin", "inode, origin"),
-    Mutant("a copy has the id of the file that it replaces", SHARING, ", Facts(entry.time_ns))", ")"),
+    Mutant(
+        "an id lasts for one version only",
+        CHANGES,
+        "old.id or inode, origin",
+        "(old.id or inode) if self._tables.is_linked(inode) else inode, origin",
+    ),
+    Mutant(
+        "a copy has the id of the file that it replaces",
+        SHARING,
+        "        facts = Facts(entry.time_ns, xattrs=",
+        "        is_new = resolved.inode is None or self._tables.is_linked(resolved.inode)\n"
+        "        facts = Facts(entry.time_ns, 0 if is_new else self._tables.id_of(resolved.inode), xattrs=",
+    ),
     Mutant(
         "a file that is renamed onto another takes its id",
         "nodes/files/metaserver/tree.py",
         "        self.tables.link(goal.parent, goal.name, inode, time_ns)\n",
         "        if goal.inode is not None and folder is None:\n"
-        "            self.stamp(inode, time_ns, id=self.tables.id_of(goal.inode))\n"
+        "            if not self.tables.is_linked(goal.inode) and not self.tables.is_linked(inode):\n"
+        "                self.stamp(inode, time_ns, id=self.tables.id_of(goal.inode))\n"
         "        self.tables.link(goal.parent, goal.name, inode, time_ns)\n",
     ),
     Mutant(
@@ -105,6 +117,37 @@ RANGES_WITHOUT_FAULTS = (
     ),
 )
 """Found only by the model `files.names`, or by a user who compares bytes: the namespace stays consistent in itself."""
+
+TABLES, TREE, FOLDER_SNAPSHOTS = (
+    f"nodes/files/metaserver/{stem}.py" for stem in ("tables", "tree", "folder_snapshots")
+)
+
+LINKS_WITHOUT_FAULTS = (
+    Mutant("a put reaches all names of a file", CHANGES, "if facts.id in self._tables.hard_links:", "if False:"),
+    Mutant(
+        "an append replaces only its own name",
+        SPLICING,
+        "        facts = self._contents.next_facts(resolved.inode, time_ns, is_append=True)\n",
+        "        facts = self._contents.next_facts(resolved.inode, time_ns, is_append=True)\n"
+        "        if self._tables.is_linked(resolved.inode):\n"
+        "            facts = Facts(time_ns)\n"
+        "            self._lifetimes.refer(edit.ranges.parts)\n"
+        "            inode = self._superblock.new_inode()\n"
+        "            return self._contents.link(resolved, inode, edit.ranges.record(file), time_ns, facts)\n",
+    ),
+    Mutant("a file counts one name", TREE, "tables.link_count(facts.id or inode) if tables.hard_links else 1", "1"),
+    Mutant("a snapshot makes a file of each name", FOLDER_SNAPSHOTS, "if tables.is_linked(original):", "if False:"),
+    Mutant("a new version loses its extended attributes", CHANGES, ", xattrs=old.xattrs)", ")"),
+)
+"""Found only by the model `files.names`, or by a user who compares: the namespace stays consistent in itself."""
+
+LINKS = (
+    *LINKS_WITHOUT_FAULTS,
+    Mutant(
+        "a replica that has loaded a snapshot knows no links", TABLES, "if len(places) < len(entries):", "if False:"
+    ),
+    Mutant("a file is freed with its first name", LIFETIMES, "if self._tables.has_name(inode):", "if False:"),
+)
 
 _OTHERS = '        """Refuse a step whose target or source an earlier step has taken."""\n'
 

@@ -240,14 +240,14 @@ def test_what_is_no_whole_archive_is_said(content: bytes) -> None:
 def test_a_file_that_goes_while_the_folder_is_saved_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     async def work(files: FilesClient) -> ArchiveReport:
         await fill(files)
-        real: Callable[[str], Awaitable[bytes]] = files.read
+        real: Callable[[str, io.BytesIO], Awaitable[Stat]] = files.get
 
-        async def read(path: str) -> bytes:
+        async def get(path: str, sink: io.BytesIO) -> Stat:
             if path == "/docs/n07":
                 await files.remove(path)
-            return await real(path)
+            return await real(path, sink)
 
-        monkeypatch.setattr(files, "read", read)
+        monkeypatch.setattr(files, "get", get)
         return await tar.save(files, "/docs", io.BytesIO())
 
     moved = with_files(work)

@@ -427,6 +427,22 @@ def test_a_copy_shares_its_content_and_a_snapshot_is_read_only(fs: ZactorFileSys
     assert (fs.cat("/b"), fs.files.snapshots()) == (b"kept", ())
 
 
+def test_a_write_replaces_one_hard_link_an_append_reaches_all_and_a_copy_has_the_xattrs(fs: ZactorFileSystem) -> None:
+    fs.pipe("/tree/a", b"one")
+    for path in ("/b", "/c"):
+        fs.files.hard_link("/tree/a", path)
+    for path in ("/tree", "/tree/a"):
+        fs.files.set_xattrs(path, {b"user.a": b"1"})
+
+    fs.pipe("/b", b"other")
+    with fs.open("/c", "ab") as file:
+        file.write(b"two")
+    fs.cp("/tree", "/copy", recursive=True)
+
+    assert [fs.cat(path) for path in ("/tree/a", "/b")] == [b"onetwo", b"other"]
+    assert [fs.files.stat(path).xattrs for path in ("/copy", "/copy/a")] == [((b"user.a", b"1"),)] * 2
+
+
 def test_the_files_of_a_transaction_appear_at_its_end(fs: ZactorFileSystem) -> None:
     with fs.transaction:
         for name, content in (("/a", b"small"), ("/b", LARGE)):

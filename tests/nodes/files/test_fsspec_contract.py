@@ -137,7 +137,9 @@ def test_paths_of_two_topologies_in_one_list_are_two(fs: ZactorFileSystem, tmp_p
         assert second.cat("/d/a") == urls[1].encode()
         assert fs.cat(urls) == {"/d/a": urls[0].encode(), urls[1]: urls[1].encode()}
         assert fs.find("zactor://second/") == [urls[1]]
+        fs.files.set_xattrs("/d/a", {b"user.a": b"1"})
         fs.copy("/d/a", "zactor://second/copy")
+        assert fs.find_files("zactor://second/")[0].stat("/copy").xattrs == ((b"user.a", b"1"),)
         fs.mv("zactor://second/d/a", "/moved")
         assert second.find("/") == ["/copy"]
         assert fs.cat("/moved") == urls[1].encode()

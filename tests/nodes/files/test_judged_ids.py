@@ -15,6 +15,7 @@ LOST = object()
 PUT = ("put", "a", "1", 7)
 ONE = ("get", "a", ("1", 7))
 ZERO = ("get", "a", ("\0", 7))
+LINK = ("link", "a", "b", 7)
 
 RIGHT = {
     "put, append and rename keep": [
@@ -27,6 +28,12 @@ RIGHT = {
     "a splice": [PUT, ("splice", "a", "1", 1, 4, ((2, "x"),), 7), ("splice", "a", "1\0x\0", 0, 1, (), 7), ZERO],
     "a refused splice": [PUT, ("splice", "a", "1", 0, 1, (), False), ("splice", "b", "1", 0, 1, (), False), ONE],
     "a lost splice": [PUT, ("splice", "a", "2", 0, 2, (), LOST), ("splice", "a", "1", 0, 1, (), LOST), ZERO],
+    "an append reaches each name": [PUT, LINK, ("append", "b", "2", 7), ("get", "a", ("12", 7, 2))],
+    "a splice reaches each name": [PUT, LINK, ("splice", "b", "1", 0, 1, (), 7), ZERO],
+    "a put replaces one name": [PUT, LINK, ("put", "b", "2", 8), ("get", "a", ("1", 7, 1)), ("put", "a", "3", 7)],
+    "a rename onto a link": [PUT, LINK, ("rename", "a", "b", True), ("get", "a", None), ("get", "b", ("1", 7, 1))],
+    "a link is renamed": [PUT, LINK, ("rename", "a", "c", True), ("append", "c", "2", 7), ("get", "b", ("12", 7, 2))],
+    "a link tells the id": [("put", "a", "1", LOST), LINK, ("link", "c", "a", False), LINK, ("get", "a", ("1", 7, 2))],
     "before the upgrade": [("put", "a", "1", None), ("get", "a", ("1", None)), ("get", "a", ("1", 7)), PUT],
 }  # fmt: skip
 
@@ -49,6 +56,12 @@ WRONG = {
     "a splice changes": [PUT, ("splice", "a", "1", 0, 1, (), 8)],
     "a cut byte comes back": [PUT, ("splice", "a", "1", 0, 1, (), 7), ONE],
     "a refused splice is made": [PUT, ("splice", "a", "1", 0, 1, (), False), ZERO],
+    "a link is new": [PUT, ("link", "a", "b", 8)],
+    "a link is a copy": [PUT, LINK, ("append", "b", "2", 7), ONE],
+    "a put keeps a linked id": [PUT, LINK, ("put", "b", "2", 7)],
+    "a put reaches each name": [PUT, LINK, ("put", "b", "2", LOST), ("get", "a", ("2", 7))],
+    "a count is low": [PUT, LINK, ("get", "a", ("1", 7, 1))],
+    "a count stays": [PUT, LINK, ("delete", "b", True), ("get", "a", ("1", 7, 2))],
     "a free name is refused": [("create", "a", "1", False)],
 }
 

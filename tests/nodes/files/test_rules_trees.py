@@ -146,11 +146,12 @@ def test_a_restore_holds_few_files_in_memory_and_waits_for_a_source_that_stalls(
     async def work(client: Any) -> None:
         put = client.put
 
-        async def counted_put(*arguments: Any, **options: Any) -> None:
+        async def counted_put(*arguments: Any, **options: Any) -> op.Stat:
             puts.append(options["size"] == 1)
             await asyncio.sleep(0.002)
-            await put(*arguments, **options)
+            stat = await put(*arguments, **options)
             puts.append(-(options["size"] == 1))
+            return stat
 
         client.put = counted_put
         await tar.restore(client, Stalling(small + member("large", content=BYTES)[: READ_SIZE + 9_000]), "/")

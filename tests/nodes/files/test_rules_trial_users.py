@@ -85,7 +85,7 @@ def test_a_user_reports_each_content_that_is_not_what_it_has_written(lie: str, o
     system.run(7.0)
 
     reported = [each["because"].partition(" {")[0].partition(":")[0] for each in system.events(BAD_ANSWER)]
-    in_stories = ["/.snapshots/story-0-4/a", "/story-0-4/b", "/spliced-0-1-copy", "/spliced-0-1"]
+    in_stories = ["/.snapshots/story-0-4/a", "/story-0-4/b", "/spliced-0-1-copy", "/spliced-0-1", "/spliced-0-1-link"]
     assert reported == [f"/log-1 {words}" for words in of_the_log] + (in_stories if of_the_log else [])
     assert [len(system.events(name)) for name in ("snapshot_brought_back", "splices_read", FINISHED)] == [1, 1, 1]
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.nodes.files.mutants import MUTANTS
 from tests.nodes.files.operator_mutants import BY_FAULT
-from tests.nodes.files.other_mutants import IDS_WITHOUT_FAULTS, RANGES_WITHOUT_FAULTS
+from tests.nodes.files.other_mutants import IDS_WITHOUT_FAULTS, LINKS_WITHOUT_FAULTS, RANGES_WITHOUT_FAULTS
 from tests.support.mutants import Mutant
 from tests.support.trials import ROOT, result_of, verdict_of
 from zactor.sim.heap import SECOND_NS
@@ -97,8 +97,8 @@ def test_the_model_finds_a_wrong_id(mutant: Mutant) -> None:
 
 
 @pytest.mark.extra
-@pytest.mark.parametrize("mutant", RANGES_WITHOUT_FAULTS, ids=lambda mutant: mutant.name)
-def test_wrong_bytes_in_a_range_are_found(mutant: Mutant) -> None:
+@pytest.mark.parametrize("mutant", [*RANGES_WITHOUT_FAULTS, *LINKS_WITHOUT_FAULTS], ids=lambda mutant: mutant.name)
+def test_wrong_bytes_in_a_range_and_wrong_links_are_found(mutant: Mutant) -> None:
     topology = load(TRIAL)
 
     with mutant.applied():

@@ -119,3 +119,20 @@ async def test_an_object_that_is_written_in_place_has_another_etag_no_checksum_a
     assert (new.content, "x-amz-checksum-crc32" in new.headers) == (b"oldness", False)
     assert new.headers["etag"] != old.headers["etag"]
     assert [each.content for each in parts] == [b"oldness"] * 2
+
+
+@with_mounts
+async def test_each_hard_link_is_a_key_of_its_own_but_a_symbolic_link_to_it_is_not(m):
+    async with s3_of(m) as http:
+        for name in "bcd":
+            await m.files.hard_link("/bucket/a", f"/bucket/{name}")
+        await m.files.symlink("/bucket/link", "a")
+
+        (await http.put("/bucket/b", content=b"new")).raise_for_status()
+        (await http.put("/bucket/c", headers=COPY)).raise_for_status()
+        assert (await http.put("/bucket/link", headers=COPY)).status_code == 400
+        etag = (await http.head("/bucket/a")).headers["etag"]
+        (await http.delete("/bucket/a", headers={"if-match": etag})).raise_for_status()
+
+    assert await m.stored("/bucket") == {"b": b"new", "c": b"old", "d": b"old"}
+    assert (await m.files.stat("/bucket/d")).links == 1
