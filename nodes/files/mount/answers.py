@@ -93,9 +93,11 @@ class Answers:
         async with remote.calling(node):
             try:
                 if len(names) > 1 or wants_names:
-                    way = await remote.metadata.query(GetWay(node.era, node.id, "/".join(names), wants_names), Way)
+                    question = GetWay(node.era, node.id, "/".join(names), wants_names, knows_links=True)
+                    way = await remote.metadata.query(question, Way)
                 else:
-                    way = Way((await remote.metadata.query(GetEntry(node.era, node.id, name), Found),))
+                    found = await remote.metadata.query(GetEntry(node.era, node.id, name, knows_links=True), Found)
+                    way = Way((found,))
             except OtherEra:
                 self._end_era(node.era)
                 raise
@@ -150,7 +152,9 @@ class Answers:
                 asked_s = time.monotonic()
                 changes = remote.changes
                 after = items[-1].name if items else ""
-                answer = await remote.metadata.query(GetEntries(folder.era, folder.id, after), Entries)
+                answer = await remote.metadata.query(
+                    GetEntries(folder.era, folder.id, after, knows_links=True), Entries
+                )
                 found = answer.found
                 if self.learn(Seen(found, changes), asked_s):
                     for stat in answer.page.items:

@@ -1,8 +1,8 @@
 """The binding to FUSE: decodes each request of the kernel, serves it in a task of its own, and encodes the answer.
 
 Reads and writes go past the kernel's cache, so that a read sees appends, and a write hears of errors. Only `mmap` and
-`sendfile` use that cache, and each `open` empties it. A request without a method here gets ENOSYS, after which the
-kernel refuses it by itself: extended attributes, `fallocate`, `O_TMPFILE`.
+`sendfile` use that cache (`pages.py`), and each `open` empties it. A request without a method here gets ENOSYS, after
+which the kernel refuses it by itself: `fallocate`, `O_TMPFILE`.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from zactor.system.mounts import groups_of, process_of
 
+from ..metaserver.xattrs import USER_PREFIX
 from ..operations import FileLock, Settings, Special, Stat
 from ..paths import NAME_SIZE_MAX
 from . import protocol
@@ -78,6 +79,8 @@ _LOCK_KINDS: dict[int, Literal["none", "shared", "exclusive"]] = {
 }
 _LOCK_TYPES = {kind: number for number, kind in _LOCK_KINDS.items()}
 
+_MUST_EXIST = {protocol.XATTR_CREATE: False, protocol.XATTR_REPLACE: True}
+
 
 class _Call(NamedTuple):
     """A request, its node, and whether the request goes on with the lookup before it (`answers.py`)."""
@@ -105,6 +108,7 @@ class FuseCalls:
         self._gid = os.getgid()
         self._running: dict[int, asyncio.Task[None]] = {}  # by the number of the request
         self._interrupted: set[int] = set()
+        self._refreshing: set[asyncio.Task[None]] = set()  # the refreshes for which no request waits
         self._is_stopped = False
         self._piece_size = 0  # at which the kernel cuts a write; `_init` sets it
         self._walks: dict[int, tuple[int, float]] = {}  # by thread: the node of its last lookup, and when
@@ -116,6 +120,10 @@ class FuseCalls:
             Opcode.GETATTR: self._getattr,
             Opcode.SETATTR: self._setattr,
             Opcode.ACCESS: self._access,
+            Opcode.GETXATTR: self._getxattr,
+            Opcode.LISTXATTR: self._listxattr,
+            Opcode.SETXATTR: self._setxattr,
+            Opcode.REMOVEXATTR: self._removexattr,
             Opcode.READLINK: self._readlink,
             Opcode.STATFS: self._statfs,
             Opcode.OPENDIR: self._opendir,
@@ -186,27 +194,50 @@ class FuseCalls:
         self._is_stopped = True
         if self._running:
             await asyncio.wait(self._running.values())
+        if self._refreshing:
+            await asyncio.wait(self._refreshing)
         self._locks.stop()
 
     async def _refresh(self, node: Node) -> None:
-        """Make the kernel read a node again, whose content has changed without its knowledge."""
+        """Make the kernel send the changed pages of a node, and read the node again."""
         if not node.descriptors:
             return
+        pages = node.pages
         longest = node.longest
         size = longest.file.size
-        last_byte = await longest.file.last_byte(longest) if size else b""
+        # The byte that tells the size must not get into a page that a program changes meanwhile.
+        needs_size = size != node.size or pages.are_outdated or not node.page_writers
+        last_byte = await longest.file.last_byte(longest) if size and needs_size else b""
         node.size = size
         await asyncio.to_thread(self._channel.refresh, node.number, size, last_byte)
+        pages.are_outdated = False
 
-    async def _refresh_readers(self, handle: int) -> None:
-        """Refresh the nodes that the kernel gets wrong after a descriptor has changed its file."""
+    async def _refresh_readers(self, handle: int, *, holds_pages: bool = False) -> None:
+        """Refresh the nodes that the kernel gets wrong after a descriptor has changed its file.
+
+        `holds_pages`: the kernel sends no changed page before this request is answered. A refresh that may need one
+        would wait for ever, so it comes afterwards.
+        """
         writer = self._files.descriptors[handle]
         nodes = {each.node: None for each in writer.file.descriptors if each.may_read}  # after a lock or a rename
         nodes.pop(writer.node, None)
+        for node in nodes:
+            node.pages.are_outdated = True
         if writer.node.is_split:
             nodes[writer.node] = None
         for node in nodes:
+            if holds_pages and node.page_writers:
+                task = asyncio.create_task(self._refresh_later(node))
+                self._refreshing.add(task)
+                task.add_done_callback(self._refreshing.discard)
+            else:
+                await self._refresh(node)
+
+    async def _refresh_later(self, node: Node) -> None:
+        try:
             await self._refresh(node)
+        except OSError as error:
+            self._say(f"{node}: a mapping may show older bytes: {error.strerror}")
 
     async def _init(self, call: _Call) -> bytes:
         _, _, ahead_size, offered = protocol.INIT_IN.unpack_from(call.request.body)
@@ -216,10 +247,20 @@ class FuseCalls:
         passes_locks = offered & Feature.POSIX_LOCKS and offered & Feature.FLOCK_LOCKS
         if not passes_locks and not self._files.options.has_local_locks:
             self._say(_NO_LOCKS)
+        later_flags = 0
+        has_later_flags = offered & protocol.INIT_EXT and len(call.request.body) > protocol.INIT_IN.size
+        if has_later_flags and passes_locks:  # without locks, SQLite's WAL could not be refused
+            (later_offered,) = protocol.LATER_FLAGS.unpack_from(call.request.body, protocol.INIT_IN.size)
+            later_flags = later_offered & protocol.DIRECT_IO_ALLOW_MMAP
+        if later_flags:
+            wanted += protocol.INIT_EXT
         pages = protocol.PAGES_MAX if offered & Feature.MAX_PAGES else protocol.PAGES_FIXED
         self._piece_size = piece_size(pages, os.sysconf("SC_PAGE_SIZE"))
         self.is_mounted.set()
-        return protocol.INIT_OUT.pack(
+        answer = bytearray(protocol.INIT_OUT.size)
+        protocol.INIT_OUT.pack_into(
+            answer,
+            0,
             protocol.MAJOR,
             protocol.MINOR,
             ahead_size,
@@ -230,10 +271,12 @@ class FuseCalls:
             1,
             pages,
         )
+        protocol.LATER_FLAGS.pack_into(answer, protocol.LATER_FLAGS_AT, later_flags)
+        return bytes(answer)
 
     def _attr(self, shown: Shown) -> bytes:
         found = shown.stat
-        links = 2 + found.folders if found.kind == "folder" else 1
+        links = 2 + found.folders if found.kind == "folder" else found.links
         is_owned = self._allows_others
         mtime_s, mtime_ns = divmod(found.mtime_ns, SECOND_NS)
         ctime_s, ctime_ns = divmod(found.ctime_ns, SECOND_NS)
@@ -348,8 +391,10 @@ class FuseCalls:
         settings = self._settings_of_new(call, 0o777)
         return self._entry_out(await self._names.make(call.node, name, "link", settings, target=target))
 
-    async def _link(self, _call: _Call) -> None:
-        raise OSError(errno.EPERM, "there are no hard links")
+    async def _link(self, call: _Call) -> bytes:
+        (number,) = protocol.NUMBER.unpack_from(call.request.body)
+        (name,) = _texts(call.request.body[protocol.NUMBER.size :])
+        return self._entry_out(await self._names.link(self._files.nodes[number], call.node, name))
 
     async def _remove(self, call: _Call) -> None:
         (name,) = _texts(call.request.body)
@@ -377,7 +422,7 @@ class FuseCalls:
         time_ns = None
         if given & protocol.FATTR_SIZE and given & protocol.FATTR_FH:
             await self._files.truncate(handle, size)
-            await self._refresh_readers(handle)
+            await self._refresh_readers(handle, holds_pages=True)
         elif given & protocol.FATTR_SIZE:
             await self._names.truncate(node, size, call.request.thread)
         elif given & protocol.FATTR_MTIME_NOW:
@@ -394,6 +439,29 @@ class FuseCalls:
         if node.is_split:  # only the kernel sees this answer
             shown = shown._replace(stat=replace(shown.stat, size=node.longest.file.size))
         return self._attr_out(shown)
+
+    # --- extended attributes
+    async def _xattrs(self, call: _Call) -> dict[bytes, bytes]:
+        return dict(await self._names.xattrs(call.node, is_in_walk=call.is_in_walk))
+
+    async def _getxattr(self, call: _Call) -> bytes:
+        name, _ = _xattr_in(call.request.body[protocol.XATTR_SIZE.size :])
+        value = (await self._xattrs(call)).get(name)
+        if value is None:
+            raise refusal(errno.ENODATA, call.node)
+        return _xattr_out(call, value)
+
+    async def _listxattr(self, call: _Call) -> bytes:
+        return _xattr_out(call, b"".join([name + b"\0" for name in await self._xattrs(call)]))
+
+    async def _setxattr(self, call: _Call) -> None:
+        _, flags = protocol.SETXATTR_IN.unpack_from(call.request.body)
+        name, value = _xattr_in(call.request.body[protocol.SETXATTR_IN.size :])
+        await self._names.set_xattr(call.node, name, value, _MUST_EXIST.get(flags))
+
+    async def _removexattr(self, call: _Call) -> None:
+        name, _ = _xattr_in(call.request.body)
+        await self._names.set_xattr(call.node, name, None, must_exist=True)
 
     # --- open files
     async def _open(self, call: _Call) -> bytes:
@@ -435,9 +503,13 @@ class FuseCalls:
         return await read(handle, offset, size)
 
     async def _write(self, call: _Call) -> bytes:
-        """Serve write(2). The kernel sends no fsync for `O_SYNC` and `O_DSYNC`."""
+        """Serve write(2), or take changed pages of a mapping. The kernel sends no fsync for `O_SYNC` and `O_DSYNC`."""
         handle, offset, size, request_flags, flags = protocol.IO_IN.unpack_from(call.request.body)
         content = memoryview(call.request.body)[protocol.IO_IN.size :]
+        if request_flags & protocol.WRITE_CACHE:
+            await self._files.write_pages(handle, content, offset)
+            await self._refresh_readers(handle, holds_pages=True)
+            return protocol.WRITE_OUT.pack(size)
         mode = call.node.stat.mode
         dropped = stat.S_ISUID | stat.S_ISGID if mode & stat.S_IXGRP else stat.S_ISUID
         if self._allows_others and request_flags & protocol.WRITE_KILL_SUIDGID and mode & dropped:
@@ -490,6 +562,29 @@ def _handle(call: _Call) -> int:
 def _lock_of(call: _Call) -> FileLock:
     _, owner, start, end, number, process, flags = protocol.LK_IN.unpack_from(call.request.body)
     return FileLock(owner, _LOCK_KINDS[number], start, end, bool(flags & protocol.LK_FLOCK), process)
+
+
+def _xattr_in(body: bytes) -> tuple[bytes, bytes]:
+    """Return the name and the value of an extended attribute in a request.
+
+    A name that cannot be stored is refused without a question: the kernel asks for `security.capability` at writes.
+    """
+    name, _, value = body.partition(b"\0")
+    if not name.startswith(USER_PREFIX):
+        raise OSError(errno.ENOTSUP, "only extended attributes under user. are stored")
+    if name == USER_PREFIX:
+        raise OSError(errno.EINVAL, "an extended attribute needs a name")
+    return name, value
+
+
+def _xattr_out(call: _Call, content: bytes) -> bytes:
+    """Return the answer to getxattr(2) or listxattr(2), which only ask for the size if they have no room."""
+    (room,) = protocol.XATTR_SIZE.unpack_from(call.request.body)
+    if not room:
+        return protocol.XATTR_SIZE.pack(len(content))
+    if room < len(content):
+        raise refusal(errno.ERANGE, call.node)
+    return content
 
 
 def _type_of(found: Stat) -> int:

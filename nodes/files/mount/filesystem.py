@@ -33,6 +33,7 @@ from .answers import Answers
 from .cut_writes import CutWrites
 from .nodes import Node, NodeTable
 from .open_file import Descriptor, OpenFile, stale
+from .pages import KernelPages
 from .reading import StoredVersion
 from .remote import Remote, Seen, refusal
 from .reservations import EmptyFile, Reservation
@@ -201,7 +202,8 @@ class MountedFiles:
         assert seen.found.stat is not None, "the file was found"
         is_as_shown = file.size == node.size or not needs_content
         if self.options.cache_s:
-            is_in_place = Place(seen.found.folder, seen.found.stat.name) == node.place
+            stat = seen.found.stat
+            is_in_place = stat.links > 1 or Place(seen.found.folder, stat.name) == node.place  # only one name is told
             is_as_shown = is_as_shown and is_in_place and (file.stat.inode == node.stat.inode or file is shown)
         if node.file in (None, file) and not node.is_split and (is_as_shown or is_retry):
             return file
@@ -406,6 +408,8 @@ class MountedFiles:
                 file.discard()
             if descriptor.node.file is file:
                 descriptor.node.stat = file.stat
+            if descriptor.node.descriptors == [descriptor]:
+                descriptor.node.pages = KernelPages()  # the next `open` empties the kernel's cache
             if self._detach(descriptor):
                 await file.close()
 
@@ -514,6 +518,7 @@ class MountedFiles:
     async def move(self, descriptor: Descriptor, file: OpenFile) -> None:
         """Move a descriptor to a later version of its file, as a lock does. The caller holds the file's lock."""
         old = descriptor.file
+        descriptor.node.pages.are_outdated = True
         must_close = self._detach(descriptor)
         descriptor.file = file
         self._attach(descriptor)
@@ -544,7 +549,9 @@ class MountedFiles:
         descriptor = self.descriptors[handle]
         if descriptor.node.has_mixed_readers:
             raise self.refuse_split(descriptor.node, "mmap, sendfile or copy_file_range")
-        return await self._read(descriptor, offset, size)
+        content = await self._read(descriptor, offset, size)
+        descriptor.node.pages.note_read(offset, size, len(content))
+        return content
 
     async def seek(self, handle: int, offset: int, *, wants_hole: bool) -> int:
         """Return the offset of the next hole or of the next data, as lseek(2) does with `SEEK_HOLE` or `SEEK_DATA`."""
@@ -623,6 +630,48 @@ class MountedFiles:
         if offset is None and file not in self._append_timers:
             self._append_timers[file] = asyncio.get_running_loop().call_later(APPEND_DELAY_S, self._on_timer, file)
         return written
+
+    async def write_pages(self, handle: int, content: bytes | memoryview, offset: int) -> None:
+        """Take pages that a program has changed in a shared mapping (`pages.py`). They never make the file longer.
+
+        The kernel names any descriptor that has mapped the node, and tells of a failure only at the next `msync` or
+        `close`, if one comes. So the change counts for all such descriptors, and a failure is printed.
+        """
+        descriptor = self.descriptors[handle]
+        if descriptor.is_broken:
+            descriptor.raise_error()
+        writers = [each for each in descriptor.node.page_writers if each is descriptor or not each.has_only_emptied]
+        with suppress(OSError):  # the servers may be back for the store
+            await self._before_rewrite(descriptor.file)
+        try:
+            pages = bytearray(content)
+            for start, end in descriptor.node.pages.padding_in(content, offset):
+                present = await self._read(descriptor, start, end - start)
+                pages[start - offset : start - offset + len(present)] = present
+            async with descriptor.file.lock:
+                if descriptor.node.pages.are_outdated:
+                    raise stale(descriptor.node)
+                file = self._changeable(descriptor)
+                kept = memoryview(pages)[: max(0, file.size - offset)]
+                if kept and await file.write(kept, offset) < len(kept):
+                    raise OSError(errno.ENOSPC, f"the local disk of {self._folder} is full")
+                for each in writers:
+                    each.has_changes = each.has_changes or bool(kept)
+                    each.has_only_emptied = False
+        except OSError as error:
+            async with descriptor.file.lock:
+                self._lose_pages(descriptor.file, writers, error)
+            raise
+
+    def _lose_pages(self, file: OpenFile, writers: list[Descriptor], error: OSError) -> None:
+        """Fail all further changes by descriptors that have lost a page, so that no part of their work is stored."""
+        if file.has_name:
+            self.discard(file, error)
+        else:
+            self.remote.say(f"{file.node}: a change of its mapping is lost: {error.strerror}")
+        for each in writers:
+            each.error = error
+            each.is_broken = True
 
     def _on_last_piece(self, descriptor: Descriptor) -> None:
         """Store a synchronous write that has had the size of a piece by chance, and so was not stored at once."""

@@ -7,6 +7,9 @@ If the session ends, others may take the locks, and the former holder must chang
 as the journal of a database. So the mount fails all changes until each descriptor that had a lock is closed
 (`Remote.guard`). A request about a lock that gets no answer has the same effect, since its outcome is unknown.
 
+SQLite's WAL mode counts on a file of shared memory, which two mounts do not share. It would then lose transactions
+without an error. So the lock with which SQLite begins to use that file is refused.
+
 The owner of a lock of flock(2) or `F_OFD_SETLK` is a hash of the address of its descriptor in the kernel. The next
 `open` may get that address, and lock the file, before the mount hears that the earlier descriptor is closed. So the
 release of a descriptor leaves the bytes that the same owner has locked through another descriptor.
@@ -44,12 +47,16 @@ A lock of flock(2) or `F_OFD_SETLK` ends with its descriptor, and a mount hears 
 DROP_AGAIN_S = 1.0
 """Seconds between two attempts to give up the locks that the servers may still have."""
 
+WAL_SUFFIX = "-shm"
+WAL_BYTE = 128
+"""Each user of SQLite's shared memory locks this byte of the file with this suffix (sqlite.org/walformat.html)."""
+
 
 class MountLocks:
     """Takes and gives up locks, and closes descriptors, which may have some.
 
     Args:
-        refresh: Makes the kernel drop what it knows of a node that a lock has moved to another version.
+        refresh: Makes the kernel send the changed pages of a node, and drop all that it knows of the node.
         process_of: Returns the process of a thread, if that is known.
     """
 
@@ -69,6 +76,7 @@ class MountLocks:
     # --- taking and giving up
     async def conflict(self, handle: int, lock: FileLock) -> FileLock | None:
         """Return a lock that is in the way of `lock`, as F_GETLK does. One of another mount has the process 0."""
+        self._refuse_wal(self._files.descriptors[handle].node, lock)
         file = self._files.descriptors[handle].file
         conflict = self._held.conflict(file.stat.id, lock)
         if conflict is not None or self._is_local or file.place is not None:
@@ -82,9 +90,12 @@ class MountLocks:
     async def set(self, handle: int, lock: FileLock, is_interrupted: Callable[[], bool] | None = None) -> None:
         """Take, change or give up a lock. Raises EAGAIN; or with `is_interrupted` waits, and raises EINTR."""
         descriptor = self._files.descriptors[handle]
+        if lock.kind != "exclusive":
+            await self._fetch_pages(descriptor, lock)
         if lock.kind == "none":
             await self._give_up(descriptor, lock)
             return
+        self._refuse_wal(descriptor.node, lock)
         began_s = time.monotonic()
         is_whole_file = (lock.start, lock.end) == (0, LOCK_END)
         pauses_s = iter(POLLS_S)
@@ -102,6 +113,23 @@ class MountLocks:
             await asyncio.sleep(next(pauses_s))
             conflict = await self.conflict(handle, lock) or await self._try(descriptor, lock)
         descriptor.lacks_lock = False
+
+    def _refuse_wal(self, node: Node, lock: FileLock) -> None:
+        if lock.start == lock.end == WAL_BYTE and node.name.endswith(WAL_SUFFIX):
+            fix = "PRAGMA locking_mode=EXCLUSIVE; PRAGMA journal_mode=DELETE"
+            self._remote.say(f"{node}: SQLite's WAL mode is refused, since mounts share no memory; leave it by: {fix}")
+            raise refusal(errno.ENOLCK, node)
+
+    async def _fetch_pages(self, descriptor: Descriptor, lock: FileLock) -> None:
+        """Make the kernel send what was written into mappings under an exclusive lock, before `lock` replaces that."""
+        file = descriptor.file
+        versions = self._files.versions(file.era, file.stat.id)
+        nodes = {each.node: None for version in versions for each in version.descriptors if each.node.page_writers}
+        if not nodes or self._is_local:
+            return
+        if any(each.kind == "exclusive" for each in self._held.replaced_by(file.stat.id, lock)):
+            for node in nodes:
+                await self._refresh(node)
 
     async def _try(self, descriptor: Descriptor, lock: FileLock) -> FileLock | None:
         """Take a lock, and show the newest version. Return what is in the way, if anything."""

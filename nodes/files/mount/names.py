@@ -14,11 +14,28 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ..operations import Kind, MakeEntry, Moved, MoveEntry, Place, RemoveEntry, SetSettings, Settings, Special, Stat
+from zactor.errors import Refused
+
+from ..metaserver.xattrs import changed_xattrs
+from ..operations import (
+    Kind,
+    LinkEntry,
+    MakeEntry,
+    Moved,
+    MoveEntry,
+    Place,
+    RemoveEntry,
+    SetSettings,
+    Settings,
+    SetXattrs,
+    Special,
+    Stat,
+    Xattrs,
+)
 from .filesystem import RACES_MAX, MountedFiles, locked
 from .nodes import Node
 from .open_file import Descriptor, OpenFile
-from .remote import Seen, refusal
+from .remote import Seen, errno_on_mount, refusal
 
 
 class Shown(NamedTuple):
@@ -123,7 +140,6 @@ class MountedNames:
         return self._show(node, node.file.status, node.file, self._files.options.cache_s)
 
     def _show(self, node: Node, stat: Stat, file: OpenFile | None, valid_s: float = 0.0) -> Shown:
-        stat = self._remote.change_times.shown(stat)
         node.stat = stat
         node.size = node.longest.file.size if node.is_split else stat.size
         if node.parent is not None and node.parent.has_locks:  # a lock must show the journal beside a database, too
@@ -163,6 +179,16 @@ class MountedNames:
             process = self._process_of(thread)
             descriptors = [each for each in descriptors if self._process_of(each.opener) == process] or descriptors
         return descriptors[-1].file
+
+    async def xattrs(self, node: Node, *, is_in_walk: bool = False) -> Xattrs:
+        """Return the extended attributes of a node. They come with its other attributes, and are cached like those."""
+        self._remote.check_era(node.era, node)
+        file = node.file or next(reversed(self._files.versions(node.era, node.id)), None)
+        if file is not None:
+            await self._files.catch_up(file, is_in_walk=is_in_walk)
+            return file.status.xattrs
+        seen = await self._answers.find(node, "", is_in_walk=is_in_walk)
+        return (seen.found.stat or node.stat).xattrs
 
     async def check_access(self, node: Node, wanted: int, *, is_in_walk: bool = False) -> None:
         """Answer access(2) where modes are not enforced. The kernel runs only a file that has an `x` in its mode."""
@@ -247,6 +273,32 @@ class MountedNames:
         stat = await self._remote.change(folder, change, Stat)
         return self._show(self._nodes.enter(folder, name, era, stat, None), stat, None, self._files.options.cache_s)
 
+    async def link(self, node: Node, folder: Node, name: str) -> Shown:
+        """Give a node a further name, as link(2) does. What was written is stored first, as for a rename."""
+        remote = self._remote
+        remote.check_era(node.era, node)
+        remote.check_era(folder.era, folder)
+        await remote.require_format(node, errno.EPERM)  # programs then copy or rename, as on a disk without links
+        if Place(folder.id, name) in self._files.new_files:
+            raise refusal(errno.EEXIST, name)
+        versions = self._files.versions(node.era, node.id)
+        async with locked(versions):
+            for file in versions:
+                if (file.change or file.reservation) and not file.is_gone:
+                    await self._files.store_now(file)
+            change = LinkEntry(remote.guard(node.era), node.id, Place(folder.id, name))
+            try:
+                stat = await remote.change(node, change, Stat)
+            except FileNotFoundError:
+                if self._files.options.cache_s:
+                    raise refusal(errno.ESTALE, node) from None  # the kernel looks both names up again
+                raise
+            for file in self._files.versions(node.era, node.id):
+                file.note_change(stat)
+        self._nodes.move(node, folder, name, stat.links)
+        node.lookups += 1
+        return self._show_changed(node, stat, next(reversed(versions), None))
+
     async def remove(self, folder: Node, name: str, *, is_folder: bool) -> None:
         """Remove a file, a link or an empty folder. Those who have the file open go on with it."""
         place = Place(folder.id, name)
@@ -260,7 +312,9 @@ class MountedNames:
                 if new is None:
                     raise
             else:
-                self._files.unname(self._files.versions(self._remote.era, removed.id))
+                if removed.links == 1:
+                    self._files.unname(self._files.versions(self._remote.era, removed.id))
+            self._nodes.remove_name(place)
             if new is not None:
                 self._files.unname([new])
 
@@ -284,10 +338,12 @@ class MountedNames:
             self._files.unname(self._files.versions(era, moved.replaced))
             if to in self._files.new_files:
                 self._files.unname([self._files.new_files[to]])
+            self._nodes.remove_name(to)
             versions = self._files.versions(era, moved.stat.id)
             for node in [self._nodes.latest(era, moved.stat.id), *(file.node for file in versions)]:
-                if node is not None and node.place == place:  # of any other node the kernel has another name
-                    self._nodes.move(node, to_folder, to_name)
+                if node is not None and place in node.folders:  # of any other node the kernel has another name
+                    self._nodes.leave_place(node, place)
+                    self._nodes.move(node, to_folder, to_name, moved.stat.links)
 
     def _written_at_or_below(self, place: Place) -> list[OpenFile]:
         """Return the open files with something to store that have a name, or are in the folder with that name."""
@@ -330,11 +386,37 @@ class MountedNames:
                 each.note_change(stat)
             if file is not None and file.change == "rewrite" and settings.mtime_ns is not None:
                 file.set_later(Settings(mtime_ns=settings.mtime_ns))
-            if node.file is None and (file is None or not file.leads_to(stat)):
-                return self._show(node, stat, None, self._files.options.cache_s)
-            shown = node.file or file
-            assert shown is not None, "one of both was found"
-            return self._show(node, shown.status, shown)
+            return self._show_changed(node, stat, file)
+
+    def _show_changed(self, node: Node, stat: Stat, file: OpenFile | None) -> Shown:
+        """Show a node after a change whose outcome is `stat`. `file` is an open version, if there is one."""
+        if node.file is None and (file is None or not file.leads_to(stat)):
+            return self._show(node, stat, None, self._files.options.cache_s)
+        shown = node.file or file
+        assert shown is not None, "one of both was found"
+        return self._show(node, shown.status, shown)
+
+    async def set_xattr(self, node: Node, name: bytes, value: bytes | None, must_exist: bool | None = None) -> None:
+        """Set an extended attribute, or with None remove it. A file that the servers do not know keeps it here."""
+        remote = self._remote
+        remote.check_era(node.era, node)
+        await remote.require_format(node, errno.ENOTSUP)
+        versions = self._files.versions(node.era, node.id)
+        async with locked(versions):
+            file = node.file or next(reversed(versions), None)
+            change = SetXattrs(remote.guard(node.era), node.id, ((name, value),), must_exist)
+            if file is None or (file.place is None and file.has_name):
+                with suppress(FileNotFoundError):
+                    stat = await remote.change(node, change, Stat)
+                    for each in self._files.versions(node.era, node.id):
+                        each.note_change(stat)
+                    return
+            if file is None:
+                raise refusal(errno.ESTALE, node)  # the kernel looks the name up again
+            try:
+                file.set_later(Settings(xattrs=changed_xattrs(file.status.xattrs, change.values, must_exist)))
+            except Refused as error:
+                raise OSError(errno_on_mount(error), str(error), str(node)) from error
 
     async def truncate(self, node: Node, size: int, thread: int = 0) -> None:
         """Set the size of a file, and store it, as truncate(2) does."""

@@ -9,7 +9,7 @@ no page is right for all, so the kernel gets none, and those three calls fail. T
 kernel's size, so that stays the size of the longest version that is read.
 
 The kernel takes two names of one node for hard links, and a rename of one onto the other for done. So a file that
-another client has renamed gets a second node, too.
+another client has renamed gets a second node, too. Real hard links share a node, and so its pages and its count.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from ..metaserver.tables import ROOT
 from ..operations import Place, Stat
+from .pages import KernelPages
 
 if TYPE_CHECKING:
     from .open_file import Descriptor, OpenFile
@@ -39,9 +40,11 @@ class Node:
         self.size = stat.size  # which the kernel believes
         self.parent: Node | None = None
         self.name = ""
+        self.folders: dict[Place, Node] = {}  # the folder of each name under which the kernel knows the node
         self.lookups = 0  # the kernel's references
         self.descriptors: list[Descriptor] = []  # the last one has the newest version
         self.has_locks = False  # a file in this folder was locked, so its names are not cached
+        self.pages = KernelPages()
 
     def __str__(self) -> str:
         """Return the last known path, for messages."""
@@ -63,15 +66,21 @@ class Node:
         return len({each.file for each in self.descriptors if each.may_read}) > 1
 
     @property
+    def page_writers(self) -> list[Descriptor]:
+        """The descriptors by which a program may have changed pages of a shared mapping."""
+        return [each for each in self.descriptors if each.may_read and each.may_write] if self.pages.were_read else []
+
+    @property
     def longest(self) -> Descriptor:
         """The descriptor of an open node whose size the kernel must believe: the reader with the longest version."""
         return max(self.descriptors, key=lambda each: (each.may_read, each.file.size))
 
-    def may_show(self, place: Place, file: OpenFile | None) -> bool:
-        """Return whether a lookup that finds this file under a name may get this node. `file` is its open version."""
+    def may_show(self, place: Place, file: OpenFile | None, links: int = 1) -> bool:
+        """Return whether a lookup may get this node. `file` is the open version, and `links` counts the names."""
         if self.stat.kind == "folder":
             return True  # the kernel moves the one name of a folder, and so `getcwd` follows
-        return self.place == place and self.file in (None, file) and not self.is_split
+        is_name = place in self.folders or len(self.folders) < links
+        return is_name and self.file in (None, file) and not self.is_split
 
     @property
     def place(self) -> Place | None:
@@ -79,8 +88,8 @@ class Node:
         return None if self.parent is None else Place(self.parent.id, self.name)
 
     def is_within(self, lasting_id: int) -> bool:
-        """Return whether this node, or a folder above it, has an id."""
-        return any(node.id == lasting_id for node in self.way_up())
+        """Return whether this node, or a folder above any of its names, has an id."""
+        return any(node.id == lasting_id for start in (self, *self.folders.values()) for node in start.way_up())
 
     def way_up(self) -> Iterator[Node]:
         """Yield this node and the folders above it."""
@@ -100,7 +109,7 @@ class NodeTable:
         self._numbers = itertools.count(ROOT + 1)
         self._by_number = {ROOT: self.root}
         self._latest: dict[int, Node] = {}
-        self._by_place: dict[Place | None, Node] = {}
+        self._by_place: dict[Place, Node] = {}
 
     def __getitem__(self, number: int) -> Node:
         return self._by_number[number]
@@ -113,11 +122,11 @@ class NodeTable:
     def enter(self, folder: Node, name: str, era: int, stat: Stat, file: OpenFile | None) -> Node:
         """Return the node for a lookup, and count the kernel's reference. `file` is the open version of `stat`."""
         node = self.latest(era, stat.id)
-        if node is None or not node.may_show(Place(folder.id, name), file):
+        if node is None or not node.may_show(Place(folder.id, name), file, stat.links):
             node = Node(next(self._numbers), era, stat)
             self._by_number[node.number] = node
             self._latest[node.id] = node
-        self.move(node, folder, name)
+        self.move(node, folder, name, stat.links)
         node.lookups += 1
         return node
 
@@ -126,17 +135,36 @@ class NodeTable:
         node = self._by_place.get(place)
         return 0 if node is None else node.id
 
-    def move(self, node: Node, folder: Node, name: str) -> None:
-        """Note the present name of a node."""
-        self._leave_place(node)
+    def move(self, node: Node, folder: Node, name: str, links: int = 1) -> None:
+        """Note a present name of a node that has `links` names. If too many are known then, the others are dropped."""
+        place = Place(folder.id, name)
+        other_count = len(node.folders) - 1 if place in node.folders else len(node.folders)
+        if other_count >= links:
+            self._leave_places(node)
         node.parent = folder
         node.name = name
+        node.folders[place] = folder
         if node.number in self._by_number:
-            self._by_place[node.place] = node
+            self._by_place[place] = node
 
-    def _leave_place(self, node: Node) -> None:
-        if self._by_place.get(node.place) is node:
-            del self._by_place[node.place]
+    def remove_name(self, place: Place) -> None:
+        """Note that this mount has removed a name. Its node goes by another name, if the kernel knows one."""
+        node = self._by_place.get(place)
+        if node is not None:
+            self.leave_place(node, place)
+
+    def leave_place(self, node: Node, place: Place) -> None:
+        """Note that a node has lost one of its names."""
+        del node.folders[place]
+        if self._by_place.get(place) is node:
+            del self._by_place[place]
+        if node.folders and node.place == place:
+            other, node.parent = next(reversed(node.folders.items()))
+            node.name = other.name
+
+    def _leave_places(self, node: Node) -> None:
+        for place in list(node.folders):
+            self.leave_place(node, place)
 
     def change_id(self, node: Node, lasting_id: int) -> None:
         """Let the node of a new file stand for the file that another client has made under that name first."""
@@ -151,6 +179,6 @@ class NodeTable:
         node.lookups -= count
         if node.lookups <= 0 and node is not self.root:
             del self._by_number[number]
-            self._leave_place(node)
+            self._leave_places(node)
             if self._latest.get(node.id) is node:
                 del self._latest[node.id]

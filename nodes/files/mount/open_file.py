@@ -142,8 +142,12 @@ class OpenFile:
 
     @property
     def _ctime_ns(self) -> int:
-        """The ctime of a file with changes."""
-        return max(self._changed_ns, self._remote.change_times.shown(self.stat).ctime_ns)
+        """The ctime of a file with changes. The store keeps it, since git notes what fstat(2) shows before `close`."""
+        return max(self._changed_ns, self.stat.ctime_ns + 1)
+
+    @property
+    def _settings_to_store(self) -> Settings:
+        return replace(self.settings, ctime_ns=self._ctime_ns)
 
     @property
     def has_readers(self) -> bool:
@@ -184,7 +188,9 @@ class OpenFile:
             self.stat = stat
         else:
             # These belong to the file. Size and inode stay those of the open version.
-            self.stat = replace(self.stat, mode=stat.mode, owner=stat.owner, group=stat.group)
+            self.stat = replace(
+                self.stat, mode=stat.mode, owner=stat.owner, group=stat.group, links=stat.links, xattrs=stat.xattrs
+            )
 
     async def follow(self, stat: Stat) -> None:
         """Move on to a later version, if this one `leads_to` it. If that has gone already, stay."""
@@ -452,7 +458,7 @@ class OpenFile:
     async def _send_draft(self, draft: Draft | None) -> Stat:
         """Store the dirty bytes. If they are the whole file, it becomes a plain one, which every client can read."""
         expected = self.stat.inode if self.place is None else None
-        fields = (Guard(), self.stat.id, None, self.settings, expected, self.place)
+        fields = (Guard(), self.stat.id, None, self._settings_to_store, expected, self.place)
         if draft is None:
             return await self._send(b"", 0, StoreFile(*fields))
         source = DirtyBytes(draft)
@@ -481,18 +487,17 @@ class OpenFile:
 
     async def _touch(self) -> None:
         """Store an empty file that was emptied. It keeps its version, so those who open a lock file do not conflict."""
-        change = SetSettings(self._remote.guard(self.era), self.stat.id, self.settings, self.stat.inode)
+        change = SetSettings(self._remote.guard(self.era), self.stat.id, self._settings_to_store, self.stat.inode)
         with self._remote.changing():
             async with self._remote.calling(self.node, is_patient=True):
                 with suppress(OtherVersion, NotFound):  # then the other change counts as the later one
-                    stored = await self._remote.metadata.change(change, Stat)
-                    self._remote.change_times.note(stored, self._ctime_ns)
-                    self.stat = stored
+                    self.stat = await self._remote.metadata.change(change, Stat)
         self._changes = self._remote.changes
         self.discard()
 
     async def _append(self) -> None:
-        change = StoreFile(Guard(), self.stat.id, None, Settings(mtime_ns=self.settings.mtime_ns), is_append=True)
+        times = Settings(mtime_ns=self.settings.mtime_ns, ctime_ns=self._ctime_ns)
+        change = StoreFile(Guard(), self.stat.id, None, times, is_append=True)
         assert self._tail is not None, "an append has bytes"
         self._tail.seek(0)
         stored = await self._send(self._tail, self.size - self.stat.size, change)
@@ -518,7 +523,6 @@ class OpenFile:
                 except NoRoom as error:
                     await remote.refuse_if_servers_away(self.node, error)
                     raise
-        remote.change_times.note(stored, self._ctime_ns)
         self._changes = remote.changes
         self.checked_s = time.monotonic()
         return stored

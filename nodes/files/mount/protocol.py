@@ -1,4 +1,4 @@
-"""The protocol of /dev/fuse, version 7.31, as far as a mount uses it. The source is Linux's `uapi/linux/fuse.h`.
+"""The protocol of /dev/fuse, version 7.31 with a flag of 7.39, as far as a mount uses it (`uapi/linux/fuse.h`).
 
 Each read of the device gives one request, and each write is one answer or one notice. All numbers have the computer's
 own byte order, and all structs are padded by hand, so they are the same on each architecture.
@@ -52,6 +52,10 @@ class Opcode(enum.IntEnum):
     STATFS = 17
     RELEASE = 18
     FSYNC = 20
+    SETXATTR = 21
+    GETXATTR = 22
+    LISTXATTR = 23
+    REMOVEXATTR = 24
     FLUSH = 25
     INIT = 26
     OPENDIR = 27
@@ -82,6 +86,12 @@ class Feature(enum.IntEnum):
     MAX_PAGES = 1 << 22
 
 
+INIT_EXT = 1 << 30
+"""The flag of INIT that announces a second word of flags."""
+
+DIRECT_IO_ALLOW_MMAP = 1 << 4
+"""The flag in that word with which Linux 6.6 and later allow `MAP_SHARED`, for reading and writing alike."""
+
 # The fields of SETATTR that are given.
 FATTR_MODE = 1 << 0
 FATTR_UID = 1 << 1
@@ -95,8 +105,11 @@ FOPEN_DIRECT_IO = 1 << 0
 GETATTR_FH = 1 << 0
 LK_FLOCK = 1 << 0
 READ_LOCKOWNER = 1 << 1
+WRITE_CACHE = 1 << 0
 WRITE_KILL_SUIDGID = 1 << 2
 RENAME_NOREPLACE = 1 << 0
+XATTR_CREATE = 1 << 0
+XATTR_REPLACE = 1 << 1
 
 NOTIFY_INVAL_INODE = 2
 NOTIFY_STORE = 4
@@ -107,6 +120,8 @@ OUT_HEADER = struct.Struct("=IiQ")  # length, error, unique
 NUMBER = struct.Struct("=Q")  # a handle, a count, or the request to interrupt
 INIT_IN = struct.Struct("=IIII")  # major, minor, read-ahead, features
 INIT_OUT = struct.Struct("=IIIIHHIIH34x")  # the same; background requests, congestion, write size, time unit, pages
+LATER_FLAGS = struct.Struct("=I")  # with `INIT_EXT`: behind INIT_IN, and at `LATER_FLAGS_AT` of INIT_OUT
+LATER_FLAGS_AT = 32
 ATTR = struct.Struct("=QQQqqqIIIIIIIII4x")  # ino, size, blocks, 3 times, their ns, mode, links, uid, gid, rdev, blksize
 ENTRY_OUT = struct.Struct("=QQQQII")  # node, generation, seconds for the name and the attributes, their ns; then ATTR
 ATTR_OUT = struct.Struct("=QI4x")  # seconds and ns for the attributes; then ATTR
@@ -115,6 +130,8 @@ GETATTR_IN = struct.Struct("=I4xQ")  # flags, handle
 SETATTR_IN = struct.Struct("=I4xQQ16xq12xI4xI4xII4x")  # given, handle, size, mtime, its ns, mode, uid, gid
 MKNOD_IN = struct.Struct("=II8x")  # mode, rdev
 WORD_IN = struct.Struct("=I4x")  # the mode of MKDIR, the flags of OPEN, the mask of ACCESS, the count of BATCH_FORGET
+SETXATTR_IN = struct.Struct("=II")  # size of the value, flags; then the name and the value
+XATTR_SIZE = struct.Struct("=I4x")  # the room for the answer to GETXATTR or LISTXATTR; the needed room, if that was 0
 RENAME2_IN = struct.Struct("=QI4x")  # folder, flags
 CREATE_IN = struct.Struct("=II8x")  # flags, mode
 OPEN_OUT = struct.Struct("=QI4x")  # handle, flags
@@ -167,7 +184,7 @@ class KernelChannel:
     def refresh(self, node: int, size: int, last_byte: bytes) -> None:
         """Make the kernel drop the attributes and pages of a node, and believe at least this size.
 
-        The kernel first waits for its reads of those pages. So call this in a thread, while the loop answers them.
+        The kernel first waits for its reads and writes of those pages. So call this in a thread; the loop answers them.
         """
         drop_all = INVAL_INODE.pack(node, 0, 0)
         self._write(NOTIFY_INVAL_INODE, 0, drop_all)

@@ -23,9 +23,8 @@ from ..clients.client import FilesClient, IdClient
 from ..clients.metadata import OutcomeT
 from ..clients.os_errors import errno_of
 from ..clients.upload import Progress
-from ..messages import BadPath, LockLost, NoRoom, OtherEra, OtherVersion, Replaced, TooMany
+from ..messages import AttributesTooLarge, BadPath, LockLost, NoRoom, OtherEra, OtherVersion, Replaced, TooMany
 from ..operations import Found, Guard, Operation
-from .change_times import ChangeTimes
 
 PROBE_S = 1.0
 """Seconds that a call waits for servers that did not answer the last call."""
@@ -39,6 +38,7 @@ _ERRNO: dict[type[Failure], int] = {
     Replaced: errno.ESTALE,
     Forbidden: errno.EACCES,
     TooMany: errno.ENFILE,
+    AttributesTooLarge: errno.ENOSPC,  # as in ext4
     BadPath: errno.ENAMETOOLONG,  # the kernel sends no other kind of bad path
 }
 """The errors that mean something else to a mount than to fsspec."""
@@ -49,6 +49,11 @@ _LOCKS_LOST = "the mount has lost its locks, so changes fail with EIO until each
 def refusal(number: int, subject: object) -> OSError:
     """Return the usual error with this number, about a file or a name."""
     return OSError(number, os.strerror(number), str(subject))
+
+
+def errno_on_mount(failure: Failure) -> int:
+    """Return the number with which a system call reports a failure."""
+    return _ERRNO.get(type(failure), errno_of(failure))
 
 
 class Seen(NamedTuple):
@@ -77,7 +82,6 @@ class Remote:
         self.changes = 0  # how many changes of this mount have ended, with any outcome
         self.lease: LockLease | None = None  # while the mount has locks
         self.has_lost_locks = False
-        self.change_times = ChangeTimes()
         self._timeout_s = timeout_s
         self._is_away = False
         self._failed_at_s = 0.0  # by the loop's clock
@@ -152,7 +156,7 @@ class Remote:
                 self.lose_locks()
             raise OSError(errno.EIO, _LOCKS_LOST, str(subject)) from error
         except ZactorError as error:
-            number = _ERRNO.get(type(error), errno_of(error)) if isinstance(error, Failure) else errno.EIO
+            number = errno_on_mount(error) if isinstance(error, Failure) else errno.EIO
             if number == errno.EIO:
                 self.say(f"{subject}: {type(error).__name__}: {error}")
             raise OSError(number, str(error), str(subject)) from error
@@ -161,6 +165,12 @@ class Remote:
         """Return whether a store may send only a part of a file. A metadata server of version 0.5 needs all of it."""
         async with self.calling(subject, is_patient=True):
             return await self.metadata.has_format()
+
+    async def require_format(self, subject: object, number: int) -> None:
+        """Raise the error `number` unless all metadata servers know hard links and extended attributes."""
+        async with self.calling(subject):
+            if not await self.metadata.has_format():
+                raise OSError(number, "not all metadata servers are known to run 0.6 or later", str(subject))
 
     async def refuse_if_servers_away(self, subject: object, error: NoRoom) -> None:
         """Raise EIO if a store has found no room since too few file servers run. Deleting files would not help then."""

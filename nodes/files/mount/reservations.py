@@ -82,9 +82,9 @@ async def _remove_if_unchanged(remote: Remote, empty: EmptyFile) -> bool:
     async with remote.calling(empty.path):
         try:
             lasting_id = empty.id or (await remote.files.stat(empty.path, follow=False)).id
-            found = await remote.metadata.query(GetEntry(empty.era, lasting_id), Found)
+            found = await remote.metadata.query(GetEntry(empty.era, lasting_id, knows_links=True), Found)
             stat = found.stat
-            if stat is None or (stat.kind, stat.size, stat.mtime_ns) != ("file", 0, empty.mtime_ns):
+            if stat is None or (stat.kind, stat.size, stat.mtime_ns, stat.links) != ("file", 0, empty.mtime_ns, 1):
                 return False
             removal = RemoveEntry(Guard(found.era), Place(found.folder, stat.name), expected=stat.inode)
             with remote.changing():

@@ -36,7 +36,7 @@ APPEND = os.O_WRONLY | os.O_CREAT | os.O_APPEND
 
 
 class SharingCluster(Cluster):
-    """A file system whose leader has allowed appends, snapshots, ids and ranges."""
+    """A file system whose leader has allowed appends, snapshots, ids, ranges and links."""
 
     def __init__(self) -> None:
         super().__init__(latency_turns=1)
@@ -172,6 +172,15 @@ class Kernel:
 
     async def make_link(self, path: str, target: str) -> None:
         await self.names.make(*await self._place(path), "link", Settings(), target=target)
+
+    async def link(self, path: str, to: str) -> Shown:
+        return await self.names.link((await self.walk(path)).node, *await self._place(to))
+
+    async def set_xattr(self, path: str, name: bytes, value: bytes | None, must_exist: bool | None = None) -> None:
+        await self.names.set_xattr((await self.walk(path)).node, name, value, must_exist)
+
+    async def xattrs(self, path: str) -> dict[bytes, bytes]:
+        return dict(await self.names.xattrs((await self.walk(path)).node, is_in_walk=True))
 
     async def remove(self, path: str) -> None:
         is_folder = (await self.walk(path)).stat.kind == "folder"

@@ -36,6 +36,7 @@ ROOT = 1
 USER = 1_000
 GROUP = 100
 FATTR_ATIME = 1 << 4
+FALLOCATE = 43
 
 
 class Device:
@@ -287,8 +288,7 @@ async def test_what_cannot_work_has_its_error_number(m):
     device = Device(m.a, m.said)
     node, handle = await device.open(b"f", os.O_RDWR)
     refusals = [
-        (errno.EPERM, device.send(Opcode.LINK, ROOT)),
-        (errno.ENOSYS, device.send(21, ROOT)),
+        (errno.ENOSYS, device.send(FALLOCATE, ROOT)),
         (errno.EEXIST, device.send(Opcode.RENAME2, ROOT, protocol.RENAME2_IN.pack(ROOT, 1) + b"f\0g\0")),
         (errno.EINVAL, device.send(Opcode.RENAME2, ROOT, protocol.RENAME2_IN.pack(ROOT, 2) + b"f\0g\0")),
         (errno.EFBIG, device.set(node, protocol.FATTR_SIZE | protocol.FATTR_FH, handle=handle, size=1 << 60)),

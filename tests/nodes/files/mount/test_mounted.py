@@ -181,12 +181,11 @@ with tempfile.TemporaryFile(dir="a") as file:
     file.seek(0)
     assert (file.read(), os.fstat(file.fileno()).st_size, os.fstat(file.fileno()).st_nlink) == (b"name", 4, 0)
 
-assert errno_of(os.link, "a/f", "a/g") == errno_of(os.chown, "a/f", 77, 77) == "EPERM"
+assert errno_of(os.chown, "a/f", 77, 77) == "EPERM"
 fcntl.lockf(held, fcntl.LOCK_EX)
 assert errno_of(fcntl.lockf, os.open("b/lock", os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB) == "EAGAIN"
 fcntl.lockf(os.open("c/lock", os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)  # with --local-locks
-assert errno_of(os.setxattr, "a/f", "user.a", b"") == "ENOTSUP"
-assert errno_of(mmap.mmap, os.open("a/lock", os.O_RDWR), 0) == "ENODEV"
+assert errno_of(os.setxattr, "a/f", "trusted.a", b"") == "ENOTSUP"
 fcntl.flock(os.open("c/f", os.O_RDONLY), fcntl.LOCK_EX)
 assert errno_of(fcntl.flock, os.open("c/f", os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB) == "EAGAIN"
 assert sorted(os.listdir("b")) == ["f", "lock"]

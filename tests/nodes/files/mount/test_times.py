@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import time
+from types import SimpleNamespace
 
 import pytest
 
-from nodes.files.mount import change_times
+from nodes.files.mount import open_file
 from tests.nodes.files.mount.mounts import APPEND, EXCLUSIVE, NEW, close, with_mounts, write, written
 
 
@@ -40,7 +42,7 @@ async def test_neither_fsync_nor_close_moves_the_times_of_a_file(m, old, flags, 
     await close(m.a, handle)
 
     assert (before.mtime_ns, before.ctime_ns) == (synced.mtime_ns, synced.ctime_ns) == await times(m.a)
-    assert (await times(m.b))[0] == before.mtime_ns
+    assert await times(m.b) == await times(m.a)
 
 
 @pytest.mark.parametrize("change", ["chmod", "put", "write"])
@@ -57,11 +59,36 @@ async def test_the_next_change_moves_the_ctime(m, change):
     assert (await times(m.a))[1] != before_ns
 
 
+@pytest.mark.parametrize("flags", [os.O_RDWR, APPEND])
 @with_mounts
-async def test_only_the_times_of_the_files_that_were_stored_last_are_remembered(m, monkeypatch):
-    monkeypatch.setattr(change_times, "FILES_MAX", 2)
-    for path in ("/a", "/b", "/a", "/c"):
-        await write(m.a, path, b"x")
+async def test_the_ctime_advances_although_the_clock_of_the_mount_is_behind(m, monkeypatch, flags):
+    await write(m.a, "/f", b"one")
+    _, before_ns = await times(m.a)
+    monkeypatch.setattr(open_file, "time", SimpleNamespace(time_ns=lambda: 5, monotonic=time.monotonic))
+    handle = await written(m.b, "/f", b"x", flags)
+    shown = (await m.b.fstat(handle)).stat
 
-    is_own = [await times(m.a, path) != await times(m.b, path) for path in ("/a", "/b", "/c")]
-    assert is_own == [True, False, True]
+    await close(m.b, handle)
+
+    assert (shown.mtime_ns, shown.ctime_ns) == await times(m.a) == (5, before_ns + 1)
+
+
+@with_mounts
+async def test_an_append_behind_a_later_one_still_moves_the_ctime(m):
+    await write(m.a, "/f", b"one")
+    earlier = await written(m.a, "/f", b"a", APPEND)
+    await write(m.b, "/f", b"b", APPEND)
+    _, before_ns = await times(m.b)
+
+    await close(m.a, earlier)
+
+    assert (await times(m.b))[1] == before_ns + 1
+
+
+@with_mounts
+async def test_the_folder_of_a_new_sparse_file_gets_the_time_of_the_store(m):
+    handle = await written(m.a, "/f", b"x", offset=99)
+
+    await close(m.a, handle)
+
+    assert (await m.files.stat("/")).mtime_ns != (await m.files.stat("/f")).ctime_ns
