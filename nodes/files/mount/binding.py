@@ -567,7 +567,7 @@ def _lock_of(call: _Call) -> FileLock:
 def _xattr_in(body: bytes) -> tuple[bytes, bytes]:
     """Return the name and the value of an extended attribute in a request.
 
-    A name that cannot be stored is refused without a question: the kernel asks for `security.capability` at writes.
+    A name that cannot be stored is refused without a question: a kernel may ask for `security.capability` at writes.
     """
     name, _, value = body.partition(b"\0")
     if not name.startswith(USER_PREFIX):
