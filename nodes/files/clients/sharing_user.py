@@ -154,7 +154,9 @@ class SharingUser:
         if await self._is_complete(name):
             await files.copy(f"{SNAPSHOTS}/{name}/b", f"{top}/b")
             self._expect(f"{SNAPSHOTS}/{name}/a", await files.read(f"{SNAPSHOTS}/{name}/a"), first)
-            await self._check_facts(f"{SNAPSHOTS}/{name}", original.id)
+            if (await files.stat(f"{SNAPSHOTS}/{name}/a")).id == original.id != 0:
+                self._workload.bad_answer(f"{SNAPSHOTS}/{name}/a has the id of {top}/a")
+            await self._check_facts(f"{SNAPSHOTS}/{name}")
             with suppress(ReadOnly):
                 await files.remove(f"{SNAPSHOTS}/{name}/a")
                 self._workload.bad_answer(f"{SNAPSHOTS}/{name}/a was removed")
@@ -166,14 +168,14 @@ class SharingUser:
             await files.remove_snapshot(name)
         await files.remove(top)
 
-    async def _check_facts(self, snapshot: str, original_id: int) -> None:
-        """Report a story's snapshot unless `a` and `c` are one new file, `b` another, and all have the `XATTRS`."""
+    async def _check_facts(self, snapshot: str) -> None:
+        """Report a story's snapshot unless `a` and `c` are one file, `b` another, and all have the `XATTRS`."""
         found = [stat async for stat in self._files.list(snapshot)]
         shown = [(stat.name, stat.links, stat.xattrs) for stat in found]
         if shown != [("a", 2, XATTRS), ("b", 1, XATTRS), ("c", 2, XATTRS)]:
             self._workload.bad_answer(f"{snapshot} has these names, counts and extended attributes: {shown}")
-        elif len({stat.id for stat in found} - {original_id}) != 2:
-            self._workload.bad_answer(f"{snapshot} has the ids {[stat.id for stat in found]}; a had {original_id}")
+        elif len({stat.id for stat in found}) != 2:
+            self._workload.bad_answer(f"{snapshot} has the ids {[stat.id for stat in found]}")
 
     async def _is_complete(self, name: str) -> bool:
         return any(each.name == name and each.is_complete for each in await self._files.snapshots())

@@ -129,7 +129,7 @@ def test_a_user_leaves_only_a_few_files_for_good(trial):
 
     shared = ["shared-0-1", "shared-0-2", "shared-0-3"]
     assert [name for name, _ in system.listing()] == ["first", *shared, "spliced-0-1", "spliced-0-2"]
-    assert system.listing("/.snapshots/shared-0-3") == [("a", 7), ("b", 14)]
+    assert system.listing("/.snapshots/shared-0-3") == [("a", 7), ("b", 14), ("c", 14)]
 
 
 @pytest.mark.parametrize(
