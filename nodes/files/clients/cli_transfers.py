@@ -130,7 +130,7 @@ def _local_target(local: str, path: str, *, is_folder: bool) -> Path:
     """
     target = Path(local)
     if target.is_dir():
-        return target / (plain_path(path).rpartition("/")[2] or ".")
+        return target / plain_path(path).rpartition("/")[2]
     if local.endswith("/") and (target.exists() or not is_folder):
         raise UserError(f"{local} is no folder")
     return target

@@ -181,7 +181,7 @@ class PairFinder:
             shared = common_prefix([each.path for each in matches]).rstrip("/")
         if self._call.maxdepth is None:  # a folder brings the matches below it along
             folders = {each.path for each in matches if each.is_folder}
-            matches = [each for each in matches if each.path == "/" or each.path.rpartition("/")[0] not in folders]
+            matches = [each for each in matches if each.path.rpartition("/")[0] not in folders]
         targets = [join(target, each.path[len(shared) + 1 :]).rstrip("/") or "/" for each in matches]
         return [self._pair(each, to) for each, to in zip(matches, targets, strict=True)]
 

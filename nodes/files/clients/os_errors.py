@@ -6,7 +6,7 @@ import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from zactor.errors import AskTimeout, ConnectionLost, Corrupt, DiskFull, Failure
+from zactor.errors import AskTimeout, ConnectionLost, DiskFull, Failure
 
 from ..messages import (
     AlreadyExists,
@@ -57,5 +57,5 @@ def as_os_error(path: str) -> Iterator[None]:
         yield
     except Failure as failure:
         number = errno_of(failure)
-        prefix = f"{type(failure).__name__}: " if isinstance(failure, Corrupt) or number == errno.EIO else ""
+        prefix = f"{type(failure).__name__}: " if number == errno.EIO else ""
         raise OSError(number, f"{prefix}{failure}", path) from failure

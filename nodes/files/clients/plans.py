@@ -148,7 +148,7 @@ class TransferPlanner:
         target, existing = await self._resolve_target(pair, found)
         named_target = await self._targets.place(pair.target, False)
         is_below = target != source and target.startswith(join(source, ""))
-        if is_below and found.kind == "folder" and self._sources is self._targets:
+        if is_below and self._sources is self._targets:
             if self._verb == "copy":
                 raise BadPath(f"{pair.target}: a copy of {pair.source} cannot lie below it")
             raise Loop(f"{pair.target} is below {pair.source}: a folder cannot be moved into itself")

@@ -235,7 +235,7 @@ async def _cancel_all(tasks: Iterable[asyncio.Task[Any]]) -> None:
 
 def _header(name: str, stat: Stat, kind: bytes, comment: str = "") -> bytes:
     """Return the pax and ustar headers of a member. `kind` is a type of `tarfile`, such as `REGTYPE`."""
-    info = tarfile.TarInfo(f"{name}/" if kind == tarfile.DIRTYPE else name)
+    info = tarfile.TarInfo(name)  # `tarfile` adds the slash to the name of a folder
     info.type = kind
     info.size = stat.size if kind == tarfile.REGTYPE else 0
     info.mode = stat.mode

@@ -104,8 +104,6 @@ class TransferWatch:
         name = transfer.servers[0].name
         last = self.answered.get(name, _NEVER)
         quiet_ns = self.caller.now_ns() - max(watched.sent_ns, last.at_ns)
-        if quiet_ns <= watched.patience_s * 1e9:
-            return None
         is_behind_last = last.at_ns > watched.sent_ns  # then further requests of that size may be before this one
         size = max(transfer.size, last.size) if is_behind_last else transfer.size
         if quiet_ns <= watched.patience_s * 1e9 + slowest_ns(size):

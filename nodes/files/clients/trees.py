@@ -487,7 +487,7 @@ def _matching_size(local: Path, spans: Sequence[CheckedSpan]) -> int:
         for span in spans:
             checksums: list[int] = []
             left = span.size
-            while left and (piece := file.read(min(READ_SIZE, left))):
+            while piece := file.read(min(READ_SIZE, left)):
                 checksums += block_checksums(piece)
                 left -= len(piece)
             if left or seal_crc(checksums) != span.crc:

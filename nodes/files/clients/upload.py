@@ -213,8 +213,7 @@ class Upload:
             else:
                 await self._await_seal(chunk)
         await self._metadata.hold(self._session)
-        if len(chunk.servers) < self._begun.copies:
-            await self._repair.re_replicate(chunk)
+        await self._repair.re_replicate(chunk)
         self._unfinished.popleft()
 
     async def _await_seal(self, chunk: ChunkWrite) -> None:
@@ -319,7 +318,7 @@ class ChainAllocator:
 
     async def chain_for(self, index: int) -> Placed:
         """Return the version and the servers for a chunk that is written from its first byte."""
-        if index not in self._places and self.prefetched is not None:
+        if self.prefetched is not None:
             answer = self.prefetched
             self.prefetched = None
             (outcome,) = await answer

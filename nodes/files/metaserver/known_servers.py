@@ -125,7 +125,7 @@ class KnownServers:
     def on_lost(self, name: str, because: str, now_ns: int, *, has_ended: bool) -> list[Action]:
         """Mark a server that does not answer as lost. Only the first failure in a row is logged."""
         server = self.by_name[name]
-        is_news = server.lost_ns is None or not server.because
+        is_news = not server.because  # it was up, or this was its first survey
         actions = self._mark_lost(server, because, now_ns)
         if is_news:
             fields = {"server": name, "because": because}

@@ -159,12 +159,12 @@ class MetadataLeadership:
         return verdict
 
     def welcome(self, coming: Collection[str]) -> ResizeVerdict:
-        """Take the `coming` servers into service. The verdict is `yes` when all of them take files."""
+        """Take the linked servers `coming` into service. The verdict is `yes` when all of them take files."""
         verdict, changes = draining.welcome(self._actor.namespace, self.health(), coming)
         self._mark(changes)
         self.planner.stay(coming)
         for name in coming:
-            if name in self._stores and name not in self.planner.up():
+            if name not in self.planner.up():
                 self.survey(name)
         return verdict
 

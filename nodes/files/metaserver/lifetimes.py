@@ -122,13 +122,14 @@ class FileLifetimes:
     # --- readers, puts and sessions
     def unpin(self, session: int, inode: int, times: int = 1) -> None:
         """Release a session's pins on a file. Free the file if it is an orphan, and no pin is left."""
-        was_last = self._pins.remove(session, inode, times)
-        if was_last and inode in self.retired:
+        if not self._pins.remove(session, inode, times):
+            return
+        if inode in self.retired:
             self.release(self.retired.pop(inode))
-        if was_last and inode in self.orphans:
+        if inode in self.orphans:
             del self.orphans[inode]
             self._free(inode)
-        elif was_last:  # ranges may keep the record, and not all of its chunks
+        else:  # ranges may keep the record, and not all of its chunks
             self._free_if_kept(inode)
 
     def end_put(self, inode: int, kept: tuple[StoredChunk, ...] = ()) -> None:

@@ -333,9 +333,9 @@ class NameTree:
         names = split(path)
         above = [ROOT]  # the folders of the path that exist
         for name in names:
-            resolved = self._walk(above[-1], [name], path, 0, absolute=False)
-            if resolved.inode is None and self.tables.find(above[-1], name) is None:
+            if self.tables.find(above[-1], name) is None:
                 break
+            resolved = self._walk(above[-1], [name], path, 0, absolute=False)
             if resolved.inode is None:
                 raise NotFound(f"{name.decode()!r} in the path {path} is a link that leads nowhere")
             if resolved.inode not in self.tables.folders:
