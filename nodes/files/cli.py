@@ -535,6 +535,8 @@ def _print(*lines: str) -> None:
 
 def _print_totals(done: str, report: tar.ArchiveReport) -> int:
     """Print the problems and totals of an archive on standard error. Returns the exit code."""
+    for warning in report.warnings:
+        say(f"warning: {warning}")
     for problem in report.problems:
         say(problem)
     files = cli_output.count(report.files, "file")

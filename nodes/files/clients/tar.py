@@ -59,7 +59,8 @@ _decode_attributes = decoder(Attributes)
 class ArchiveReport(msgspec.Struct):
     """The totals of a save or a restore. `problems` has a line with the reason for each name that was left out.
 
-    `links` counts symbolic links, and the further names of files.
+    `links` counts symbolic links, and the further names of files. `warnings` names the members of another program's
+    archive that are stored without their extended attributes.
     """
 
     files: int = 0
@@ -67,6 +68,7 @@ class ArchiveReport(msgspec.Struct):
     links: int = 0
     bytes: int = 0
     problems: list[str] = msgspec.field(default_factory=list)
+    warnings: list[str] = msgspec.field(default_factory=list)
 
 
 async def save(files: FilesClient, path: str, sink: Writable, progress: Progress | None = None) -> ArchiveReport:
@@ -260,6 +262,11 @@ def _attributes_of(info: tarfile.TarInfo) -> dict[str, bytes]:
         return {}
 
 
+def _is_from_save(info: tarfile.TarInfo) -> bool:
+    """Return whether `save` has written the archive of a member. Each member has the comment of the first header."""
+    return info.pax_headers.get("comment", "").startswith(WRITER)
+
+
 def _time_of(info: tarfile.TarInfo) -> int | None:
     """Return a member's modification time in nanoseconds, or None if it is no number or is out of range."""
     try:
@@ -378,7 +385,8 @@ class _ArchiveRestorer:
             try:
                 await self._files.set_xattrs(path, values)
             except Refused as error:
-                self._report.problems.append(f"{info.name}: lacks its extended attributes: {error}")
+                lines = self._report.problems if _is_from_save(info) else self._report.warnings
+                lines.append(f"{info.name}: lacks its extended attributes: {error}")
 
     async def _clear_name(self, path: str) -> None:
         """Prepare a member's path: make the folder above it, and remove a link there, which a put would follow.
@@ -426,8 +434,7 @@ class _ArchiveRestorer:
         await self._await_puts()
         source = self._path_of(info.linkname)
         found = await self._files.stat(source, follow=False)
-        is_from_save = info.pax_headers.get("comment", "").startswith(WRITER)  # of the archive's first header
-        if self._makes_hard_links or is_from_save:
+        if self._makes_hard_links or _is_from_save(info):
             try:
                 await self._add_name(source, path, is_link=found.kind == "link")
             except NotUpgraded as error:
