@@ -415,8 +415,11 @@ class _ArchiveRestorer:
         self._folders.add(folder)
 
     def _forget_below(self, path: str) -> None:
-        """Forget the known folders at and below a path that is replaced, so that they are checked again."""
-        self._folders = {folder for folder in self._folders if not f"{folder}/".startswith(f"{path}/")}
+        """Forget a replaced path as a folder, and all that is known below it, so that it is checked again."""
+        below = f"{path}/"
+        self._folders = {folder for folder in self._folders if not f"{folder}/".startswith(below)}
+        self._old_kinds = {name: kind for name, kind in self._old_kinds.items() if not name.startswith(below)}
+        self._links = {name for name in self._links if not name.startswith(below)}
 
     async def _make(self, path: str, info: tarfile.TarInfo) -> None:
         """Restore a member without content: a folder, a symbolic link, or a hard link."""
@@ -511,9 +514,9 @@ class _ArchiveRestorer:
                     self._report.problems.append(f"{path}: has no time of its own: {outcome.text}")
 
     async def _await_puts(self, path: str | None = None) -> None:
-        """Wait for the put in flight to `path`, if there is any. Without a path, wait for all puts in flight."""
-        for each in [path] if path is not None else list(self._puts):
-            if each in self._puts:
+        """Wait for the puts in flight at and below `path`, which a change of `path` would redirect. None: for all."""
+        for each in list(self._puts):
+            if path is None or f"{each}/".startswith(f"{path}/"):
                 await self._puts[each]
                 del self._puts[each]
 

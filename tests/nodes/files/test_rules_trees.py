@@ -20,9 +20,19 @@ import pytest
 from nodes.files import operations as op
 from nodes.files.clients import cli_transfers, localfiles, tar, trees
 from nodes.files.clients.cli_transfers import CopyOptions
+from nodes.files.clients.client import FilesClient
 from nodes.files.clients.localfiles import BAR_STEP_BYTES, no_parts_after_signals, part_of, progress_bar, whole_file
 from nodes.files.clients.tar_checks import ContentCheck
-from nodes.files.messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, ReadChunk, Replaced, StoreSmall, WriteChunk
+from nodes.files.messages import (
+    READ_SIZE,
+    SMALL_SIZE_MAX,
+    AlreadyExists,
+    IsAFolder,
+    ReadChunk,
+    Replaced,
+    StoreSmall,
+    WriteChunk,
+)
 from tests.nodes.files.differential import MemoryFiles, fill_local, local_tree
 from tests.nodes.files.timed import BYTES, TimedCluster, changes_in, timed
 from zactor.errors import UserError
@@ -119,6 +129,46 @@ def test_a_restore_gives_old_folders_their_modes_and_times_and_replaces_links_an
     assert ([each.partition(":")[0] for each in report.problems], shown) == (["file"], [2, 5])
     folder = files.stat(top or "/")
     assert (folder.mode, folder.mtime_ns, files.stat(f"{top}/d").mode) == (0o710, 5 * 10**9, 0o700)
+
+
+def test_a_restore_reports_a_refused_file_in_the_words_of_the_refusal(files: MemoryFiles) -> None:
+    files.fill({"/d": None})
+    with pytest.raises(IsAFolder) as refused:
+        files.put(b"1", "/d")
+
+    assert restore(files, "/", member("d", content=b"1")).problems == [f"d: {refused.value}"]
+
+
+def test_a_folder_that_replaces_a_link_has_nothing_of_what_was_behind_the_link(files: MemoryFiles) -> None:
+    files.fill({"/real/sub/old": "nowhere", "/link": "real"})
+
+    report = restore(
+        files,
+        "/",
+        member("link/sub/new", tarfile.SYMTYPE, linkname="nowhere"),
+        member("link", tarfile.DIRTYPE),
+        member("link/sub/old", content=b"1"),
+        member("link/sub/new", content=b"2"),
+    )
+
+    behind = {"/real": None, "/real/sub": None, "/real/sub/old": "nowhere", "/real/sub/new": "nowhere"}
+    assert report.problems == []
+    assert files.tree() == behind | {"/link": None, "/link/sub": None, "/link/sub/old": b"1", "/link/sub/new": b"2"}
+
+
+@pytest.mark.parametrize("kind", [tarfile.SYMTYPE, tarfile.DIRTYPE, tarfile.REGTYPE], ids=["link", "folder", "file"])
+def test_a_file_is_stored_before_a_later_member_replaces_the_link_on_its_way(files, monkeypatch, kind):
+    files.fill({"/outside": None, "/to/real": None, "/to/link": "real"})
+    put = FilesClient.put
+
+    async def slow_put(*arguments: Any, **options: Any) -> op.Stat:
+        await asyncio.sleep(0.01)
+        return await put(*arguments, **options)
+
+    monkeypatch.setattr(FilesClient, "put", slow_put)
+    report = restore(files, "/to", member("link/a", content=b"1"), member("link", kind, linkname="/outside"))
+
+    assert (report.problems, [path for path in files.tree() if path.endswith("/a")]) == ([], ["/to/real/a"])
 
 
 def test_a_restore_names_a_folder_whose_time_it_cannot_set(files: MemoryFiles) -> None:
@@ -241,6 +291,23 @@ async def test_a_sink_that_takes_parts_gets_all_bytes(size):
     await trees.pour(cluster.files, "/a", sink)
 
     assert (sink.getvalue() == BYTES[:size], len(cluster.sent(op.Pin))) == (True, size - READ_SIZE)
+
+
+@timed
+async def test_a_large_file_goes_to_its_sink_before_all_of_it_is_fetched():
+    cluster = TimedCluster()
+    await cluster.files.put(2 * BYTES, "/a")
+    fetched = []
+
+    class Watching(io.BytesIO):
+        def write(self, content: Any) -> int:
+            fetched.append(len(cluster.sent(ReadChunk)))
+            return super().write(content)
+
+    sink = Watching()
+    await trees.pour(cluster.files, "/a", sink)
+
+    assert (sink.getvalue() == 2 * BYTES, fetched[0] < fetched[-1]) == (True, True)
 
 
 # --- the commands
