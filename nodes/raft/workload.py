@@ -12,7 +12,7 @@ from .admin import RaftAdmin
 from .messages import AddPeer, RaftStatus, RemovePeer, Status, TakeSnapshotNow, Transfer
 
 LEAST = 3
-"""The least number of voters in a group."""
+"""The size of the smallest group that loses a member. So a group of three changes, too, and two voters stay."""
 
 
 class Change(Message[None]):

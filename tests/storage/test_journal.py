@@ -52,6 +52,12 @@ class NoteAll(Message[int]):
     texts: tuple[bytes, ...]
 
 
+class NoteTogether(Message[None]):
+    """Note them in one write."""
+
+    texts: tuple[bytes, ...]
+
+
 class NoteDurably(Message[None]):
     text: bytes
 
@@ -100,6 +106,10 @@ class Writer(Actor):
             except DiskFull:
                 refused += 1
         return refused
+
+    @on
+    async def note_together(self, message: NoteTogether) -> None:
+        await self._journal.append(*message.texts)
 
     @on
     async def note_durably(self, message: NoteDurably) -> None:
@@ -415,6 +425,16 @@ def test_a_payload_that_begins_as_such_a_record_comes_back_as_it_was() -> None:
         bench.ask(Note(text=text))
 
     assert bench.ask(Recover()) == (SIGNED, SIGNED + b"\1", *texts)
+
+
+def test_such_a_payload_comes_back_as_it_was_from_the_middle_of_one_write() -> None:
+    texts = (b"one", OURS + b"two", signature(Version("9.0.0", 99)) + b"three", SIGNED, b"four")
+    bench = Bench()
+    bench.ask(Recover())
+
+    bench.ask(NoteTogether(texts=texts))
+
+    assert bench.ask(Recover()) == texts
 
 
 def test_a_largest_payload_comes_first_and_the_next_record_says_who_writes() -> None:

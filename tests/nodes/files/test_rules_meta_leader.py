@@ -242,6 +242,17 @@ def test_a_new_leader_judges_no_server_before_the_namespace_has_all_first_report
     assert [each.is_up for each in group.leader.namespace.servers.table] == [True] * 3
 
 
+def test_a_leader_answers_about_its_servers_while_a_later_report_waits_for_its_commit() -> None:
+    group = Group(2, survey_every=SECOND // 10, election_timeout=SECOND).elect().run(0.2)
+    group.virtual.pause(*group.followers)
+    group.stores[A].room -= 1
+
+    group.run(0.2)
+
+    assert group.leader.namespace.servers.record(A).room != group.stores[A].room
+    assert (group.states(), group.ask(MayGo(going=(A,))).word) == (dict.fromkeys(SERVERS, "up"), "yes")
+
+
 def test_a_leader_serves_on_when_servers_fail_while_another_has_not_answered_yet() -> None:
     group = Group()
     group.delays[C, Survey] = 0.9

@@ -19,7 +19,9 @@ from nodes.files.clients import cli_transfers, fsspec_transfers
 from nodes.files.clients.cli_transfers import CopyOptions
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.localfiles import read_pieces, whole_file
+from nodes.files.operations import MakeFolder, Rename
 from tests.nodes.files.differential import MemoryFiles, Tree, as_fsspec, fill_local, local_tree, run_seed
+from tests.nodes.files.timed import changes_in
 from zactor.errors import Refused
 from zactor.replication.messages import Query
 
@@ -237,6 +239,19 @@ def test_mv_moves_all_that_it_takes_away_or_changes_nothing(
             fs.mv(source, target, **how)
 
     assert leaves(files.tree()) == (expected if isinstance(expected, dict) else D)
+
+
+def test_mv_leaves_a_folder_that_another_client_makes_where_a_moved_file_was(files: MemoryFiles, fs: Any) -> None:
+    files.fill({"/a": b"a"})
+
+    def make_folder(_server: str, message: Any) -> None:
+        if any(isinstance(each, Rename) for each in changes_in(message)):
+            files.cluster.own(MakeFolder("/a"))
+
+    files.cluster.after = make_folder
+    fs.mv(["/a"], ["/b"])
+
+    assert files.tree() == {"/a": None, "/b": b"a"}
 
 
 def test_a_recursive_copy_keeps_links_to_folders_and_to_nowhere(files: MemoryFiles, fs: Any, tmp_path: Path) -> None:

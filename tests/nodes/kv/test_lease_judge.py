@@ -32,6 +32,13 @@ def test_a_lease_lives_for_its_ttl_from_when_it_was_asked_for(function: str, gon
     assert word(at(1590, function, gone)) == "ok"
 
 
+@pytest.mark.parametrize(("lived_ms", "said"), [(15_999, "violation"), (16_000, "ok")])
+def test_a_lease_may_end_sooner_by_all_that_the_clocks_can_differ(lived_ms: int, said: str) -> None:
+    grant = (0, 10, "a", "grant", (17_017,), [5, 5])  # 16 s, and a sixteenth more, and a thousandth more
+
+    assert judge_leases(history(grant, ATTACH, at(lived_ms - 10, "look", [9, False]))).word == said
+
+
 def test_who_keeps_a_lease_alive_has_it_for_as_long_again() -> None:
     assert word(at(1000, "keep", [8, True]), at(2580, "look", [9, False])) == "violation"
     assert word(at(1000, "keep", [8, True]), at(2600, "look", [9, False])) == "ok"

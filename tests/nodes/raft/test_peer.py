@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from nodes.raft import RaftOperator
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Open, Peers
 from zactor.replication.identity import node_of
@@ -81,6 +82,16 @@ def test_a_peer_that_is_left_out_stays_out_and_comes_back_when_it_is_added(peers
     assert peers.operate("add", out).endswith(f"learners {out}")
     peers.stage.until(lambda: out in peers.peer(peers.leader()).raft.members.voters, within=10.0)
     assert peers.until_equal() == [b"x", b"y"]
+
+
+@pytest.mark.parametrize("count", [2, 3])
+def test_the_operator_of_trials_shrinks_a_group_of_three_and_no_smaller_one(stage: Simulated, count: int) -> None:
+    peers = Peers(stage, count)
+    stage.add("operator", RaftOperator, peers=peers.names, pause="100ms")
+
+    stage.run(2.0)
+
+    assert min((len(each["voters"]) for each in stage.logged("members_changed")), default=count) == 2
 
 
 def test_thesis_4_a_lost_disk_comes_back_as_a_learner_under_another_name(stage: Simulated) -> None:
