@@ -6,6 +6,7 @@ meanwhile, the files are not all of the same moment. The later names of a file b
 `restore` stores names, modes, times, links, contents and extended attributes, and the attributes of files, which other
 tar programs ignore. An archive must not write outside the folder. So `restore` refuses a name that leads out of the
 folder, or through a link of the same archive. A link that has the name of a member is replaced, and is not followed.
+Names are compared as written. A link that was in the folder before is followed, also to a link of the archive.
 
 `tar_checks` adds checksums to an archive, and verifies them. `zactor.storage.tar_reader` notices a cut or damaged tar.
 """
