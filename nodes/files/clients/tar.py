@@ -291,6 +291,7 @@ class _ArchiveRestorer:
         self._old_kinds: dict[str, str] = {}  # by path, the links and folders that existed before the restore
         self._links: set[str] = set()  # the links that the archive has made
         self._puts: dict[str, asyncio.Task[None]] = {}  # the puts of small files in flight, by path
+        self._unstored: set[str] = set()  # the paths of the files whose puts are in flight, or have failed
         # The times of folders and of copied hard links. They are set last: each new entry changes its folder's time.
         self._times: dict[str, int] = {}
 
@@ -328,6 +329,7 @@ class _ArchiveRestorer:
                 await self._put(path, info, content)
             elif path != self._path:
                 await self._make(path, info)
+                self._unstored.discard(path)
             elif info.isdir():  # the member `./` describes the target folder itself
                 await self._files.chmod(path or "/", info.mode & 0o7777)
                 self._keep_time(path or "/", info)
@@ -352,6 +354,7 @@ class _ArchiveRestorer:
     async def _put(self, path: str, info: tarfile.TarInfo, content: _MemberContent) -> None:
         """Store a file. A large file is streamed at once; the put of a small file goes on in the background."""
         await self._await_puts(path)
+        self._unstored.add(path)
         if info.size > SMALL_SIZE_MAX:
             await self._clear_name(path)
             await self._store(content.pieces(), path, info)
@@ -377,6 +380,7 @@ class _ArchiveRestorer:
         attributes = _attributes_of(info)
         time_ns = _time_of(info)
         stat = await self._files.put(source, path, size=info.size, mode=mode, attributes=attributes, mtime_ns=time_ns)
+        self._unstored.discard(path)
         await self._set_xattrs(path, info, replaced=stat.xattrs)
 
     async def _set_xattrs(self, path: str, info: tarfile.TarInfo, replaced: Xattrs = ()) -> None:
@@ -437,6 +441,8 @@ class _ArchiveRestorer:
         """Give an earlier member a further name, or else copy it."""
         await self._await_puts()
         source = self._path_of(info.linkname)
+        if source in self._unstored:  # an older file may still have that name
+            raise Refused(f"is a hard link to {info.linkname}, which was not stored, and is left out")
         found = await self._files.stat(source, follow=False)
         if self._makes_hard_links or _is_from_save(info):
             try:
