@@ -138,7 +138,7 @@ class RequestsById:
     def _move(self, change: op.MoveEntry, time_ns: int) -> op.Moved:
         resolved = self._resolve(change.place)
         goal = self._resolve(change.to)
-        if change.replace and resolved != goal and resolved.inode is not None and resolved.inode == goal.inode:
+        if change.replace and resolved.inode == goal.inode:
             goal = resolved  # rename(2) leaves both names of a file
         names = (change.place.name, change.to.name)
         replaced = self._tree.move(resolved, goal, *names, replace=change.replace, time_ns=time_ns)

@@ -13,7 +13,7 @@ Every change here refuses the names of snapshots, which only `folder_snapshots.p
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, cast
+from typing import cast
 
 import msgspec
 
@@ -542,10 +542,10 @@ class NameTree:
             self.tables.set_leaf(inode, msgspec.structs.replace(self.tables.leaf(inode), **fields))
         self.stamp(inode, time_ns)
 
-    def stamp(self, inode: int, time_ns: int, **fields: Any) -> None:
-        """Set the ctime of an inode, and these other `Facts`. Before `AllowIds` nothing happens."""
+    def stamp(self, inode: int, time_ns: int) -> None:
+        """Set the ctime of an inode. Before `AllowIds` nothing happens."""
         if self.tables.keeps_facts:
-            self.tables.set_facts(inode, msgspec.structs.replace(self.tables.facts(inode), ctime_ns=time_ns, **fields))
+            self.tables.set_facts(inode, msgspec.structs.replace(self.tables.facts(inode), ctime_ns=time_ns))
 
 
 def last_name(path: str) -> bytes:
