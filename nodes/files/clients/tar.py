@@ -38,7 +38,16 @@ from .localfiles import PIECE_SIZE, NobodyReads, ThreadQueue
 from .metadata import raise_if_denied
 from .plans import StoredSide
 from .source import Readable, Source
-from .tar_checks import RECORD_SIZE, WRITER, ArchiveItem, DamagedContent, content_comment, read_archive, sealed
+from .tar_checks import (
+    RECORD_SIZE,
+    WRITER,
+    ArchiveItem,
+    DamagedContent,
+    content_comment,
+    is_saved_member,
+    read_archive,
+    sealed,
+)
 from .tar_xattrs import ATTRIBUTES as ATTRIBUTES
 from .tar_xattrs import IMPLIED as IMPLIED
 from .tar_xattrs import with_xattrs, xattrs_of
@@ -263,11 +272,6 @@ def _attributes_of(info: tarfile.TarInfo) -> dict[str, bytes]:
         return {}
 
 
-def _is_from_save(info: tarfile.TarInfo) -> bool:
-    """Return whether `save` has written the archive of a member. Each member has the comment of the first header."""
-    return info.pax_headers.get("comment", "").startswith(WRITER)
-
-
 def _time_of(info: tarfile.TarInfo) -> int | None:
     """Return a member's modification time in nanoseconds, or None if it is no number or is out of range."""
     try:
@@ -390,7 +394,7 @@ class _ArchiveRestorer:
             try:
                 await self._files.set_xattrs(path, values)
             except Refused as error:
-                lines = self._report.problems if _is_from_save(info) else self._report.warnings
+                lines = self._report.problems if is_saved_member(info) else self._report.warnings
                 lines.append(f"{info.name}: lacks its extended attributes: {error}")
 
     async def _clear_name(self, path: str) -> None:
@@ -444,7 +448,7 @@ class _ArchiveRestorer:
         if source in self._unstored:  # an older file may still have that name
             raise Refused(f"is a hard link to {info.linkname}, which was not stored, and is left out")
         found = await self._files.stat(source, follow=False)
-        if self._makes_hard_links or _is_from_save(info):
+        if self._makes_hard_links or is_saved_member(info):
             try:
                 await self._add_name(source, path, is_link=found.kind == "link")
             except NotUpgraded as error:

@@ -83,6 +83,12 @@ def sealed(headers: bytes) -> bytes:
     return bytes(first) + rest
 
 
+def is_saved_member(info: tarfile.TarInfo) -> bool:
+    """Return whether `save` has written a member: it has a `content_comment`, or else that of the first header."""
+    comment = info.pax_headers.get("comment", "")
+    return comment.startswith(WRITER) or _COMMENT.fullmatch(comment) is not None
+
+
 def content_comment(checksum: int, chunk_sizes: Iterable[int]) -> str:
     """Return the pax comment for a file: its checksum, and the sizes of the chunks over which that is computed."""
     runs = [f" {size}x{len(list(same))}" for size, same in itertools.groupby(chunk_sizes)]
