@@ -182,6 +182,8 @@ def test_a_composition_of_several_parts_is_a_new_file_and_leaves_a_part_its_othe
         machine.do(op.SetXattrs(ANY, first.id, ONE))
     composed = machine.do(op.Compose("/cb", (op.Part("/c"), op.Part("/b"))))
     assert (composed.id != first.id, composed.xattrs) == (True, ())
+    assert machine.do(op.Compose("/cb", (op.Part("/cb"),))).id == composed.id
+    assert machine.ask(op.GetShares("/cb")).own == 0
     chunks = machine.chunks("/cb") + machine.chunks("/a")
     whole = op.Compose("/all", (op.Part("/cb"), op.Part("/a")))
     with pytest.raises(BadCommit, match="composed itself"):
@@ -235,12 +237,23 @@ def test_a_page_has_more_only_if_it_leaves_a_name_out(machine, monkeypatch, limi
 
 
 # --- older versions
+def test_a_shared_part_is_composed_before_there_are_ids() -> None:
+    machine = RangeMachine()
+    machine.put("/a")
+    machine.do(op.CopyFile("/a", "/b"))
+
+    machine.do(op.Compose("/c", (op.Part("/b"),)))
+
+    assert (machine.names(), machine.chunks("/c")) == (["a", "c"], machine.chunks("/a"))
+
+
 def test_a_snapshot_of_files_with_one_name_is_stored_as_0_5_stores_it(monkeypatch) -> None:
     monkeypatch.setattr(folder_snapshots, "STEP_WORK", 1)
     machine = RangeMachine()
     machine.do(op.AllowIds(), 0)
-    machine.put("/a")
-    machine.do(op.TakeSnapshot("/", "s"))
+    for path in ("/d/a", "/d/b"):
+        machine.put(path, below="/")
+    machine.do(op.TakeSnapshot("/d", "s"))
     machine.do(op.ContinueSnapshots(), 0)
 
     parts = map(snapshots.decode_part, machine.namespace.snapshot())

@@ -5,16 +5,20 @@ from __future__ import annotations
 import io
 import tarfile
 
+import msgspec
 import pytest
 
 from nodes.files.clients import fsck, tar, trees
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.metadata import UPGRADE_ASK_AGAIN_NS
 from nodes.files.messages import NotUpgraded
+from tests.nodes.files.conftest import System
 from tests.nodes.files.mount.mounts import with_mounts
 from tests.nodes.files.standins import Cluster
 from tests.nodes.files.test_archive import LARGE, saved, tar_of
 from tests.nodes.files.test_judged_ids import LINK, PUT, verdict_on
+from tests.nodes.files.test_rules_trial_users import Scripted
+from zactor.judges.workload import BAD_ANSWER
 from zactor.message import Ref
 
 
@@ -126,7 +130,24 @@ async def test_a_client_remembers_a_missing_upgrade_for_a_while_and_a_present_on
     assert questions == [1, 0, 1, 2, 1]
 
 
-# --- the judge
+# --- trials
+@pytest.mark.parametrize(("lie", "words"), [({"links": 1}, "has these names, counts"), ({"id": 5}, "has the ids")])
+def test_a_user_reports_a_snapshot_with_wrong_counts_or_ids(monkeypatch, lie, words) -> None:
+    async def list_wrongly(files, path):
+        async for stat in honest(files, path):
+            yield msgspec.structs.replace(stat, **lie)
+
+    honest = FilesClient.list
+    monkeypatch.setattr(FilesClient, "list", list_wrongly)
+    system = System(servers=2)
+    system.virtual.add("trial")
+    system.virtual.processes["trial"].kernel.life.add("trial", Scripted, {}, {"metadata": system.metadata})
+    system.virtual.start()
+    system.run(4.0)
+
+    assert [words in each["because"] for each in system.events(BAD_ANSWER)] == [True]
+
+
 @pytest.mark.parametrize(
     ("calls", "count"),
     [
