@@ -221,7 +221,7 @@ def _sim() -> Schema:
         "ppm": {"type": "integer", "minimum": 1},
         "operators_every": _DURATION,
         "sharding": {"type": "object", "additionalProperties": _object({"copies": drawn, "shards": drawn})},
-        "bounds": {"type": "object", "additionalProperties": drawn},
+        "bounds": {"anyOf": [{"const": "real"}, {"type": "object", "additionalProperties": drawn}]},
         "paths": {"type": "array", "items": _object(path, ["between"])},
         "settings": {"type": "object"},
         "operators": {"type": "object", "additionalProperties": {"type": "array", "items": {"enum": list(OPERATIONS)}}},

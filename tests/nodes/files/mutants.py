@@ -91,8 +91,8 @@ MUTANTS = (
     Mutant(
         "a join that fails keeps its sources",
         LIFETIMES,
-        "        if inode in self.retired:\n            self.release(self.retired.pop(inode))\n",
-        "        if inode in self.retired and kept:\n            self.release(self.retired.pop(inode))\n",
+        "self._writes.end(inode, kept)\n        if inode in self.retired:\n",
+        "self._writes.end(inode, kept)\n        if inode in self.retired and kept:\n",
     ),
     # --- what a disk does
     Mutant(
