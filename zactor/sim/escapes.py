@@ -75,10 +75,11 @@ DATES: list[tuple[type, tuple[str, ...]]] = [
 _SECRETS = "random._urandom"
 """The source of the module `secrets`. Actors get a virtual source too, since tokens must not come from `self.rng`."""
 
-_UNWATCHED = ("logging", "structlog", "importlib", "pdb", "bdb")
+_UNWATCHED = ("logging", "structlog", "importlib", "pdb", "bdb", "hypothesis")
 """The packages whose calls stay real. No actor sees the time of a log event, and only the first seed imports.
 
-The debugger of a `breakpoint()` reads its settings and the source.
+The debugger of a `breakpoint()` reads its settings and the source. Hypothesis times each garbage collection, which
+may come at any moment.
 """
 
 _CALLS_STEPS = "_outcome_of"

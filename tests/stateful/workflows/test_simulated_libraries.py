@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import gc
 import importlib
 import random
 import secrets
@@ -12,6 +13,7 @@ import time
 import uuid
 
 import pytest
+from hypothesis.internal.conjecture.junkdrawer import gc_cumulative_time
 
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Go, calls
@@ -88,6 +90,19 @@ def test_packages_and_steps_get_clocks_and_dice_that_follow_from_the_seed(tmp_pa
     assert [round(each[0] - result[0][0]) for each in result[:3]] == [0, 60, 60]
     assert sys.modules.pop("stamps").time is time.time
     assert type(time.time) is type(datetime.datetime.now) is type(len)
+
+
+def test_a_garbage_collection_that_hypothesis_times_moves_no_virtual_clock():
+    gc_cumulative_time()  # as after the first test of a property
+
+    def time_after(work):
+        async def run(self, go):
+            await self.step(work)
+            return await self.step(time.time)
+
+        return result_of(1, run)
+
+    assert time_after(lambda: gc.collect(0) * 0) == time_after(lambda: 0)
 
 
 @pytest.mark.parametrize("call", ["time.time()", "random.random()", "uuid.uuid4()", "datetime.datetime.now()"])
