@@ -86,7 +86,7 @@ def test_a_broken_search_is_found_by_brute_force(name: str, monkeypatch: pytest.
     assert any(_judges_otherwise(model) for model in SERVICES)
 
 
-@pytest.mark.extra(but_every=5)
+@pytest.mark.extra
 @pytest.mark.parametrize("name", GUIDES)
 def test_a_wrong_guide_is_found_by_brute_force(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module = broken(deductions, *GUIDES[name])

@@ -274,7 +274,7 @@ def test_since_leaves_out_what_others_have_changed_on_that_branch_meanwhile(shop
 @pytest.mark.extra
 def test_the_processes_of_a_real_topology_have_the_probes(tmp_path, capsys):
     """Only a process that `up` starts runs this file."""
-    words = ["zactor/live/process.py", "--tests", "tests/nodes/kv/test_holding.py", "--sample", "8", "--seconds", "1"]
+    words = ["zactor/live/process.py", "--tests", "tests/nodes/kv/test_holding.py", "--sample", "8"]
 
     main(words, Project(ROOT, tmp_path))
 

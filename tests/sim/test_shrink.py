@@ -50,6 +50,7 @@ def test_no_accepted_run_is_longer_than_the_one_before():
     assert len(spans_s) == found.runs
 
 
+@pytest.mark.extra
 @pytest.mark.platform
 def test_a_bug_that_shows_later_with_fewer_clients_keeps_its_clients():
     result, found = shrunk(tanks.topology(node="Barrel", given="most: 60"))

@@ -66,7 +66,8 @@ IDS_WITHOUT_FAULTS = (
         "        self.tables.link(goal.parent, goal.name, inode, time_ns)\n",
         "        if goal.inode is not None and folder is None:\n"
         "            if not self.tables.is_linked(goal.inode) and not self.tables.is_linked(inode):\n"
-        "                self.stamp(inode, time_ns, id=self.tables.id_of(goal.inode))\n"
+        "                facts = msgspec.structs.replace(self.tables.facts(inode), id=self.tables.id_of(goal.inode))\n"
+        "                self.tables.set_facts(inode, facts)\n"
         "        self.tables.link(goal.parent, goal.name, inode, time_ns)\n",
     ),
     Mutant(
