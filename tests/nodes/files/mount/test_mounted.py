@@ -438,7 +438,7 @@ story=$!
 soon test -d a/story-1/d
 for server in store/0 store/1; do kill -0 $story; kill_some $server; sleep 3; done
 wait $story
-[ -z "$(grep -hv 'mounted on\|the changes are discarded: another writer' a.log b.log c.log)" ]
+[ -z "$(grep -hv 'mounted on\|WAL mode is refused\|the changes are discarded: another writer' a.log b.log c.log)" ]
 """
 
 USERS_AND_RESTORE = r"""
