@@ -1,8 +1,11 @@
 """The leading metadata server's work on the file servers: sends surveys, and carries out the repair planner's actions.
 
+A *survey* asks a file server for a summary of its chunks and its space. HDFS calls the answer a block report.
+
 A leadership begins when the leader's first change, a `Lead`, is applied, and ends when the replica stops leading. Each
 request to a file server runs in its own handler (`Metadata.act`), so a slow server holds up no other work. An answer
-that arrives after the end of the leadership is ignored: the next leader learns the facts from its own surveys.
+that arrives after the end of the leadership is ignored. Nothing here is stored or replicated: the next leader starts
+with a new object, and learns the state of the servers from its own surveys.
 
 The leader also drives the work on shared content: `upgrading.py`, `merging.py`, and the steps of snapshots of folders.
 """
@@ -44,7 +47,7 @@ COPY_TIMEOUT_S = 120.0
 """The timeout of a copy: enough for the largest chunk at half a megabyte a second."""
 
 CLOCK_JUMP_NS = 10**8
-"""The least jump of the time of day that the log is told of."""
+"""The leader proposes a `SetClock` when the time of day has jumped by more than this."""
 
 UNLINKED = "it is not linked any more"
 """The reason that is logged for a lost server that the topology no longer has."""
@@ -78,37 +81,70 @@ class MetadataLeadership:
 
     def __init__(self, actor: Metadata, stores: Mapping[str, Ref[Any]], settings: RepairSettings) -> None:
         superblock = actor.namespace.superblock
-        self.planner = RepairPlanner(actor.namespace, list(stores), settings, actor.now_ns())
-        self.fence = superblock.fence
-        self.upgrade = FormatUpgrade(actor, self._run_later)
-        self._boot_wall_ns: int | None = None  # the time of day less the monotonic clock, as the log knows it
-        self.merger = PartMerger(actor, self._run_later, self._ref)
-        self.has_surveyed = False
-        """Whether puts can begin: `copies` servers are up, or the first survey of each server has ended."""
+        self._actor = actor
+        self._namespace = actor.namespace
         self._volume = superblock.volume
         self._copies = superblock.copies
-        self._actor = actor
-        self._stores = dict(stores)  # the linked file servers, by name
-        self._absent: set[str] = set()  # servers that did not run when they were last asked
-        self._jobs: dict[int, Job] = {}  # by number, until `act` runs them
-        self._number = 0  # of the last job
-        self._outcomes: list[tuple[ProposeChange, bytes]] = []  # until the next `on_events`
-        self._surveying: dict[str, None] = {}
-        self._unseen = dict.fromkeys(stores)  # servers whose first survey has not ended
-        self._unreported: set[str] = set()  # servers whose first report is not committed yet
+        self.fence = superblock.fence
+        """The index of this leadership's `Lead`, which no other leadership of the log has. It never changes."""
+        self.planner = RepairPlanner(actor.namespace, list(stores), settings, actor.now_ns())
+        self.upgrade = FormatUpgrade(actor, self._run_later)
+        self.merger = PartMerger(actor, self._run_later, self._ref)
         self._is_over = False
-        self._is_working = False  # the timer `Work` is set
-        self._namespace = actor.namespace
-        self._is_continuing = False  # a `ContinueSnapshots` is proposed, or has failed since the last survey
-        self._has_failed_step = False
-        self._since_ns = actor.now_ns()
-        self._ticked_ns = self._since_ns  # the time for `health`, since `Metadata.status` must not read the clock
+        """Whether `end` was called. From then on the planner gets no answer of a file server."""
+
+        # The file servers, by name.
+        self._stores = dict(stores)
+        """The servers that are linked now. The planner knows each of them, and also the servers that have left."""
+        self._surveying: set[str] = set()
+        """The servers with a survey that is queued or in flight. One survey at a time keeps the answers in order."""
+        self._absent: set[str] = set()
+        """The servers whose last survey failed because they were stopped, or because the connection was lost."""
         self.knowing_more: set[str] = set()
-        """The servers that refuse this leader, because they know a later leader or a later state of the log."""
+        """The servers that refused the last survey, because they know a later leader or a later state of the log.
+
+        This is a subset of `_stores`, and has no server of `_absent`.
+        """
+
+        # The first round of surveys. Each server goes from `_unseen` to `_unreported` or past it, and never back.
+        self._unseen = set(stores)
+        """The servers whose first survey has not ended. This is a subset of `_stores`, and `relink` adds none."""
+        self._unreported: set[str] = set()
+        """The servers that answered their first survey, and whose `Report` is neither committed nor refused yet."""
+        self.has_surveyed = not stores
+        """Whether clients are served. It is true once `copies` servers were up or `_unseen` is empty, and stays true.
+
+        The `Lead` has marked all servers as down, so a put before that time would find too few servers.
+        """
+
+        # The work in progress.
+        self._jobs: dict[int, Job] = {}
+        """The jobs that have not begun, by number. Exactly one timer `Act` is set for each."""
+        self._number = 0
+        """The number of the last job. No number is used twice."""
+        self._outcomes: list[tuple[ProposeChange, bytes]] = []
+        """The planner's proposals that were just applied, with their outcomes. `on_events` follows, and empties it."""
+        self._is_working = False
+        """Whether a timer `Work` is set. A timer of an earlier leadership may clear it, which only adds steps."""
+        self._is_continuing = False
+        """Whether a `ContinueSnapshots` is in flight or has failed. No other one is proposed meanwhile."""
+        self._has_failed_step = False
+        """Whether that change has failed, which implies `_is_continuing`.
+
+        Only `survey_all` clears both flags then, so a full disk causes one retry for each round of surveys.
+        """
+
+        # Times.
+        self._since_ns = actor.now_ns()
+        """The time at which this leadership began."""
+        self._ticked_ns = self._since_ns
+        """The time of the last `tick`. `health` uses it, since `Metadata.status` must not read the clock."""
+        self._boot_wall_ns: int | None = None
+        """The time of day minus the monotonic clock at the first look or the last jump. None before `AllowIds`."""
 
     @property
     def knows_servers(self) -> bool:
-        """Whether each file server was surveyed once, and the namespace has the report of each that has answered."""
+        """Whether the first round of surveys and its reports have ended. It implies `has_surveyed`, and stays true."""
         return not self._unseen and not self._unreported
 
     def begin(self) -> None:
@@ -126,7 +162,7 @@ class MetadataLeadership:
     def health(self) -> Health:
         """Return the state of the file servers, and the numbers of chunks that lack copies."""
         # A server with a survey in flight may be starting again, and so does not count as stopped.
-        stopped = (self._absent & self._actor.ended) - self._surveying.keys()
+        stopped = (self._absent & self._actor.ended) - self._surveying
         return self.planner.health(self._stores, stopped, self._ticked_ns)
 
     # --- servers that come and go
@@ -137,7 +173,7 @@ class MetadataLeadership:
         self._stores = dict(stores)
         for name in before:
             if name not in stores:
-                self._unseen.pop(name, None)
+                self._unseen.discard(name)
                 self.knowing_more.discard(name)
                 self.do(self.planner.on_lost(name, UNLINKED, now_ns))
         added = [name for name in stores if name not in before]
@@ -189,7 +225,7 @@ class MetadataLeadership:
         self._continue_snapshots()
 
     def _continue_snapshots(self) -> None:
-        """Propose the next step of the snapshots of folders, if any. One at a time lets other requests in between."""
+        """Propose the next step of the folder snapshots, if any. Steps go one by one, so clients get their turns."""
 
         def tell(answer: bytes | Failure) -> None:
             self._has_failed_step = isinstance(answer, Failure)
@@ -219,7 +255,7 @@ class MetadataLeadership:
     def survey(self, name: str) -> None:
         """Ask a server for its inventory, unless a survey of that server is in flight."""
         if name not in self._surveying:
-            self._surveying[name] = None
+            self._surveying.add(name)
             self._run_later(0.0, partial(self._send, SurveyServer(name)))
 
     def work(self) -> None:
@@ -254,7 +290,7 @@ class MetadataLeadership:
                 self._unreported.discard(action.change.server)
             if not isinstance(answer, Failure):
                 self._outcomes.append((action, answer))  # the planner must first learn which chunks were freed
-            elif not isinstance(answer, NotLeader):
+            elif not isinstance(answer, NotLeader):  # without the lead, each further proposal would fail, too
                 self.do(self.planner.on_outcome(action, answer, self._actor.now_ns()))
 
         self._actor.propose(encode((action.change,)), tell)
@@ -270,7 +306,8 @@ class MetadataLeadership:
             self._boot_wall_ns = boot_wall_ns
         elif abs(boot_wall_ns - self._boot_wall_ns) > CLOCK_JUMP_NS:
             self._boot_wall_ns = boot_wall_ns
-            actor.propose(encode((SetClock(wall_ns),)), lambda _outcome: None)  # else the next leader sets it
+            # A failure is not retried: each new leader proposes a `SetClock` with its `Lead`.
+            actor.propose(encode((SetClock(wall_ns),)), lambda _outcome: None)
 
     def _run_later(self, delay_s: float, job: Job) -> None:
         """Have a job run in a handler of its own, by the timer `Act`, unless the leadership ends first."""
@@ -296,7 +333,7 @@ class MetadataLeadership:
         except Failure as error:
             answer = error
         if isinstance(request, SurveyServer):
-            self._surveying.pop(request.server, None)
+            self._surveying.discard(request.server)
         if not self._is_over:
             self.do(self._on_answer(request, answer))
 
@@ -325,7 +362,8 @@ class MetadataLeadership:
     def _survey_of(self, name: str) -> Survey:
         namespace = self._actor.namespace
         record = namespace.servers.record(name)
-        # A deposed leader may have applied its successor's `Lead`. The successor's fence must stay above `index`.
+        # A file server refuses a new leader whose fence is not above every `index` that it was sent. A deposed leader
+        # may have applied its successor's `Lead`, so its index would lock the successor out.
         is_deposed = namespace.superblock.fence != self.fence
         return Survey(
             volume=self._volume,
@@ -380,6 +418,6 @@ class MetadataLeadership:
         changes = [each.change for each in actions if isinstance(each, ProposeChange)]
         if name in self._unseen and any(isinstance(change, Report) for change in changes):
             self._unreported.add(name)
-        self._unseen.pop(name, None)
+        self._unseen.discard(name)
         self.has_surveyed = self.has_surveyed or not self._unseen or len(planner.up()) >= self._copies
         return actions

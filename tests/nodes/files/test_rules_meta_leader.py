@@ -253,6 +253,13 @@ def test_a_leader_answers_about_its_servers_while_a_later_report_waits_for_its_c
     assert (group.states(), group.ask(MayGo(going=(A,))).word) == (dict.fromkeys(SERVERS, "up"), "yes")
 
 
+def test_a_leader_without_file_servers_waits_for_no_survey() -> None:
+    group = Group(linked=()).elect()
+
+    assert group.leader.is_serving
+    assert group.do(op.MakeFolder("/a")) == op.Done()
+
+
 def test_a_leader_serves_on_when_servers_fail_while_another_has_not_answered_yet() -> None:
     group = Group()
     group.delays[C, Survey] = 0.9
