@@ -211,12 +211,12 @@ def ids_lead_to_their_files(namespace: Namespace) -> str | None:
     for key in tables.keys_after(b"", len(tables.entries), key_of(PARTS, b"")):
         names.setdefault(tables.id_of(tables.entries[key]), []).append(key)
     for lasting_id, keys in names.items():
-        is_known = tables.places.get(lasting_id) == keys[-1] and tables.hard_links.get(lasting_id, keys[:1]) == keys
+        is_known = tables.keys_by_id.get(lasting_id) == keys[-1] and tables.hard_links.get(lasting_id, keys[:1]) == keys
         if not is_known or lasting_id >= namespace.superblock.next_inode:
             return f"{namespace.tree.path_of(keys[0])} has the id {lasting_id:x}, which is not its own"
         if len({tables.entries[key] for key in keys}) > 1:
             return f"the names of {namespace.tree.path_of(keys[0])} have different versions"
-    is_exact = len(names) == len(tables.places) and tables.hard_links.keys() <= names.keys()
+    is_exact = len(names) == len(tables.keys_by_id) and tables.hard_links.keys() <= names.keys()
     return None if is_exact else "an id still leads to a name that it has lost"
 
 

@@ -1,7 +1,7 @@
 """The requests of mounts, which name a file by its lasting id, and a name by the id of its folder.
 
 A path may lead to another file at any moment, and a descriptor or a working folder must not. So nothing here walks a
-path: `Tables.places` leads from an id to one of its entries. The changes themselves are those of the requests by path.
+path: `Tables.keys_by_id` leads from an id to one of its entries. The changes are those of the requests by path.
 As in `changes.py`, each method first does all that can refuse.
 
 Ids mean nothing after the state has gone back in time, and locks are lost then. So each request names its *era*.
@@ -221,7 +221,7 @@ class RequestsById:
             raise BadCommit("an append needs a put, and a file that exists")
         if change.place is not None:
             resolved = self._free_place(change.place)
-            if not ROOT < change.id < self._superblock.next_inode or change.id in self._tables.places:
+            if not ROOT < change.id < self._superblock.next_inode or change.id in self._tables.keys_by_id:
                 raise BadCommit(f"{change.id} is no reserved id")
             return resolved, Facts(time_ns, change.id)
         resolved, inode = self._find(change.id)
@@ -311,7 +311,7 @@ class RequestsById:
         """Return a name and the present inode of an id. Raises `FileGone`."""
         if lasting_id == ROOT:
             return ResolvedPath(ROOT, b"", ROOT), ROOT
-        key = self._tables.places.get(lasting_id)
+        key = self._tables.keys_by_id.get(lasting_id)
         if key is None:
             raise FileGone("the file or folder was removed")
         inode = self._tables.entries[key]

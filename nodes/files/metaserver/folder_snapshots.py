@@ -188,7 +188,7 @@ class FolderSnapshots:
     def _copy_facts(self, original: int, inode: int) -> None:
         """Give a copy the owner, the ctime and the other facts of its original. The copy has an id of its own."""
         tables = self._tables
-        if tables.keeps_facts:
+        if tables.stores_facts:
             facts = msgspec.structs.replace(tables.facts(original), id=0, origin=0)
             if facts != tables.facts(inode):
                 tables.set_facts(inode, facts)

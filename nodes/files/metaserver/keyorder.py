@@ -57,7 +57,7 @@ def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
             if common > after:  # else an earlier page has listed the group
                 name = common.decode(errors="replace")
                 group = Stat(name, top, "folder", size=0, mode=0, mtime_ns=0, is_implied=True)
-                items.append(group if tree.tables.keeps_facts else former_stat(group))
+                items.append(group if tree.tables.stores_facts else former_stat(group))
         elif (stat := tree.stat(key, inode)).kind != "link":
             items.append(stat)
     return tree.bounded_page(items[: query.limit], more=len(items) > query.limit)

@@ -18,9 +18,18 @@ may delete bytes that a file still needs. Three rules ensure that:
     locks.py         the locks of mounts
     inodes.py        the chunks of each file, for readers and for the repair planner
 
-`changes.py` has the changes that touch several parts, `sharing.py` copies, `splicing.py` appends, writes in place and
-joins, `folder_snapshots.py` the snapshots of folders, and `by_id.py` the requests of mounts. `snapshots.py` has the
-stored form of the whole state.
+The changes that touch several parts have modules of their own:
+
+    naming.py            folders, links, removals and renames
+    changes.py           puts, and the steps that every new version of a file takes
+    composing.py         a file that is made of other files
+    sharing.py           copies
+    splicing.py          appends, writes in place and joins
+    relocating.py        the new servers of a chunk
+    folder_snapshots.py  the snapshots of folders
+    by_id.py             the requests of mounts
+
+`snapshots.py` has the stored form of the whole state.
 """
 
 from __future__ import annotations
@@ -38,14 +47,17 @@ from .. import operations as op
 from ..messages import CHUNKS_MAX, PAGE_SIZE_MAX, NotUpgraded, TooMany, chunk_id
 from . import snapshots
 from .by_id import RequestsById
-from .changes import ContentChanges, NameChanges
+from .changes import ContentChanges
+from .composing import FileComposer
 from .folder_snapshots import FolderSnapshots
 from .formats import FORMAT_WITHOUT_RANGES, as_of_0_5
 from .inodes import Inodes
 from .keyorder import page_of_keys
 from .lifetimes import FileLifetimes
 from .locks import LockTable
+from .naming import NameChanges
 from .open_files import FreedChunk, Pins, Writes
+from .relocating import relocate
 from .servers import ServerTable
 from .sharing import SharingChanges
 from .splicing import SpliceChanges
@@ -101,7 +113,7 @@ class Namespace:
         self.superblock = superblock
         self.servers = servers
         self.tables = Tables()
-        self.tables.keeps_facts = bool(superblock.era)
+        self.tables.stores_facts = bool(superblock.era)
         self.locks = LockTable()
         self.tree = NameTree(self.tables, superblock.new_inode)
         self.writes = Writes(servers)
@@ -139,7 +151,7 @@ class Namespace:
             op.Abandon: contents.abandon,
             # Files that need no put.
             op.Create: contents.create,
-            op.Compose: contents.compose,
+            op.Compose: FileComposer(self, contents).compose,
             # Shared content.
             op.AllowSharing: lambda *_: self.superblock.allow_sharing(),
             op.CopyFile: sharing.copy,
@@ -169,7 +181,7 @@ class Namespace:
             op.Report: lambda change, _: self.servers.report(change),
             op.Lost: lambda change, _: self.servers.lost(change.server),
             op.Drain: lambda change, _: self.servers.drain(change),
-            op.Relocate: contents.relocate,
+            op.Relocate: lambda change, _: relocate(self, change),
         }
 
     # --- changes
@@ -239,7 +251,7 @@ class Namespace:
         if not self.superblock.era:
             self.superblock.sharing = Sharing.USED
             self.superblock.begin_era(entry.index)
-            self.tables.keeps_facts = True
+            self.tables.stores_facts = True
 
     def _lead(self, _: op.Lead, entry: Entry) -> None:
         """Record a new leader, and count all file servers as down until they have its fence (rule 3 in `actor.py`)."""

@@ -1,18 +1,22 @@
 """The namespace's two tables: the *entries*, which map a name in a folder to an inode, and the records of the inodes.
 
-The tables hold a million files in memory (GFS 2.6.1), and a replica must never pause for long. That shapes three
-things:
+The tables hold a million files in memory (GFS 2.6.1), and a replica must never pause for long. So no change walks over
+the tables. Each change updates a few indexes instead, and `Tables` states the invariant of each index at its field.
+
+Three words have one meaning each in this file. A *state snapshot* is Raft's copy of the whole namespace
+(`snapshots.py`). A *folder snapshot* is a user's read-only tree (`folder_snapshots.py`). To *keep* a record is to give
+it an entry under `KEPT`.
 
 Layout. An entry's key is the folder's inode (8 bytes, big endian) followed by the name in UTF-8, so a folder is a range
 of an ordered map. Files and links, the *leaves* of the tree, are stored as packed bytes, which Python's garbage
 collector need not visit. Folders are few, and are ordinary objects.
 
-Snapshots. A snapshot copies nothing, but walks over the live entries. A change to something that the snapshot has not
-reached yet first saves the old value (`zactor.replication.frozen`). So only the changes in that time cost memory.
+State snapshots. A state snapshot walks over the live entries while changes go on. Each change first *freezes* the old
+value: it sets the value aside for the walk (`zactor.replication.frozen`). So only the changes in that time cost memory.
 
 Ids. An inode is a version, and a file has one *id* through all its versions. The id, the owner and the time of the last
-change are the `Facts` of an inode. They are stored only where they differ from their defaults: the id is the inode, and
-ctime is mtime. So the records of versions before 0.5 need no conversion, and a plain put costs no memory for them.
+change are attributes of an inode, which the code calls `Facts`. They may be left out where they have their defaults:
+the id is the inode, and ctime is mtime. So old records need no conversion, and a plain put costs no memory for them.
 
 Hard links. All names of a file are entries with the same inode, so a reader needs no second step. The count of names is
 not stored: it follows from the entries (`Tables.hard_links`). A new version is entered under all names.
@@ -54,9 +58,10 @@ So the parts are entries after all real entries, and every walk over the entries
 """
 
 KEPT = PARTS
-"""The parent of the records that are needed without a name: content that other files have, and hidden snapshots.
+"""The parent of the records that have no name and are still needed.
 
-The name of such an entry is its inode. No composed file has this parent, since no file has the inode 0.
+These are content that other files share, and the top folders of folder snapshots that are being copied or freed. The
+name of such an entry is its inode. No composed file has this parent, since no file has the inode 0.
 """
 
 PART_ID_SIZE = 8
@@ -66,13 +71,13 @@ CHUNK_PART = 1 << 63
 """A flag that turns the id of a chunk into a part. Any other part is the inode of a file, with all its chunks."""
 
 BLOCK_ENTRIES = 1_024
-"""The most entries in a `Block` of a snapshot: about 100 KiB."""
+"""The most entries in a `Block` of a state snapshot: about 100 KiB."""
 
 PART_SIZE = 256 << 10
-"""The bytes at which a `Block` of a snapshot ends early. A single larger record still is a block."""
+"""The bytes at which a `Block` of a state snapshot ends early. A single larger record still is a block."""
 
 REPEATED_SIZE_MAX = 256
-"""The largest record that a snapshot repeats for each name of its file. A larger one is b"" after the first name."""
+"""The largest record that a state snapshot repeats for each name of a file. A larger one is b"" after the first."""
 
 UNWEIGHED_MAX = 4_096
 """How many folders may change before all changed folders are weighed, which takes some milliseconds."""
@@ -101,21 +106,29 @@ class FileInodeWithAttributes(FileInode, frozen=True, array_like=True, tag=3):
 
 
 class SharedFileInode(FileInodeWithAttributes, frozen=True, array_like=True, tag=5):
-    """The stored record of a file without chunks of its own: a copy, a file of a snapshot, or an append of version 0.5.
+    """The stored record of a file without chunks of its own.
 
-    The content is that of the files `parts`, in order (`pack_parts`). No part is a `SharedFileInode` itself.
+    Such a file is a copy, a file of a folder snapshot, or the result of an append before `AllowFormat`.
     """
 
     parts: bytes
+    """The files whose content this file has, in order (`pack_parts`). No part is a `SharedFileInode` itself."""
     is_in_snapshot: bool = False
-    log_id: int = 0  # after a splice: a number that all later versions of the file keep, by which joins find the file
-    chunk_count: int = 0  # of all parts; only with a `log_id`, and without ranges
+    """Whether the file is in a folder snapshot. Such a file is read-only, and the totals do not count it."""
+    log_id: int = 0
+    """The number by which joins find a file that was spliced, or 0 for a file that is never joined.
+
+    Later splices pass the number on. Of all versions with one number, at most one has a name.
+    """
+    chunk_count: int = 0
+    """The number of chunks in all parts. It is set only in a record that has a `log_id` and no ranges."""
 
 
 class RangedFileInode(SharedFileInode, frozen=True, array_like=True, tag=9):
     """The stored record of a file that was appended to or written in place, or of its copy. Not before `AllowFormat`.
 
-    Each part is a `CHUNK_PART`, of which the file has one range. `ranges.py` reads and writes the columns.
+    `parts`, `ends` and `offsets` are columns of equal length, with one row for each range: the `CHUNK_PART`, the end of
+    the range in the file, and its offset in the chunk. The last end is `size`. `ranges.py` reads and writes them.
     """
 
     ends: bytes = b""
@@ -131,8 +144,9 @@ class SymlinkInode(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class FolderInode(msgspec.Struct, array_like=True, tag=2, gc=False):
-    """The stored record of a folder, with the folder's own place in the tree and the `count` of its entries.
+    """The stored record of a folder. `count` is the number of names in it.
 
+    `parent` and `name` repeat the key of the folder's own name, if it has one, so that a path can be built upwards.
     `is_implied`: the folder was made only because a file needed a parent, and disappears with its last entry.
     """
 
@@ -145,14 +159,17 @@ class FolderInode(msgspec.Struct, array_like=True, tag=2, gc=False):
 
 
 class ReadOnlyFolderInode(FolderInode, array_like=True, tag=6, gc=False):
-    """The stored record of a folder of a snapshot, or of the folder that has all snapshots."""
+    """The stored record of a folder in a folder snapshot, or of the folder that has all folder snapshots."""
 
 
 Leaf: TypeAlias = FileInode | FileInodeWithAttributes | SharedFileInode | RangedFileInode | SymlinkInode
 
 
 class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The values of an inode beside its record, as in `operations.Stat`. An `id` or `origin` 0 is the inode."""
+    """The attributes of an inode that its record lacks, as in `operations.Stat`. An `id` or `origin` 0 means the inode.
+
+    They are not called attributes, since `Attributes` are the names and bytes that a client stores with the content.
+    """
 
     ctime_ns: int
     id: int = 0
@@ -189,7 +206,8 @@ Record: TypeAlias = Leaf | FolderInode | ReadOnlyFolderInode | LeafWithFacts | F
 class StoredChunk(msgspec.Struct, frozen=True, array_like=True):
     """A chunk as a file's record stores it: size, checksum, and the numbers of its servers in the `ServerTable`.
 
-    A chunk without servers was freed, while ranges still need other chunks of the record. It only keeps their indices.
+    A chunk without servers was freed while ranges still need other chunks of the record. It stays as a placeholder,
+    because the id of each later chunk contains its index.
     """
 
     size: int
@@ -198,7 +216,7 @@ class StoredChunk(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Block(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """A part of a snapshot with consecutive entries, in three columns: key, inode, and the inode's packed record."""
+    """A part of a state snapshot with consecutive entries, in three columns: key, inode, and packed record."""
 
     keys: list[bytes]
     inodes: list[Annotated[int, msgspec.Meta(ge=1)]]
@@ -294,7 +312,7 @@ def _row_size(row: tuple[bytes, int, bytes]) -> int:
 
 
 class _Frozen:
-    """The state that a running snapshot reads: a frozen view of the entries, and the old records of changed inodes."""
+    """The tables as they were when a state snapshot began: a view of the entries, and the old records of inodes."""
 
     __slots__ = ("entries", "large", "records")
 
@@ -303,28 +321,73 @@ class _Frozen:
             tables.entries, lambda key: tables.entries.irange(key, inclusive=(False, False))
         )
         self.records: dict[int, bytes] = {}
-        self.large: set[int] = set()  # the inodes with large records that the snapshot has already
+        """The record that each changed or removed inode had before its first change."""
+        self.large: set[int] = set()
+        """The inodes whose records are above `REPEATED_SIZE_MAX`, and are already in a block."""
 
 
 class Tables:
-    """The entries and the records of all inodes. Change both only by methods, which keep snapshot and digest right."""
+    """The entries and the records of all inodes. Others may read the fields, and change them only by the methods.
+
+    The invariants hold between two changes of the namespace. A method that changes an entry or a record upholds them in
+    this order, as `link` shows:
+
+    1. It announces a name that will change (`will_change`), so that unfinished folder snapshots can copy the old file.
+       A method that gets only an inode cannot know the name, so there its caller announces it.
+    2. It freezes the old value for a running state snapshot (`_freeze_entry`, `_freeze_record`).
+    3. It subtracts the old weight from the digest, and adds the new weight.
+    4. It updates the indexes, which `load` must be able to build again from the stored fields alone.
+    """
 
     def __init__(self) -> None:
+        # The stored state.
         self.entries: SortedDict[bytes, int] = SortedDict()
+        """The inode of each key (`key_of`). Each of these inodes has a record, either in `folders` or in `leaves`.
+
+        An entry whose parent has the flag `PARTS` is *hidden*, and any other entry is a *name*. An inode has either
+        names or one hidden entry, never both.
+        """
         self.folders: dict[int, FolderInode] = {ROOT: FolderInode(0o755, 0, ROOT, b"")}
+        """The record of each folder. Each folder but the root has exactly one entry. Call `changing` to change one."""
         self.leaves: dict[int, bytes] = {}
-        self.read_only: set[int] = set()  # the folders whose records are `ReadOnlyFolderInode`s
-        self.keeps_facts = False  # from `AllowIds` on
+        """The packed record of each file and link, with its `Facts` if it has any.
+
+        A leaf has no entry only if it is an orphan, which a reader has pinned (`FileLifetimes.orphans`). `freeze` finds
+        records by their entries, so `snapshots.py` stores and loads the orphans itself.
+        """
         self.folder_facts: dict[int, Facts] = {}
-        self.places: dict[int, bytes] = {}  # the key of the entry of each id that has a name; not stored
+        """The `Facts` of the folders that have any. Each key is in `folders`. The id of a folder is its inode."""
+        self.stores_facts = False
+        """Whether `AllowIds` was applied. Until then no inode has `Facts`, since older replicas must agree."""
+
+        # The indexes, which follow from the stored state.
+        self.read_only: set[int] = set()
+        """Exactly the folders whose records are `ReadOnlyFolderInode`s."""
+        self.keys_by_id: dict[int, bytes] = {}
+        """The key of each id that has a name, and of no other id: `id_of(entries[keys_by_id[id]]) == id`.
+
+        Of several names this is the greatest key. That does not depend on the order in which the names were made, so a
+        replica that has loaded a state snapshot puts the same name into an outcome as the others.
+        """
         self.hard_links: dict[int, list[bytes]] = {}
-        """The sorted keys of each id that has several names; not stored. `places` has the last, on every replica."""
-        self.subfolders: dict[int, int] = {}  # how many folders are in a folder, if any; not stored
+        """The sorted keys of each id that has two names or more. All entries of one id have the same inode."""
+        self.subfolders: dict[int, int] = {}
+        """The number of folders that have a name in each folder. A folder without subfolders is left out."""
+
+        # The snapshots in progress.
         self.before_change: Callable[[int, bytes], None] | None = None
-        """While snapshots of folders are being copied: gets a folder and a name, before that entry changes."""
+        """The function that gets a folder and a name before they change. It is set while a folder snapshot is copied.
+
+        The function itself adds entries and records, but only in read-only folders.
+        """
         self._frozen: _Frozen | None = None
-        self._weight = 0  # of everything but the folders in `_unweighed`
-        self._unweighed = {ROOT}  # the root, and the folders that have changed since they were weighed
+        """The old values for the running state snapshot. It is set from `freeze` until that generator ends."""
+
+        # The digest.
+        self._weight = 0
+        """The sum of the weights of all entries, all leaves, and all folders that are not in `_unweighed`."""
+        self._unweighed = {ROOT}
+        """The folders that may have changed since `_weigh`, and always the root, which the digest has from the head."""
 
     # --- reading
     def find(self, parent: int, name: bytes) -> int | None:
@@ -370,7 +433,7 @@ class Tables:
 
     def has_name(self, inode: int) -> bool:
         """Return whether a name leads to this very inode."""
-        key = self.places.get(self.id_of(inode))
+        key = self.keys_by_id.get(self.id_of(inode))
         return key is not None and self.entries[key] == inode
 
     def keys_after(self, key: bytes, limit: int, end: bytes | None = None) -> list[bytes]:
@@ -402,16 +465,16 @@ class Tables:
 
     # --- changing
     def link(self, parent: int, name: bytes, inode: int, time_ns: int | None) -> None:
-        """Point a name in the folder `parent` to an inode that has its record, and replace any entry there.
+        """Point a name in the folder `parent` to an inode, and replace any entry there. Store the inode's record first.
 
-        The folder gets the time `time_ns`. With None it keeps its times. If the inode's id has a name already, the file
-        gets a further one.
+        The folder gets the time `time_ns`; with None its times stay. If the inode's id has another name already, the
+        new name is a hard link.
         """
         if self.before_change is not None:
             self.will_change(parent, name)
         key = parent.to_bytes(NAME_AT, "big") + name
         if self._frozen is not None:
-            self._keep_entry(key)
+            self._freeze_entry(key)
         folder = self.changing(parent, time_ns)
         if key not in self.entries:
             folder.count += 1
@@ -420,19 +483,19 @@ class Tables:
         self._weight += _weight_of(key, inode)
         self.entries[key] = inode
         lasting_id = self.id_of(inode)
-        if self.places.setdefault(lasting_id, key) != key:
-            keys = self.hard_links.setdefault(lasting_id, [self.places[lasting_id]])
+        if self.keys_by_id.setdefault(lasting_id, key) != key:
+            keys = self.hard_links.setdefault(lasting_id, [self.keys_by_id[lasting_id]])
             insort(keys, key)
-            self.places[lasting_id] = keys[-1]
+            self.keys_by_id[lasting_id] = keys[-1]
         if inode in self.folders:
             self.subfolders[parent] = self.subfolders.get(parent, 0) + 1
 
     def relink(self, lasting_id: int, inode: int) -> None:
-        """Point all names of a file that has several to its next version."""
+        """Point all names of a file with hard links to `inode`, which is its next version and has the same id."""
         self._announce(self.hard_links[lasting_id])
         for key in self.hard_links[lasting_id]:
             if self._frozen is not None:
-                self._keep_entry(key)
+                self._freeze_entry(key)
             self._weight += _weight_of(key, inode) - _weight_of(key, self.entries[key])
             self.entries[key] = inode
 
@@ -442,33 +505,43 @@ class Tables:
             self.will_change(parent, name)
         key = parent.to_bytes(NAME_AT, "big") + name
         if self._frozen is not None:
-            self._keep_entry(key)
+            self._freeze_entry(key)
         self.changing(parent, time_ns).count -= 1
         self._forget_entry(parent, key, time_ns)
         del self.entries[key]
 
+    def release_id(self, lasting_id: int) -> None:
+        """Detach an id from its only name, so that the next `link` of that id makes no hard link.
+
+        The caller must remove or replace the old name within the same change. An id without a name is ignored.
+        """
+        self.keys_by_id.pop(lasting_id, None)
+
     def _forget_entry(self, parent: int, key: bytes, time_ns: int | None) -> None:
-        """Take an entry that is about to go out of the digest and the indices. A file that stays gets the ctime."""
+        """Take a name out of the digest and the indexes before it goes. A file with other names gets a new ctime."""
         inode = self.entries[key]
         self._weight -= _weight_of(key, inode)
         lasting_id = self.id_of(inode)
         if lasting_id in self.hard_links:
             keys = self.hard_links[lasting_id]
             keys.remove(key)
-            self.places[lasting_id] = keys[-1]
+            self.keys_by_id[lasting_id] = keys[-1]
             if len(keys) == 1:
                 del self.hard_links[lasting_id]
             if time_ns is not None:
                 self.set_facts(inode, msgspec.structs.replace(self.facts(inode), ctime_ns=time_ns))
-        elif self.places.get(lasting_id) == key:  # else the file has got its new name already
-            del self.places[lasting_id]
+        elif self.keys_by_id.get(lasting_id) == key:  # after `release_id`, the id leads to another name or to none
+            del self.keys_by_id[lasting_id]
         if inode in self.folders:
             self.subfolders[parent] -= 1
             if not self.subfolders[parent]:
                 del self.subfolders[parent]
 
     def will_change(self, parent: int, name: bytes) -> None:
-        """Announce that a name in the folder `parent`, or its record, is about to change. So do all its hard links."""
+        """Announce that a name in the folder `parent`, or its record, is about to change.
+
+        All hard links of the file are announced with it, since they share the record and the count of names.
+        """
         if self.before_change is not None:
             key = key_of(parent, name)
             is_linked = key in self.entries and self.is_linked(self.entries[key])
@@ -480,7 +553,7 @@ class Tables:
                 self.before_change(int.from_bytes(key[:NAME_AT], "big"), key[NAME_AT:])
 
     def keep(self, inode: int) -> None:
-        """Give a record without a name an entry in `KEPT`, so that repairs and stored snapshots find the record."""
+        """Give a record that has no entry an entry in `KEPT`, so that repairs and state snapshots find the record."""
         self._add_hidden(key_of(KEPT, pack_parts(inode)), inode)
 
     def let_go(self, inode: int) -> None:
@@ -500,21 +573,21 @@ class Tables:
         return parts
 
     def _add_hidden(self, key: bytes, inode: int) -> None:
-        """Add an entry that is in no folder."""
+        """Add an entry that is in no folder. The key must be free, or the digest would count it twice."""
         if self._frozen is not None:
-            self._keep_entry(key)
+            self._freeze_entry(key)
         self._weight += _weight_of(key, inode)
         self.entries[key] = inode
 
     def _remove_hidden(self, key: bytes) -> None:
         if self._frozen is not None:
-            self._keep_entry(key)
+            self._freeze_entry(key)
         self._weight -= _weight_of(key, self.entries.pop(key))
 
     def set_leaf(self, inode: int, record: FileInode | SymlinkInode, facts: Facts | None = None) -> None:
-        """Store the record of a file or link, new or changed. Without `facts`, the inode keeps those that it has."""
+        """Store the record of a file or link, new or changed. Without `facts`, the inode's present facts stay."""
         if self._frozen is not None:
-            self._keep_record(inode)
+            self._freeze_record(inode)
         if inode in self.leaves:
             self._weight -= _weight_of(self.leaves[inode], inode)
             if facts is None and self.leaves[inode][_TAG_AT] == _FACTS_TAG:
@@ -524,7 +597,7 @@ class Tables:
         self.leaves[inode] = packed
 
     def set_facts(self, inode: int, facts: Facts) -> None:
-        """Store the facts of any inode. The id must stay as it is."""
+        """Store the facts of any inode. The id must not change, since the indexes are not updated."""
         if inode in self.folders:
             self.changing(inode)
             self.folder_facts[inode] = facts
@@ -532,9 +605,9 @@ class Tables:
             self.set_leaf(inode, self.leaf(inode), facts)
 
     def remove_leaf(self, inode: int) -> None:
-        """Remove the record of a file or link."""
+        """Remove the record of a file or link that has no entry."""
         if self._frozen is not None:
-            self._keep_record(inode)
+            self._freeze_record(inode)
         self._weight -= _weight_of(self.leaves.pop(inode), inode)
 
     def add_folder(self, inode: int, folder: FolderInode) -> None:
@@ -547,10 +620,11 @@ class Tables:
     def changing(self, inode: int, time_ns: int | None = None) -> FolderInode:
         """Return a folder's record for the caller to change in place. `time_ns` becomes its mtime and its ctime.
 
-        A running snapshot keeps the old record, and the digest takes the folder in again later.
+        The old record is frozen, and its weight leaves the digest until `_weigh`. So do not hold the record beyond the
+        present change of the namespace.
         """
         if self._frozen is not None:
-            self._keep_record(inode)
+            self._freeze_record(inode)
         folder = self.folders[inode]
         if inode not in self._unweighed:
             self._weight -= _weight_of(self.packed(inode), inode)
@@ -562,7 +636,7 @@ class Tables:
         return folder
 
     def remove_folder(self, inode: int) -> None:
-        """Remove the record of a folder."""
+        """Remove the record of an empty folder that has no entry."""
         self.changing(inode)
         self._unweighed.remove(inode)
         self.read_only.discard(inode)
@@ -574,7 +648,7 @@ class Tables:
     def weight(self) -> int:
         """A checksum of all names and records but the root, for the namespace's digest.
 
-        Read this only between changes.
+        Read this only between changes: a caller of `changing` may still alter a folder after it was weighed.
         """
         self._weigh()
         return self._weight
@@ -591,7 +665,7 @@ class Tables:
         self._weight += sum([_weight_of(self.packed(inode), inode) for inode in self._unweighed - {ROOT}])
         self._unweighed = {ROOT}
 
-    # --- snapshots
+    # --- state snapshots
     def freeze(self) -> Generator[bytes]:
         """Return a generator of encoded `Block`s with the tables as they are now. Only one may be open at a time."""
         assert self._frozen is None, "there is a snapshot in flight"
@@ -601,9 +675,9 @@ class Tables:
         return parts
 
     def _blocks_then_thaw(self, frozen: _Frozen) -> Generator[bytes]:
-        """Yield an empty item, and then the blocks of a snapshot.
+        """Yield an empty item, and then the blocks of a state snapshot.
 
-        When this generator ends or is closed, the tables stop keeping old values for the snapshot.
+        When this generator ends or is closed, the tables stop freezing old values.
         """
         try:
             yield b""
@@ -632,21 +706,21 @@ class Tables:
         facts = self.folder_facts.get(inode)
         return encode(folder if facts is None else FolderWithFacts(folder, stored_facts(facts)))
 
-    def _keep_entry(self, key: bytes) -> None:
-        """Save an entry's present value for the running snapshot. Call this before the entry changes."""
+    def _freeze_entry(self, key: bytes) -> None:
+        """Set an entry's present value aside for the running state snapshot. Call this before the entry changes."""
         frozen = self._frozen
         assert frozen is not None
         frozen.entries.keep(key, self.entries.get(key))
 
-    def _keep_record(self, inode: int) -> None:
-        """Save an inode's present record for the running snapshot. Call this before the record changes."""
+    def _freeze_record(self, inode: int) -> None:
+        """Set an inode's present record aside for the running state snapshot. Call this before the record changes."""
         frozen = self._frozen
         assert frozen is not None
         if inode not in frozen.records and (inode in self.leaves or inode in self.folders):
             frozen.records[inode] = self.packed(inode)
 
     def load(self, blocks: Iterable[Block]) -> None:
-        """Fill the tables from the blocks of a snapshot. The caller sets the root, from the head. Raises `Corrupt`."""
+        """Fill new tables from the blocks of a state snapshot. The caller then sets the root. Raises `Corrupt`."""
         entries: dict[bytes, int] = {}
         for block in blocks:
             if not len(block.keys) == len(block.inodes) == len(block.records):
@@ -660,24 +734,26 @@ class Tables:
                 self.folder_facts[inode] = record.facts
                 record = record.folder
             self.add_folder(inode, record)
-        self._find_places(entries)
+        self._build_indexes(entries)
         self._weight = _sum_of_weights(entries, entries.values()) + _sum_of_weights(self.leaves.values(), self.leaves)
         self._unweighed = set(self.folders)
         self._weigh()
 
-    def _find_places(self, entries: dict[bytes, int]) -> None:
-        """Compute `places`, `hard_links` and `subfolders`, after the tables were loaded. The entries are sorted."""
-        places = dict(zip(entries.values(), entries, strict=True))
-        if len(places) < len(entries):
+    def _build_indexes(self, entries: dict[bytes, int]) -> None:
+        """Compute `keys_by_id`, `hard_links` and `subfolders` from the loaded entries, which are in sorted order."""
+        keys = dict(zip(entries.values(), entries, strict=True))  # the greatest key of each inode
+        if len(keys) < len(entries):
             for key, inode in entries.items():
-                if key != places[inode]:
-                    self.hard_links.setdefault(self.id_of(inode), [places[inode]]).insert(-1, key)
+                if key != keys[inode]:
+                    self.hard_links.setdefault(self.id_of(inode), [keys[inode]]).insert(-1, key)
         for inode in self.all_parts():
-            del places[inode]
-        for inode in self.folders.keys() & places.keys():
+            del keys[inode]
+        for inode in self.folders.keys() & keys.keys():
             parent = self.folders[inode].parent
             self.subfolders[parent] = self.subfolders.get(parent, 0) + 1
-        with_facts = [each for each, packed in self.leaves.items() if packed[_TAG_AT] == _FACTS_TAG and each in places]
-        keys = [places.pop(inode) for inode in with_facts]  # all at once, since an inode may be another file's id
-        places.update(zip(map(self.id_of, with_facts), keys, strict=True))
-        self.places = places
+        # Only a leaf with facts can have an id that is not its inode. That id may be the inode of another such leaf, so
+        # all of them are taken out before any is entered under its id.
+        with_facts = [each for each, packed in self.leaves.items() if packed[_TAG_AT] == _FACTS_TAG and each in keys]
+        taken = [keys.pop(inode) for inode in with_facts]
+        keys.update(zip(map(self.id_of, with_facts), taken, strict=True))
+        self.keys_by_id = keys

@@ -193,7 +193,7 @@ class NameTree:
                 is_read_only=inode in tables.read_only,
                 xattrs=facts.xattrs,
             )
-            return stat if tables.keeps_facts else former_stat(stat)
+            return stat if tables.stores_facts else former_stat(stat)
         record, facts = tables.leaf_and_facts(inode)
         if isinstance(record, SymlinkInode):
             stat = Stat(
@@ -233,7 +233,7 @@ class NameTree:
                 links=tables.link_count(facts.id or inode) if tables.hard_links else 1,
                 xattrs=facts.xattrs,
             )
-        return stat if tables.keeps_facts else former_stat(stat)
+        return stat if tables.stores_facts else former_stat(stat)
 
     def page(self, path: str, after: str, limit: int) -> Page:
         """Return up to `limit` entries of a folder after a name, sorted by bytes. A file lists only itself."""
@@ -257,7 +257,7 @@ class NameTree:
     def bounded_page(self, items: list[Stat], *, more: bool) -> Page:
         """Return a page with these items, or with the first of them if they have many extended attributes."""
         size = 0
-        for index, stat in enumerate(items if self.tables.keeps_facts else ()):
+        for index, stat in enumerate(items if self.tables.stores_facts else ()):
             if stat.xattrs:
                 size += len(encode(stat.xattrs))
                 if size > PAGE_XATTRS_SIZE_MAX:
@@ -362,7 +362,7 @@ class NameTree:
 
     def make_link(self, path: str, target: str, time_ns: int) -> None:
         """Make a symbolic link. Raises `AlreadyExists`, `ReadOnly`, and `BadPath` for an invalid target."""
-        if self.tables.keeps_facts:
+        if self.tables.stores_facts:
             check_target(target)
         else:
             split_target(target)  # stored logs count on its stricter check
@@ -544,7 +544,7 @@ class NameTree:
 
     def stamp(self, inode: int, time_ns: int) -> None:
         """Set the ctime of an inode. Before `AllowIds` nothing happens."""
-        if self.tables.keeps_facts:
+        if self.tables.stores_facts:
             self.tables.set_facts(inode, msgspec.structs.replace(self.tables.facts(inode), ctime_ns=time_ns))
 
 

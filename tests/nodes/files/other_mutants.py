@@ -28,8 +28,8 @@ _IDS_AFTER_FAULTS = (
     Mutant(
         "a replica that has loaded a snapshot keeps no ids",
         NAMESPACE,
-        "self.tables.keeps_facts = bool(superblock.era)",
-        "self.tables.keeps_facts = False",
+        "self.tables.stores_facts = bool(superblock.era)",
+        "self.tables.stores_facts = False",
     ),
     Mutant(
         "a file from before the present leader loses its id at the next put",
@@ -75,9 +75,9 @@ IDS_WITHOUT_FAULTS = (
         CHANGES,
         "        tables.set_leaf(inode, file, facts)\n",
         "        former = vars(self).setdefault('former', {})\n"
-        "        if tables.keeps_facts and resolved.inode is None and facts is None:\n"
+        "        if tables.stores_facts and resolved.inode is None and facts is None:\n"
         "            first = former.setdefault((resolved.parent, resolved.name), inode)\n"
-        "            facts = None if first in tables.places else Facts(time_ns, first)\n"
+        "            facts = None if first in tables.keys_by_id else Facts(time_ns, first)\n"
         "        tables.set_leaf(inode, file, facts)\n",
     ),
 )
@@ -144,9 +144,7 @@ LINKS_WITHOUT_FAULTS = (
 
 LINKS = (
     *LINKS_WITHOUT_FAULTS,
-    Mutant(
-        "a replica that has loaded a snapshot knows no links", TABLES, "if len(places) < len(entries):", "if False:"
-    ),
+    Mutant("a replica that has loaded a snapshot knows no links", TABLES, "if len(keys) < len(entries):", "if False:"),
     Mutant("a file is freed with its first name", LIFETIMES, "if self._tables.has_name(inode):", "if False:"),
 )
 

@@ -118,12 +118,12 @@ def test_what_is_no_part_is_refused_and_nothing_has_changed(machine: Machine) ->
 
 
 def test_a_file_has_no_more_chunks_than_any_other(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("nodes.files.metaserver.changes.CHUNKS_MAX", 3)
+    monkeypatch.setattr("nodes.files.metaserver.composing.CHUNKS_MAX", 3)
     for name in "ab":
         machine.put(f"/{name}", 2 * MIB)
     with pytest.raises(FileTooLarge, match="4 chunks"):
         compose(machine, "/x", "/a", "/b")
-    monkeypatch.setattr("nodes.files.metaserver.changes.CHUNKS_MAX", 4)
+    monkeypatch.setattr("nodes.files.metaserver.composing.CHUNKS_MAX", 4)
     compose(machine, "/x", "/a", "/b")
     monkeypatch.setattr("nodes.files.metaserver.namespace.CHUNKS_MAX", 3)
     with pytest.raises(TooMany):

@@ -123,7 +123,7 @@ def test_names_snapshots_and_totals_agree_with_a_model_through_changes_and_resta
                 before = machine.namespace.tables
                 machine.restart()
                 after = machine.namespace.tables
-                assert (after.places, after.hard_links) == (before.places, before.hard_links)
+                assert (after.keys_by_id, after.hard_links) == (before.keys_by_id, before.hard_links)
         machine.finish()
         space = machine.ask(op.GetSpace())
         assert (space.files, space.bytes) == (len({*files.values()}), sum(each.size for each in {*files.values()}))
@@ -234,7 +234,7 @@ def test_the_check_of_ids_finds_names_that_have_different_versions(machine) -> N
     machine.append("/a")
     tables = machine.namespace.tables
 
-    tables.entries[tables.places[first.id]] = first.inode
+    tables.entries[tables.keys_by_id[first.id]] = first.inode
 
     assert "different versions" in ids_lead_to_their_files(machine.namespace)
 

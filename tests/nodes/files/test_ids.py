@@ -120,7 +120,7 @@ def test_ids_lead_to_their_files_after_any_changes_and_come_back_from_a_snapshot
     machine.do(op.AllowIds(), 0)
     gone: set[int] = set()
     for step in range(40):
-        before = set(machine.namespace.tables.places)
+        before = set(machine.namespace.tables.keys_by_id)
         frozen = machine.namespace.snapshot()
         digest = machine.namespace.digest()
         busy.run(5)
@@ -128,14 +128,14 @@ def test_ids_lead_to_their_files_after_any_changes_and_come_back_from_a_snapshot
         machine.all(op.Append(*msgspec.structs.astuple(machine.written(9, busy.known()))))
         machine.all(op.RemoveSnapshot(str(step % 5)), op.ContinueSnapshots(), session=0)
         tables = machine.namespace.tables
-        gone |= before - tables.places.keys()
+        gone |= before - tables.keys_by_id.keys()
 
         assert restored(list(frozen)).digest() == digest
         assert ids_lead_to_their_files(machine.namespace) is None
-        assert gone.isdisjoint(tables.places)
+        assert gone.isdisjoint(tables.keys_by_id)
         again = machine.restored().tables
-        assert (again.places, again.subfolders, again.folder_facts) == (
-            tables.places,
+        assert (again.keys_by_id, again.subfolders, again.folder_facts) == (
+            tables.keys_by_id,
             tables.subfolders,
             tables.folder_facts,
         )

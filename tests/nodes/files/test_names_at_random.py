@@ -30,6 +30,7 @@ from nodes.files.messages import (
     chunk_id,
 )
 from nodes.files.metaserver.changes import ContentChanges
+from nodes.files.metaserver.composing import FileComposer
 from nodes.files.metaserver.inodes import Inodes
 from nodes.files.metaserver.lifetimes import FileLifetimes
 from nodes.files.metaserver.tree import NameTree
@@ -313,8 +314,8 @@ def test_the_namespace_says_what_the_model_says(seed: int) -> None:
         (NameTree, "rename", "        self._prune(resolved.parent, time_ns)\n", ""),
         (NameTree, "make_permanent", "folder.is_implied = False", "pass"),
         (ContentChanges, "prepare_path", " or change.expected is not None", ""),
-        (ContentChanges, "compose", "if resolved.inode in parts:", "if False:"),
-        (ContentChanges, "compose", "self._lifetimes.file_count -= len(parts)", "pass"),
+        (FileComposer, "_take_over", "if resolved.inode in parts:", "if False:"),
+        (FileComposer, "_take_over", "self._lifetimes.uncount(part_inode, part.file)", "pass"),
         (FileLifetimes, "_free", "self._free(part)", "pass"),
         (FileLifetimes, "count_restored_files", "self._tables.all_parts() | ", ""),
         (Inodes, "pieces", "self.pieces(part, ", "self.pieces(inode, "),

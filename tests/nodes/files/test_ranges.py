@@ -26,7 +26,7 @@ from nodes.files.messages import (
     chunk_id,
     inode_of,
 )
-from nodes.files.metaserver import changes, snapshots, splicing
+from nodes.files.metaserver import composing, snapshots, splicing
 from nodes.files.metaserver.formats import FORMAT
 from nodes.files.metaserver.ranges import RangeList
 from nodes.files.metaserver.tables import CHUNK_PART
@@ -143,6 +143,26 @@ def test_the_checksum_tells_splices_of_the_same_bytes_apart(machine) -> None:
     assert len(checksums) == 6
 
 
+@pytest.mark.parametrize("paths", [["/a"], ["/a", "/b"], ["/b", "/a"]])
+def test_the_checksum_of_a_composed_file_tells_where_a_part_was_cut(machine, paths) -> None:
+    checksums = set()
+    for sizes in (None, {"kept": 9}, {"kept": 10}, {"kept": 9, "size": 100}):
+        machine.put("/a", 100)
+        machine.put("/b", 100)
+        if sizes is not None:
+            machine.splice("/a", **sizes)
+        checksums.add(machine.do(op.Compose("/c", tuple(map(op.Part, paths)))).checksum)
+
+    assert len(checksums) == 4
+
+
+def test_a_file_with_ranges_keeps_its_checksum_when_it_is_composed_alone(machine) -> None:
+    machine.put("/a", 100)
+    before = machine.splice("/a", (9, 1))
+
+    assert machine.do(op.Compose("/a", (op.Part("/a"),))).checksum == before.checksum
+
+
 def test_a_new_file_may_begin_as_a_hole_with_its_settings(machine) -> None:
     reserved = machine.do(op.ReserveIds(op.Guard(), 1)).first
     settings = op.Settings(0o640, 7, 8, 9)
@@ -193,7 +213,7 @@ def test_a_file_of_a_snapshot_cannot_be_spliced(machine) -> None:
 
 
 def test_no_change_gives_a_file_more_ranges_than_the_limit(machine, monkeypatch) -> None:
-    for module in (splicing, changes):
+    for module in (splicing, composing):
         monkeypatch.setattr(module, "RANGES_MAX", 3)
     machine.put("/a", 100)
     machine.put("/b", 100)
@@ -358,6 +378,57 @@ def test_a_join_of_which_nothing_is_left_is_refused_and_its_end_frees_the_source
     assert (len(machine.freed()), _unsound(machine.namespace)) == (3, None)
 
 
+@pytest.mark.parametrize("to", ["/a", "/free", "/taken"])
+def test_a_join_goes_on_when_its_file_is_composed_alone(machine, to) -> None:
+    for path in ("/a", "/taken"):
+        machine.put(path, 100)
+        machine.splice(path, (9, 1))
+    join = machine.joining("/a", machine.ranges("/a"))
+
+    machine.do(op.Compose(to, (op.Part("/a"),)))
+    machine.do(join, 0)
+
+    assert (machine.chunks(to), _unsound(machine.namespace)) == ([chunk_id(join.inode, 0)], None)
+
+
+@pytest.mark.parametrize(
+    ("paths", "joined"),
+    [
+        (["/written"], ["/new", "/linked"]),
+        (["/plain", "/written"], ["/new", "/linked"]),
+        (["/linked"], ["/new", "/written", "/twin"]),
+        (["/copy"], ["/written", "/linked"]),
+    ],
+)
+def test_a_composed_file_is_joined_if_a_part_was_and_so_is_the_other_name_of_a_part(machine, paths, joined) -> None:
+    machine.put("/plain", 100)
+    for path in ("/written", "/linked"):
+        machine.put(path, 100)
+        machine.splice(path, (9, 1))
+    machine.do(op.MakeHardLink("/linked", "/twin"))
+    machine.do(op.CopyFile("/written", "/copy"))
+
+    machine.do(op.Compose("/new", tuple(map(op.Part, paths))))
+
+    logs = machine.namespace.lifetimes.logs
+    assert sorted(logs.values()) == sorted(machine.ask(op.GetStat(path)).inode for path in joined)
+    assert machine.namespace.lifetimes.unmerged.keys() == logs.keys()
+    assert machine.restored().lifetimes.logs == logs
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_appends_of_an_older_version_are_joined_after_a_compose_only_in_the_new_format(is_upgraded) -> None:
+    machine = RangeMachine()
+    machine.put("/a")
+    machine.append("/a")
+    if is_upgraded:
+        machine.upgrade()
+
+    made = machine.do(op.Compose("/a", (op.Part("/a"),)))
+
+    assert list(machine.namespace.lifetimes.logs.values()) == ([made.inode] if is_upgraded else [])
+
+
 class Story:
     """Random changes of a few files. Each chunk has made-up bytes, and each file a model."""
 
@@ -410,6 +481,9 @@ class Story:
         self.files[to] = self.files[path]
 
     def compose(self, path: str) -> None:
+        if self.rng.random() < 0.5:  # as an S3 copy onto itself
+            self.machine.do(op.Compose(path, (op.Part(path),)))
+            return
         self.machine.do(op.CopyFile(path, "/part"))
         second = self.machine.put("/second", self.size())
         self.machine.do(op.Compose(path, (op.Part("/second"), op.Part("/part"))))
