@@ -7,12 +7,19 @@ from itertools import takewhile
 import pytest
 
 from tests.cli.transcript import Place
-from tests.docs.pages import examples, page_of
+from tests.docs.pages import Example, examples, page_of
 from tests.docs.reader import Reader, edit
 
 pytestmark = pytest.mark.extra
 
 BLOCKS = list(examples(page_of("plugins")))
+
+
+def blocks_of(section: str) -> list[Example]:
+    """The blocks of the section whose anchor begins like this."""
+    found = [each for each in BLOCKS if each.section.startswith(section)]
+    assert found
+    return found
 
 
 @pytest.fixture
@@ -35,12 +42,16 @@ def test_its_files_fit_the_new_project_and_its_kinds_are_found_when_it_is_instal
     (announced,) = [each.text for each in BLOCKS if each.language == "toml"]
     assert announced.rstrip() in (project / "pyproject.toml").read_text()
     (record / "entry_points.txt").write_text("[zactor.nodes]\nword_count = word_count:KINDS\n")
-    (project / "installed.yaml").rename(place.folder / "installed.yaml")
     environment = {**place.environment, "PYTHONPATH": str(project)}
 
-    Reader(place.folder, environment).follow([BLOCKS[-1]])
+    Reader(place.folder, environment).follow(blocks_of("an-installed-package"))
 
 
 @pytest.mark.live
 def test_every_line_before_the_wheel(place):
     Reader(place.folder, place.environment).follow(takewhile(lambda each: each.section != "build-a-wheel", BLOCKS))
+
+
+@pytest.mark.live
+def test_a_short_name_of_a_package_that_is_not_installed_gives_the_error_that_it_shows(place):
+    Reader(place.folder, place.environment).follow(blocks_of("common-pitfall"))
