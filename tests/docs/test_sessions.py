@@ -64,12 +64,13 @@ def test_every_file_and_command_of_a_page_does_what_it_says(page: Path, checkout
 
 
 @pytest.mark.extra
-def test_an_object_on_three_peers_works_as_the_readme_of_raft_says(checkout: Place) -> None:
-    blocks = examples(ROOT / "nodes/raft/README.md")
-    opening = [each for each in blocks if each.section == "your-own-object-on-three-peers"]
+@pytest.mark.parametrize("system", ["raft", "files"])
+def test_the_readme_of_a_system_does_what_it_says(system: str, checkout: Place) -> None:
+    """The lines for pandas need more packages, and run in tests/clients/test_notebook.py."""
+    blocks = [each for each in examples(ROOT / "nodes" / system / "README.md") if "import pandas\n" not in each.text]
 
-    assert [each.language for each in opening] == ["python", "yaml", "console"]
-    follow(opening, checkout)
+    assert any(each.language == "console" for each in blocks)
+    follow(blocks, checkout)
 
 
 def follow(blocks: Iterable[Example], checkout: Place) -> None:
