@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import math
-import selectors
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any
 import pytest
 
 from tests.launchers.story import QUICK, Engine, Started, Story
+from tests.support.virtual_loop import VirtualLoop
 from zactor.kernel.addresses import Sharding
 from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.local import Last
@@ -29,41 +29,13 @@ TEST_S_MAX = 3600.0
 HOSTS = {"a": Host("127.0.0.1"), "b": Host("127.0.0.2"), "c": Host("127.0.0.3")}
 
 
-class _Clock(selectors.DefaultSelector):
-    now_s = 0.0
-
-    def select(self, timeout: float | None = None) -> list[Any]:
-        if events := super().select(0):  # what a pair of sockets is sent has arrived when the call returns
-            return events
-        assert timeout is not None, "the test waits for something that never happens"
-        assert self.now_s < TEST_S_MAX, "the test does not end"
-        self.now_s += timeout
-        return []
-
-
-class _Loop(asyncio.SelectorEventLoop):
-    """A loop that never waits, and that does the work of threads itself."""
-
-    def __init__(self) -> None:
-        self.clock = _Clock()
-        super().__init__(self.clock)
-
-    def time(self) -> float:
-        return self.clock.now_s
-
-    def run_in_executor(self, _executor: Any, work: Any, *values: Any) -> Any:
-        async def done() -> Any:
-            return work(*values)
-
-        return self.create_task(done())
-
-
 def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
     """Make a test of a coroutine function. The test runs in virtual time, and waits for no disk."""
 
     @functools.wraps(test)
     def run(**values: Any) -> None:
-        with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=_Loop) as runner:
+        runner = asyncio.Runner(loop_factory=lambda: VirtualLoop(0.0, TEST_S_MAX))
+        with pytest.MonkeyPatch.context() as patch, runner:
             patch.setattr("zactor.launchers.processes.SLOW_LOOK_S", math.inf)
             patch.setattr(Reporter, "crashed", lambda *_given: None)
             patch.setattr(Resizer, "_sent", _scripted)

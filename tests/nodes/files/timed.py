@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import selectors
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine
 from random import Random
@@ -16,6 +15,7 @@ from nodes.files.metaserver.health import ASK_HEALTH, Health
 from nodes.files.operations import Configure, decode_operations
 from tests.nodes.files.mount.mounts import SharingCluster
 from tests.nodes.files.standins import Server
+from tests.support.virtual_loop import VirtualLoop
 from zactor.errors import AskTimeout
 from zactor.message import Message, Ref, encode
 from zactor.replication.messages import Query, Submit
@@ -24,33 +24,7 @@ CHUNK = 4 * BLOCK_SIZE
 BYTES = Random(1).randbytes(9 * CHUNK)
 NEVER_S = 100_000.0
 START_S = 1_000.0
-
-
-class _Clock(selectors.DefaultSelector):
-    now_s = START_S
-
-    def select(self, timeout: float | None = None) -> list[Any]:
-        assert timeout is not None, "the test waits for something that never happens"
-        assert self.now_s < START_S + 600, "the test does not end"
-        self.now_s += timeout
-        return []
-
-
-class _VirtualLoop(asyncio.SelectorEventLoop):
-    """A loop that never waits, and that does the work of threads itself."""
-
-    def __init__(self) -> None:
-        self.clock = _Clock()
-        super().__init__(self.clock)
-
-    def time(self) -> float:
-        return self.clock.now_s
-
-    def run_in_executor(self, _executor: Any, work: Any, *values: Any) -> Any:
-        async def done() -> Any:
-            return work(*values)
-
-        return self.create_task(done())
+TEST_S_MAX = 600.0
 
 
 def timed(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
@@ -58,7 +32,7 @@ def timed(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]
 
     @functools.wraps(test)
     def run(**values: Any) -> None:
-        with asyncio.Runner(loop_factory=_VirtualLoop) as runner:
+        with asyncio.Runner(loop_factory=lambda: VirtualLoop(START_S, TEST_S_MAX)) as runner:
             runner.run(test(**values))
 
     return run
