@@ -1,7 +1,9 @@
 """Decides when the chunks of a file or of a put become garbage (GFS 4.4).
 
 A file may lose its name while a client reads the file, and the reader must still get all bytes. So, as in POSIX, a file
-lives while it has a name or a pin. A file that has only pins is an *orphan*, and is freed with its last pin.
+lives while it has a name or a pin, and is freed with its last pin. A file that has only pins gets an entry in `KEPT`,
+so that repairs and drains find it: a mount may keep it open for days. Before `AllowFormat` such a file is an *orphan*
+instead, which they do not find.
 
 Content may belong to several files. A copy and a file of a snapshot have no chunks, but list other files as their
 *parts* (`SharedFileInode`). Each such listing is a *reference*, and a file also lives while it has a reference. No
@@ -23,6 +25,7 @@ import msgspec
 from ..messages import chunk_id, inode_of
 from .open_files import FreedChunk, Pins, Writes
 from .servers import ServerTable
+from .superblock import Superblock
 from .tables import (
     CHUNK_PART,
     COMPOSED,
@@ -39,7 +42,10 @@ from .tables import (
 class FileLifetimes:
     """Counts the files that have a name, and frees files and puts when nothing refers to them any more."""
 
-    def __init__(self, tables: Tables, servers: ServerTable, writes: Writes, pins: Pins) -> None:
+    def __init__(
+        self, superblock: Superblock, tables: Tables, servers: ServerTable, writes: Writes, pins: Pins
+    ) -> None:
+        self._superblock = superblock
         self._tables = tables
         self._servers = servers
         self._writes = writes
@@ -99,11 +105,7 @@ class FileLifetimes:
             if references[part]:
                 continue
             del references[part]
-            owner = inode_of(part ^ CHUNK_PART) if part & CHUNK_PART else part
-            # A mount reads the version before its writes for as long as the file is open. Repairs and drains do not
-            # find an orphan, so that version stays in `KEPT` until `unpin`.
-            if not (part & CHUNK_PART and owner in self._pins.counts):
-                owners[owner] = None
+            owners[inode_of(part ^ CHUNK_PART) if part & CHUNK_PART else part] = None
         for inode in owners:
             self._free_if_kept(inode)
 
@@ -121,7 +123,7 @@ class FileLifetimes:
 
     # --- readers, puts and sessions
     def unpin(self, session: int, inode: int, times: int = 1) -> None:
-        """Release a session's pins on a file. Free the file if it is an orphan, and no pin is left."""
+        """Release a session's pins on a file. Free the file if it has no name, and no pin is left."""
         if not self._pins.remove(session, inode, times):
             return
         if inode in self.retired:
@@ -129,7 +131,7 @@ class FileLifetimes:
         if inode in self.orphans:
             del self.orphans[inode]
             self._free(inode)
-        else:  # ranges may keep the record, and not all of its chunks
+        else:
             self._free_if_kept(inode)
 
     def end_put(self, inode: int, kept: tuple[StoredChunk, ...] = ()) -> None:
@@ -155,21 +157,22 @@ class FileLifetimes:
         if inode in self.references:
             self._tables.keep(inode)
             return
+        if inode in self._pins.counts:
+            if self._superblock.allowed_format:
+                self._tables.keep(inode)
+            else:
+                self.orphans[inode] = None
+            return
         record = self._tables.leaf(inode)
         chunks = chunks_of(record) if isinstance(record, FileInode) else ()
         first_part = CHUNK_PART | chunk_id(inode, 0)
         needed = {index for index in range(len(chunks)) if first_part + index in self.references}
-        if needed:
-            self._tables.keep(inode)
-        if inode in self._pins.counts:
-            if not needed:
-                self.orphans[inode] = None
-            return
         for index, stored in enumerate(chunks):
             if stored.servers and index not in needed:
                 self._servers.expect(inode, (stored,), -1, index)
                 self.freed.append(FreedChunk(chunk_id(inode, index), self._servers.names(stored.servers)))
         if needed:
+            self._tables.keep(inode)
             left = [each if index in needed else StoredChunk(each.size, 0, ()) for index, each in enumerate(chunks)]
             self._tables.set_leaf(inode, msgspec.structs.replace(record, chunks=pack_chunks(tuple(left))))
             return

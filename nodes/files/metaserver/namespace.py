@@ -119,7 +119,7 @@ class Namespace:
         self.writes = Writes(servers)
         self.pins = Pins()
         self.inodes = Inodes(superblock, self.tree, servers, self.writes)
-        self.lifetimes = FileLifetimes(self.tables, servers, self.writes, self.pins)
+        self.lifetimes = FileLifetimes(superblock, self.tables, servers, self.writes, self.pins)
         self.folder_snapshots = FolderSnapshots(superblock, self.tree, self.inodes, self.lifetimes)
         contents = ContentChanges(self)
         splices = SpliceChanges(self, contents)

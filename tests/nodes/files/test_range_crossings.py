@@ -37,6 +37,32 @@ def test_repairs_and_drains_find_the_version_that_a_writer_reads_after_a_join_ha
     assert (machine.freed_chunks(), _unsound(machine.namespace)) == ([first], None)
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("last_holder", ["name", "copy", "overwritten range"])
+def test_repairs_and_drains_find_a_pinned_version_whatever_had_it_last(last_holder, restarts) -> None:
+    machine = RangeMachine()
+    machine.upgrade()
+    base = machine.put("/a", 100)
+    (first,) = machine.chunks("/a")
+    machine.do(op.Pin("/a"), READER)
+    if last_holder == "copy":
+        machine.do(op.CopyFile("/a", "/copy"))
+
+    if last_holder == "name":
+        machine.do(op.Remove("/a"))
+    else:
+        machine.splice("/a", (0, 100), size=200)
+    if last_holder == "copy":
+        machine.do(op.Remove("/copy"))
+
+    assert first not in machine.freed_chunks()
+    if restarts:
+        machine.restart()
+    assert first in [each.chunk for each in machine.namespace.inodes.scan(b"", 9).chunks]
+    machine.do(op.Unpin(base.inode), READER)
+    assert (machine.freed_chunks(), _unsound(machine.namespace)) == ([first], None)
+
+
 def test_a_file_at_the_limit_of_ranges_is_first_joined_where_that_saves_ranges(monkeypatch) -> None:
     leader = JoiningLeader()
     leader.upgrade()
