@@ -6,7 +6,7 @@ meanwhile, the files are not all of the same moment. The later names of a file b
 `restore` stores names, modes, times, links, contents and extended attributes, and the attributes of files, which other
 tar programs ignore. An archive must not write outside the folder. So `restore` refuses a name that leads out of the
 folder, or through a link of the same archive. A link that has the name of a member is replaced, and is not followed.
-Names are compared as written. A link that was in the folder before is followed, also to a link of the archive.
+A link that was in the folder before is followed only if it leads to a place within the folder.
 
 `tar_checks` adds checksums to an archive, and verifies them. `zactor.storage.tar_reader` notices a cut or damaged tar.
 """
@@ -291,6 +291,7 @@ class _ArchiveRestorer:
         self._progress = progress
         self._report = ArchiveReport()
         self._read_size = 0
+        # All paths below are real: no name but the last is a link. So two members with one target have one path.
         self._folders: set[str] = set()  # the folders that are known to exist, and whose links are known
         self._old_kinds: dict[str, str] = {}  # by path, the links and folders that existed before the restore
         self._links: set[str] = set()  # the links that the archive has made
@@ -328,7 +329,7 @@ class _ArchiveRestorer:
         """Store one member, or note why it is left out. In both cases consume the member's content from `items`."""
         content = _MemberContent(items, info.size if info.isreg() else 0, self._count_bytes)
         try:
-            path = self._path_of(info.name)
+            path = await self._path_of(info.name)
             if info.isreg():
                 await self._put(path, info, content)
             elif path != self._path:
@@ -343,8 +344,8 @@ class _ArchiveRestorer:
         with suppress(DamagedContent):  # the member is among the problems already
             await content.skip()
 
-    def _path_of(self, name: str) -> str:
-        """Return the path in the file system for a member's name. Raises `Refused` if it could leave the folder."""
+    async def _path_of(self, name: str) -> str:
+        """Return the real path in the file system for a member's name. Raises `Refused` if it leaves the folder."""
         parts = [part for part in name.split("/") if part not in ("", ".")]
         if ".." in parts:
             raise Refused("leads out of the folder, and is left out")
@@ -353,7 +354,12 @@ class _ArchiveRestorer:
             path = f"{path}/{part}"
             if path in self._links:
                 raise Refused(f"leads through the link {path} of this archive, and is left out")
-        return "/".join([self._path, *parts])
+        if path != self._path and path not in self._folders:
+            path = (await StoredSide(self._files).place(path, True)).rstrip("/")
+            if not f"{path}/".startswith(f"{self._path}/"):
+                fix = "remove the link, or restore that part into its target"
+                raise Refused(f"leads through a link out of the folder, to {path or '/'}, and is left out; {fix}")
+        return "/".join([path, *parts[-1:]])
 
     async def _put(self, path: str, info: tarfile.TarInfo, content: _MemberContent) -> None:
         """Store a file. A large file is streamed at once; the put of a small file goes on in the background."""
@@ -444,7 +450,7 @@ class _ArchiveRestorer:
     async def _make_hard_link(self, path: str, info: tarfile.TarInfo) -> None:
         """Give an earlier member a further name, or else copy it."""
         await self._await_puts()
-        source = self._path_of(info.linkname)
+        source = await self._path_of(info.linkname)
         if source in self._unstored:  # an older file may still have that name
             raise Refused(f"is a hard link to {info.linkname}, which was not stored, and is left out")
         found = await self._files.stat(source, follow=False)

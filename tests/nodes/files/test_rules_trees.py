@@ -171,6 +171,37 @@ def test_a_file_is_stored_before_a_later_member_replaces_the_link_on_its_way(fil
     assert (report.problems, [path for path in files.tree() if path.endswith("/a")]) == ([], ["/to/real/a"])
 
 
+@pytest.mark.parametrize(
+    "members",
+    [
+        [member("out/new", content=b"1")],
+        [member("out/deep/new", tarfile.DIRTYPE)],
+        [member("out/old", tarfile.SYMTYPE, linkname="nowhere")],
+        [member("up/too/new", content=b"1")],
+        [member("new", tarfile.LNKTYPE, linkname="out/old")],
+        [member("later", tarfile.SYMTYPE, linkname="/too"), member("here/later/new", content=b"1")],
+        [member("here/later", tarfile.SYMTYPE, linkname="/too"), member("later/new", content=b"1")],
+        [member("later", tarfile.SYMTYPE, linkname="/too"), member("dangling/new", content=b"1")],
+    ],
+)
+def test_a_link_that_was_there_leads_no_member_out_of_the_folder(files: MemoryFiles, members: list[Any]) -> None:
+    files.fill({"/too/old": b"old", "/to/out": "/too", "/to/up": "..", "/to/here": ".", "/to/dangling": "later"})
+
+    (problem,) = restore(files, "/to", *members).problems
+
+    assert "leads through" in problem
+    assert {path: what for path, what in files.tree().items() if path.endswith(("old", "new"))} == {"/too/old": b"old"}
+
+
+@pytest.mark.parametrize("target", ["real", "/to/real", "../to/real", "/alias"])
+def test_a_link_that_was_there_is_followed_within_the_folder(files: MemoryFiles, target: str) -> None:
+    files.fill({"/to/real": None, "/to/link": target, "/alias": "to/real"})
+
+    report = restore(files, "/to", member("link/deep/a", content=b"1"), member("real/deep/a", content=b"2"))
+
+    assert (report.problems, files.tree()["/to/real/deep/a"]) == ([], b"2")
+
+
 def test_a_restore_names_a_folder_whose_time_it_cannot_set(files: MemoryFiles) -> None:
     def remove(_server: str, message: Any) -> None:
         if any(isinstance(each, op.SetTime) for each in changes_in(message)):
