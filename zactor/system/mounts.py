@@ -1,10 +1,11 @@
-"""What Linux tells of mounts and of other processes' open files, for `zactor fs mount`."""
+"""Reads from /proc what `zactor fs mount` must know of mounts, and of other processes and their open files."""
 
 from __future__ import annotations
 
 import os
 import re
 import stat
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,6 +13,9 @@ MOUNTS = Path("/proc/self/mountinfo")
 
 DESCRIPTORS_MAX = 1_024
 """The most descriptors of a process that are searched at a `close`. With more, each `close` stores the file."""
+
+WAKE_TRIES_MAX = 100
+"""How often, a millisecond apart, a thread is looked at that has called a mount and has not gone to sleep yet."""
 
 
 def has_open_to_write(thread: int, device: bytes, inode: int, name: str) -> bool:
@@ -50,6 +54,23 @@ def process_of(thread: int) -> int | None:
     """Return the id of the process that a thread belongs to. None if the thread has ended, or cannot be seen."""
     found = _status_field(thread, b"Tgid")
     return int(found) if found else None
+
+
+def is_writing(thread: int, size: int) -> bool:
+    """Return whether a thread waits in a write(2) or pwrite(2) of just `size` bytes. In doubt it does not.
+
+    Only those who may trace the thread are told. The numbers of system calls differ between architectures, so only
+    the third argument is compared: in all other calls that write, it is an address or a small number.
+    """
+    for _ in range(WAKE_TRIES_MAX):
+        try:
+            words = Path(f"/proc/{thread}/syscall").read_text().split()
+        except OSError:
+            return False
+        if words != ["running"]:
+            return words[3:4] == [hex(size)]
+        time.sleep(0.001)
+    return False
 
 
 def groups_of(thread: int) -> list[int]:

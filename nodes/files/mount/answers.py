@@ -101,10 +101,10 @@ class Answers:
             except OtherEra:
                 self._end_era(node.era)
                 raise
-            except FileGone:
+            except FileGone as error:
                 if self.cache_s:  # after ESTALE the kernel walks the path again, past its cache
                     self._drop_all()
-                    raise OSError(errno.ESTALE, "the folder was removed", str(node)) from None
+                    raise OSError(errno.ESTALE, "the folder was removed", str(node)) from error
                 raise
         seen = Seen(way.steps[0], changes)
         if self.learn(seen, asked_s):

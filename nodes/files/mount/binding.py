@@ -21,7 +21,7 @@ from typing import Literal, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from zactor.system.mounts import groups_of, process_of
+from zactor.system.mounts import groups_of, is_writing, process_of
 
 from ..metaserver.xattrs import USER_PREFIX
 from ..operations import FileLock, Settings, Special, Stat
@@ -32,6 +32,7 @@ from .filesystem import MountedFiles
 from .locking import MountLocks
 from .names import MountedNames, Shown
 from .nodes import Node
+from .open_file import Descriptor
 from .protocol import Feature, KernelChannel, KernelRequest, Opcode
 from .remote import refusal
 
@@ -168,7 +169,9 @@ class FuseCalls:
             self._channel.answer(request.unique, error=errno.ENOTCONN)
         else:
             if request.opcode not in (Opcode.LOOKUP, Opcode.GETATTR):  # a walk has only these
-                self._names.sent_back.discard(request.thread)
+                self._names.sent_back.pop(request.thread, None)
+            if request.opcode not in (Opcode.WRITE, Opcode.READ):  # a write may read its buffer from a mapped file
+                self._files.cut_writes.end_write_of(request.thread)
             looked_up, when_s = self._walks.pop(request.thread, (None, 0.0))
             is_in_walk = looked_up == request.node and time.monotonic() - when_s < WALK_GAP_S
             self._running[request.unique] = asyncio.create_task(self._serve(request, is_in_walk=is_in_walk))
@@ -219,6 +222,10 @@ class FuseCalls:
         would wait for ever, so it comes afterwards.
         """
         writer = self._files.descriptors[handle]
+        if (
+            writer.node.descriptors == writer.file.descriptors
+        ):  # as usual, the node and the version have only each other
+            return
         nodes = {each.node: None for each in writer.file.descriptors if each.may_read}  # after a lock or a rename
         nodes.pop(writer.node, None)
         for node in nodes:
@@ -514,15 +521,24 @@ class FuseCalls:
         dropped = stat.S_ISUID | stat.S_ISGID if mode & stat.S_IXGRP else stat.S_ISUID
         if self._allows_others and request_flags & protocol.WRITE_KILL_SUIDGID and mode & dropped:
             await self._names.set(call.node, Settings(mode & ~dropped))
+        thread = call.request.thread
+        descriptor = self._files.descriptors[handle]
+        descriptor.is_synchronous = is_synchronous = bool(flags & os.O_DSYNC)  # `O_SYNC` has this bit, too
         start = None if flags & os.O_APPEND else offset
-        is_synchronous = bool(flags & os.O_DSYNC)  # `O_SYNC` has this bit, too
-        self._files.descriptors[handle].is_synchronous = is_synchronous
-        goes_on = size == self._piece_size and (start is None or is_synchronous)
-        written = await self._files.write(handle, content, start, call.request.thread, goes_on=goes_on)
+        goes_on = size == self._piece_size and start is None
+        written = await self._files.write(handle, content, start, thread, goes_on=goes_on)
         await self._refresh_readers(handle)
-        if is_synchronous and not (goes_on and written == size):
+        if is_synchronous and not await self._goes_on(descriptor, thread):
             await self._files.sync(handle)
         return protocol.WRITE_OUT.pack(written)
+
+    async def _goes_on(self, descriptor: Descriptor, thread: int) -> bool:
+        """Return whether a further piece of a synchronous write may come. The last must not be answered unstored."""
+        size = self._files.cut_writes.size_so_far(descriptor)
+        if size and await asyncio.to_thread(is_writing, thread, size):
+            self._files.cut_writes.end_write_of(thread)
+            return False
+        return size > 0
 
     async def _lseek(self, call: _Call) -> bytes:
         """Serve `SEEK_DATA` and `SEEK_HOLE`, by which cp and tar keep a file sparse. The kernel does the others."""

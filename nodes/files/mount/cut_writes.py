@@ -5,6 +5,7 @@ the piece has `PAGES_MAX` pages. Each buffer of a writev(2) brings its own pages
 mount therefore names a size that is reached first, and that no program would choose: a piece of just that size goes on.
 
 Such a piece keeps the lock of its file for the next piece. So all that stores the file waits for the end of the write.
+If a write has a multiple of that size by chance, it ends with the thread's next call of another kind, or after a pause.
 """
 
 from __future__ import annotations
@@ -23,16 +24,22 @@ WHOLE_SIZE_MAX = 1 << 31
 """Linux ends each write before this size. So a stream of writes that only look like pieces is stored all the same."""
 
 
+ODD_SIZE = 101
+"""The bytes by which a piece exceeds a round size. No usual header has this size."""
+
+
 def piece_size(pages: int, page_size: int) -> int:
     """Return the size at which a kernel with so many pages for a request shall cut writes.
 
-    A buffer wastes one page on average, and at most two. So of 256 pages, 144 are left for 128 buffers.
+    A buffer wastes one page on average, and less than two. So half of 256 pages are left for 64 buffers, and usually
+    serve over 100. A smaller piece would make three requests of each write of 1 MiB.
     """
-    return min(pages * 7 // 16 * page_size, WRITE_SIZE_MAX) - 3
+    return min(pages // 2 * page_size, WRITE_SIZE_MAX) + ODD_SIZE
 
 
 class _CutWrite(NamedTuple):
     size: int  # of the pieces so far
+    thread: int
     expiry: asyncio.TimerHandle
 
 
@@ -54,13 +61,24 @@ class CutWrites:
         write.expiry.cancel()
         return write.size
 
-    def pause(self, descriptor: Descriptor, size: int) -> None:
+    def pause(self, descriptor: Descriptor, size: int, thread: int) -> None:
         """Take over the file's lock until the next piece. `size` counts all pieces so far."""
         if size >= WHOLE_SIZE_MAX:
             self._end(descriptor)
         else:
             expiry = asyncio.get_running_loop().call_later(PIECE_GAP_S, self._end, descriptor)
-            self._writes[descriptor] = _CutWrite(size, expiry)
+            self._writes[descriptor] = _CutWrite(size, thread, expiry)
+
+    def size_so_far(self, descriptor: Descriptor) -> int:
+        """Return the size of the pieces of a write that may go on, or 0."""
+        return self._writes[descriptor].size if descriptor in self._writes else 0
+
+    def end_write_of(self, thread: int) -> None:
+        """Note that a thread has returned from its write. Thread 0 stands for all in other namespaces of processes."""
+        if self._writes and thread:
+            for descriptor in [each for each, write in self._writes.items() if write.thread == thread]:
+                self.resume(descriptor)
+                self._end(descriptor)
 
     def _end(self, descriptor: Descriptor) -> None:
         self._writes.pop(descriptor, None)

@@ -91,14 +91,16 @@ class Draft:
         self.outdated_size = 0  # how many bytes were stored or cut off since the base
         self._folder = folder
         self._file = new_local_file(folder)
+        self._descriptor = self._file.fileno()
 
     def close(self) -> None:
         """Drop the local file."""
         self._file.close()
+        self._descriptor = -1  # the number may soon be that of another file
 
     def read(self, start: int, end: int) -> bytes:
         """Return the bytes from `start` to `end`, with zeros for those that the draft does not hold."""
-        return os.pread(self._file.fileno(), end - start, start).ljust(end - start, b"\0")
+        return os.pread(self._descriptor, end - start, start).ljust(end - start, b"\0")
 
     def missing(self, start: int, end: int) -> list[tuple[int, int]]:
         """Return the intervals from `start` to `end` whose bytes only the base has."""
@@ -106,7 +108,7 @@ class Draft:
 
     def write(self, content: bytes | memoryview, start: int) -> int:
         """Write at `start`, and return how many bytes the local disk has taken."""
-        written = os.pwrite(self._file.fileno(), content, start)
+        written = os.pwrite(self._descriptor, content, start)
         self.held.add(start, start + written)
         self.dirty.add(start, start + written)
         return written
@@ -123,7 +125,7 @@ class Draft:
 
     def truncate(self, size: int) -> None:
         """Cut the file, or let it grow by a hole."""
-        os.ftruncate(self._file.fileno(), size)
+        os.ftruncate(self._descriptor, size)
         self.held.cut(size)
         self.dirty.cut(size)
         if size < self.kept_size:
@@ -145,13 +147,14 @@ class DirtyBytes:
         self.spans: Sequence[Span] = [Span(start, end - start) for start, end in draft.dirty]
         self._draft = draft
         self._ends = list(accumulate([span.size for span in self.spans]))
+        self._size = draft.dirty.size
         self._position = 0
 
     def read(self, size: int, /) -> bytes:
         """Return up to `size` bytes of one span, or b"" at the end."""
-        index = bisect_right(self._ends, self._position)
-        if index == len(self._ends):
+        if self._position >= self._size:
             return b""
+        index = bisect_right(self._ends, self._position)
         left = self._ends[index] - self._position
         start = self.spans[index].start + self.spans[index].size - left
         size = min(size, left)

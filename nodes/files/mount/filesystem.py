@@ -6,10 +6,14 @@ use it, too: then `create` makes it at once.
 
 The kernel looks a name up, and then opens the node that it has got. If the file was replaced in between, the node has
 the wrong size, or the wrong id. Then `open` answers ESTALE, and the kernel tries the whole call once more. That second
-lookup *holds* the version that it shows, so that the second `open` cannot fail in the same way.
+lookup *holds* the version that it shows, so that the second `open` cannot fail in the same way. So does the
+lookup of a call that has used its second attempt up on a folder (`names.py`).
 
 A program may open a lock file with `O_TRUNC` before it asks for the lock. If it does not get the lock, the file is not
 emptied (`Descriptor.is_locked_out`). Should another client empty the file all the same, the holder's store goes on.
+
+A mapping outlives the `close` of its descriptor, and `munmap` cannot fail. So if the pages that come after the `close`
+cannot be stored, the file's next `fsync`, or the next `close` of a writer, fails with EIO, as on NFS.
 
 All methods raise `OSError`. Read `MountedFiles.open` and `MountedFiles.flush` first.
 """
@@ -53,6 +57,9 @@ CHECK_S = 1.0
 RETRY_S = 5.0
 """Seconds for which the mount waits for the kernel's second attempt at an `open`."""
 
+LOSSES_MAX = 10_000
+"""The most files whose lost pages are still to be reported. Beyond that, the oldest loss stays only printed."""
+
 OPEN_TO_ALL = 0o666
 """The bits of a mode with which each user may read and write."""
 
@@ -72,7 +79,7 @@ class _Retry:
     def __init__(self, expiry: asyncio.TimerHandle) -> None:
         self.expiry = expiry
         self.held: Descriptor | None = None
-        self.missed: Place | None = None  # the name that a lookup has not found
+        self.place: Place | None = None  # the name of the call, once a lookup has held a file there, or has missed it
 
 
 class MountedFiles:
@@ -90,6 +97,7 @@ class MountedFiles:
         self.descriptors: dict[int, Descriptor] = {}  # by handle
         self.new_files: dict[Place, OpenFile] = {}  # those that the servers do not know yet
         self.held_locks = LockTable()  # those of flock(2) and fcntl(2), which `locking.py` sets
+        self.cut_writes = CutWrites(self._on_last_piece)
         self._folder = folder
         self._still_writes = still_writes
         self._handles = itertools.count(1)
@@ -98,9 +106,9 @@ class MountedFiles:
         self._locks: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
         self._free_ids: list[int] = []
         self._ids_era = 0
+        self._losses: dict[tuple[int, int], None] = {}  # by era and id: the files whose pages were lost after `close`
         self._retries: dict[int, _Retry] = {}  # by thread
         self._append_timers: dict[OpenFile, asyncio.TimerHandle] = {}
-        self._cut_writes = CutWrites(self._on_last_piece)
         self._background: set[asyncio.Task[None]] = set()
 
     # --- the table of open files
@@ -169,7 +177,7 @@ class MountedFiles:
         self.remote.check_era(node.era, node)
         if flags & (os.O_ACCMODE | os.O_TRUNC) and node.stat.is_read_only:
             raise refusal(errno.EROFS, node)
-        is_retry = self.is_retrying(thread, node.place)
+        is_retry = self._holds(thread, node) or self.is_retrying(thread, node.place)
         only_appends = flags & os.O_ACCMODE == os.O_WRONLY and flags & os.O_APPEND
         needs_content = not (flags & os.O_TRUNC or only_appends)
         lock = self.lock_of(node.id) if node.file is None else node.file.lock
@@ -307,15 +315,20 @@ class MountedFiles:
     def is_retrying(self, thread: int, place: Place | None) -> bool:
         """Return whether a thread's request about a name is for the second attempt at an `open`."""
         retry = self._retries.get(thread)
-        if retry is not None and retry.missed not in (None, place):  # that call has ended with ENOENT
+        if retry is not None and retry.place not in (None, place):  # that call has ended without an `open`
             self.end_retry(thread)
         return thread in self._retries
+
+    def _holds(self, thread: int, node: Node) -> bool:
+        """Return whether a node is held for a thread. Another thread may have looked up another name of it since."""
+        retry = self._retries.get(thread)
+        return retry is not None and retry.held is not None and retry.held.node is node
 
     def note_missing(self, thread: int, place: Place) -> None:
         """Note that a lookup has found nothing. If the kernel knew the name, it looks once more in the same attempt."""
         retry = self._retries.get(thread)
-        if retry is not None and retry.missed is None:
-            retry.missed = place
+        if retry is not None and retry.place is None:
+            retry.place = place
         else:
             self.end_retry(thread)
 
@@ -349,10 +362,13 @@ class MountedFiles:
         """Keep a version open for a retrying thread, in place of what was held before."""
         descriptor = Descriptor(file.node, file, thread, os.O_RDONLY)
         self._attach(descriptor)
-        missed = self._retries[thread].missed if thread in self._retries else None
-        self.expect_retry(thread)
-        self._retries[thread].held = descriptor
-        self._retries[thread].missed = missed
+        if thread not in self._retries:  # the lookup has taken longer than `RETRY_S`
+            self.expect_retry(thread)
+        retry = self._retries[thread]
+        if retry.held is not None:
+            self.in_background(self._let_go(retry.held))
+        retry.held = descriptor
+        retry.place = file.node.place
 
     # --- closing and storing
     async def flush(self, handle: int, thread: int = 0) -> None:
@@ -371,7 +387,21 @@ class MountedFiles:
             return
         if descriptor.has_changes:
             await self._store_changes_of(descriptor)
+        descriptor.has_late_pages = False
         descriptor.raise_error()
+        if self._losses and descriptor.may_write:
+            self._raise_loss(descriptor.file)
+
+    def _note_loss(self, file: OpenFile) -> None:
+        self._losses[file.era, file.stat.id] = None
+        if len(self._losses) > LOSSES_MAX:
+            del self._losses[next(iter(self._losses))]
+
+    def _raise_loss(self, file: OpenFile) -> None:
+        """Raise EIO once for pages that a file has lost. Other errors would say that the caller's store has failed."""
+        if (file.era, file.stat.id) in self._losses:
+            del self._losses[file.era, file.stat.id]
+            raise OSError(errno.EIO, "the changes of an earlier mapping were not stored", str(file.node))
 
     def _may_put_off(self, descriptor: Descriptor) -> bool:
         """Return whether the store may wait while the opener has the file open for writing.
@@ -390,8 +420,10 @@ class MountedFiles:
         """Store the changes of a file, as fsync(2) does. After a failure a rewritten file can be synced again."""
         descriptor = self.descriptors[handle]
         async with descriptor.file.lock:
+            descriptor.has_late_pages = False
             await self.store_now(descriptor.file, descriptor)
         descriptor.raise_error()
+        self._raise_loss(descriptor.file)
 
     async def release(self, handle: int) -> None:
         """Forget a descriptor whose last duplicate is closed. No program hears of a failure here."""
@@ -406,6 +438,8 @@ class MountedFiles:
                 await self.store_or_discard(file)
             elif descriptor.has_changes and sum(each.has_changes for each in file.descriptors) == 1:
                 file.discard()
+            if descriptor.has_late_pages and descriptor.error is not None:
+                self._note_loss(file)
             if descriptor.node.file is file:
                 descriptor.node.stat = file.stat
             if descriptor.node.descriptors == [descriptor]:
@@ -594,11 +628,13 @@ class MountedFiles:
     ) -> int:
         """Write at `offset`, or with None at the end, as `O_APPEND` does. Return the number of written bytes.
 
-        `goes_on`: the kernel has cut a longer write here, and nothing may be stored before the next piece.
+        `goes_on`: the kernel may have cut a longer append here, and nothing may be stored before the next piece.
         """
         descriptor = self.descriptors[handle]
-        size_before = self._cut_writes.resume(descriptor)
-        if offset is not None and not size_before:
+        size_before = 0
+        if offset is None:
+            size_before = self.cut_writes.resume(descriptor)
+        elif descriptor.file.change != "rewrite":
             await self._before_rewrite(descriptor.file)
         lock = descriptor.file.lock
         if not size_before:
@@ -608,7 +644,7 @@ class MountedFiles:
             written = await self._write(descriptor, content, offset, thread)
         finally:
             if goes_on and written == len(content):
-                self._cut_writes.pause(descriptor, size_before + written)
+                self.cut_writes.pause(descriptor, size_before + written, thread)
             else:
                 lock.release()
         return written
@@ -657,6 +693,7 @@ class MountedFiles:
                     raise OSError(errno.ENOSPC, f"the local disk of {self._folder} is full")
                 for each in writers:
                     each.has_changes = each.has_changes or bool(kept)
+                    each.has_late_pages = True
                     each.has_only_emptied = False
         except OSError as error:
             async with descriptor.file.lock:
@@ -672,6 +709,7 @@ class MountedFiles:
         for each in writers:
             each.error = error
             each.is_broken = True
+            each.has_late_pages = False  # the kernel itself reports a page that was refused
 
     def _on_last_piece(self, descriptor: Descriptor) -> None:
         """Store a synchronous write that has had the size of a piece by chance, and so was not stored at once."""

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from zactor.errors import Refused
 
+from ..messages import FileGone
 from ..metaserver.xattrs import changed_xattrs
 from ..operations import (
     Kind,
@@ -65,7 +66,9 @@ class MountedNames:
         self._answers = files.answers
         self._nodes = files.nodes
         self._process_of = process_of
-        self.sent_back: set[int] = set()  # the threads that walk their path a second time, by `_refuse_if_renamed`
+        self.sent_back: dict[int, Node | None] = {}
+        """The threads that walk their path a second time, since a lookup has said ESTALE. The kernel gives them no
+        third attempt. Each has the folder that it has reached, or None once it has reached a file."""
 
     # --- reading
     async def lookup(self, folder: Node, name: str, thread: int = 0, *, is_in_walk: bool = False) -> Shown:
@@ -76,11 +79,15 @@ class MountedNames:
             is_retry = self._files.is_retrying(thread, place)
             new = self._files.new_files.get(place)
             kept = None if is_retry else self._answers.kept(folder, name, is_in_walk=is_in_walk)
-            seen = kept or await self._answers.ask(folder, name)
+            seen = kept or await self._ask(folder, name, thread, is_retry=is_retry)
             stat = seen.found.stat
             self._answers.note_step(folder, stat)
+            if self.sent_back.get(thread) is not None and (stat is None or stat.kind == "file"):
+                self.sent_back[thread] = None
+                self._files.expect_retry(thread)  # the call may be an `open`
+                is_retry = True
             if stat is None:
-                self.sent_back.discard(thread)
+                self.sent_back.pop(thread, None)
                 new = self._files.new_files.get(place, new)
                 if is_retry and new is not None and not new.descriptors:  # it was closed, so hold what is stored
                     return await self.lookup(folder, name, thread)
@@ -95,7 +102,26 @@ class MountedNames:
         file = self._files.version_of(seen)
         if file is not None:
             await self._files.take(file, seen)
-        return self._enter(folder, name, seen)
+        shown = self._enter(folder, name, seen)
+        if self.sent_back.get(thread) is not None:
+            self.sent_back[thread] = shown.node
+        return shown
+
+    async def _ask(self, folder: Node, name: str, thread: int, *, is_retry: bool) -> Seen:
+        """Ask for a name. If its folder was removed, the kernel may have the folder's own name from its cache.
+
+        Then ESTALE makes the kernel walk the path again, past its cache. In that second walk the error is ENOENT.
+        """
+        try:
+            return await self._answers.ask(folder, name)
+        except OSError as error:
+            if error.errno != errno.ESTALE or not isinstance(error.__cause__, FileGone):
+                raise
+            if is_retry or self.sent_back.pop(thread, None) is folder:
+                self._files.end_retry(thread)
+                raise refusal(errno.ENOENT, name) from None
+            self.sent_back[thread] = folder
+            raise
 
     def _refuse_if_renamed(self, found: Node | None, folder: Node, name: str, thread: int) -> None:
         """Raise ESTALE if the kernel knows a folder by another name in the same place. It then begins its call again.
@@ -105,7 +131,7 @@ class MountedNames:
         """
         if found is None or found.parent is not folder or found.name == name or thread in self.sent_back:
             return
-        self.sent_back.add(thread)
+        self.sent_back[thread] = folder
         raise refusal(errno.ESTALE, name)
 
     def _look_up_new(self, folder: Node, name: str, file: OpenFile | None, thread: int) -> Shown:

@@ -58,7 +58,7 @@ class Node:
     @property
     def is_split(self) -> bool:
         """Whether a lock has left the descriptors with different versions."""
-        return any(each.file is not self.file for each in self.descriptors)
+        return len(self.descriptors) > 1 and any(each.file is not self.file for each in self.descriptors)
 
     @property
     def has_mixed_readers(self) -> bool:

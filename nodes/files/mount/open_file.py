@@ -22,7 +22,7 @@ import errno
 import heapq
 import os
 import time
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Literal
@@ -73,6 +73,7 @@ class Descriptor:
         self.has_changes = False  # it has made, cut or written the file since the last store
         self.has_only_emptied = False  # by `O_TRUNC`; it has neither written nor cut the file since
         self.lacks_lock = False  # its last request for a lock waits, or has failed
+        self.has_late_pages = False  # the kernel has sent pages of a mapping since its last `close` or `fsync`
         self.is_synchronous = False  # its last write had `O_SYNC` or `O_DSYNC`
         self.last_writer: int | None = None  # a thread
         self.ahead: ReadAhead | None = None
@@ -455,17 +456,17 @@ class OpenFile:
         if draft is None or not draft.base_size:
             await self._close_version()  # the draft has all of the new version
 
-    async def _send_draft(self, draft: Draft | None) -> Stat:
+    def _send_draft(self, draft: Draft | None) -> Awaitable[Stat]:
         """Store the dirty bytes. If they are the whole file, it becomes a plain one, which every client can read."""
         expected = self.stat.inode if self.place is None else None
         fields = (Guard(), self.stat.id, None, self._settings_to_store, expected, self.place)
         if draft is None:
-            return await self._send(b"", 0, StoreFile(*fields))
+            return self._send(b"", 0, StoreFile(*fields))
         source = DirtyBytes(draft)
         if draft.dirty.size == self.size:
-            return await self._send(source, self.size, StoreFile(*fields))
+            return self._send(source, self.size, StoreFile(*fields))
         change = SpliceFile(*fields, kept_size=draft.kept_size, size=self.size, spans=tuple(source.spans))
-        return await self._send(source, draft.dirty.size, change)
+        return self._send(source, draft.dirty.size, change)
 
     async def _spare_ranges(self, draft: Draft) -> bool:
         """Make room for the spans of a store, by rewriting the file where it has most ranges. Return whether it can."""

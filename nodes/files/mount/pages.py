@@ -1,4 +1,4 @@
-"""What a mount knows of the pages that the kernel keeps of a node, for `mmap` and `sendfile`.
+"""Tracks the pages that the kernel caches of a node, for `mmap` and `sendfile`.
 
 The kernel tells of no mapping, and of no write into one. It sends the changed pages whole and late: at `msync`,
 `munmap` and `close`, after half a minute, or when it must drop them. Such a page also has the bytes that the program

@@ -19,7 +19,7 @@ MAJOR = 7
 MINOR = 31
 
 WRITE_SIZE_MAX = 1 << 20
-"""The most bytes of one write."""
+"""The most bytes of one write, but for a few (`cut_writes.py`)."""
 
 PAGES_MAX = 256
 """The most pages of one read or write, which is the kernel's usual limit."""

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import subprocess
+import sys
 
 import pytest
 
-from nodes.files.mount import cut_writes, filesystem, open_file, protocol
+from nodes.files.mount import binding, cut_writes, filesystem, open_file, protocol
 from nodes.files.mount.cut_writes import piece_size
 from nodes.files.mount.protocol import Feature, Opcode
 from tests.nodes.files.mount.mounts import APPEND, close, errno_of, read, with_mounts, written
 from tests.nodes.files.mount.test_binding import Device
+from zactor.system.mounts import is_writing
 
 pytestmark = pytest.mark.linux
 
@@ -42,8 +45,9 @@ async def started(m, offered: int = ALL_FEATURES) -> tuple[Device, int, int]:
 def test_a_piece_has_its_size_before_its_buffers_have_used_up_the_pages(page_size):
     size = piece_size(protocol.PAGES_MAX, page_size)
 
-    assert size // page_size + 2 * 64 < protocol.PAGES_MAX
-    assert size <= protocol.WRITE_SIZE_MAX
+    most_pages = (size + 64 * 2 * (page_size - 1)) // page_size  # each buffer has one byte in its first and last page
+    assert most_pages < protocol.PAGES_MAX
+    assert protocol.WRITE_SIZE_MAX // 2 < size < protocol.WRITE_SIZE_MAX + 1_000
     assert size % 2
 
 
@@ -84,24 +88,62 @@ async def test_nothing_is_stored_or_appended_between_two_pieces(m, other):
     assert b"one, two, three" in content
 
 
-@pytest.mark.parametrize("flags", [APPEND | os.O_SYNC, os.O_WRONLY | os.O_DSYNC])
+@pytest.mark.parametrize("lacking", [0, 1])
 @with_mounts
-async def test_a_synchronous_write_is_stored_with_its_last_piece(m, flags):
+async def test_a_synchronous_append_is_stored_with_its_last_piece(m, monkeypatch, lacking):
     await m.files.create("/f")
     device, size, _ = await started(m)
-    node, handle = await device.open(b"f", flags)
+    monkeypatch.setattr(binding, "is_writing", lambda _thread, so_far: so_far == 2 * size - lacking)
+    node, handle = await device.open(b"f", APPEND | os.O_SYNC)
 
-    await device.write(node, handle, bytes(size), 0, flags)
+    await device.write(node, handle, bytes(size), 0, APPEND | os.O_SYNC)
     assert (await m.files.stat("/f")).size == 0
-    await device.write(node, handle, bytes(size - 1), size, flags)
-    assert (await m.files.stat("/f")).size == 2 * size - 1
+    await device.write(node, handle, bytes(size - lacking), size, APPEND | os.O_SYNC)
+    assert (await m.files.stat("/f")).size == 2 * size - lacking
 
 
-@pytest.mark.parametrize("flags", [APPEND, os.O_WRONLY | os.O_SYNC])
+@with_mounts
+async def test_each_piece_of_a_synchronous_write_in_place_is_stored_before_its_answer(m):
+    await m.files.create("/f")
+    device, size, _ = await started(m)
+
+    await device.write(*await device.open(b"f", os.O_WRONLY), bytes(size), 0, os.O_WRONLY | os.O_DSYNC)
+
+    assert (await m.files.stat("/f")).size == size
+
+
+@pytest.mark.parametrize("opcode", [Opcode.FLUSH, Opcode.FSYNC])
+@with_mounts
+async def test_the_next_call_of_the_writer_does_not_wait_for_a_further_piece(m, opcode):
+    await m.files.create("/f")
+    device, size, _ = await started(m)
+    node, handle = await device.open(b"f", APPEND)
+    await device.write(node, handle, bytes(size), 0, APPEND)
+    m.a.files.cut_writes.end_write_of(8)
+    await device.send(Opcode.READ, node, protocol.IO_IN.pack(handle, 0, 0, 0, 0))
+    assert m.a.files.descriptors[handle].file.lock.locked()
+
+    await asyncio.wait_for(device.send(opcode, node, protocol.FLUSH_IN.pack(handle, 1)), 30)
+
+    assert (await m.files.stat("/f")).size == size
+
+
+@pytest.mark.costly
+def test_the_size_of_the_write_in_which_a_thread_waits_is_found():
+    with subprocess.Popen([sys.executable, "-Sc", "import os; os.write(1, bytes(999_999))"], stdout=-1) as writer:
+        assert writer.stdout.read(1)
+        found = [is_writing(writer.pid, size) for size in (999_999, 999_998)]
+        writer.kill()
+
+    assert (found, is_writing(0, 1)) == ([True, False], False)
+
+
+@pytest.mark.parametrize("flags", [APPEND, APPEND | os.O_SYNC])
 @pytest.mark.parametrize("limit", ["PIECE_GAP_S", "WHOLE_SIZE_MAX"])
 @with_mounts
 async def test_a_write_that_only_looks_like_a_piece_is_stored_all_the_same(m, monkeypatch, flags, limit):
     monkeypatch.setattr(cut_writes, limit, 0)
+    monkeypatch.setattr(binding, "is_writing", lambda _thread, _size: False)
     await m.files.create("/f")
     device, size, _ = await started(m)
 

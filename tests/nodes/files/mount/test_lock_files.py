@@ -203,6 +203,81 @@ async def test_o_creat_succeeds_although_others_remove_and_make_the_file_after_e
     await mount.close()
 
 
+@pytest.mark.parametrize("change", ["remove", "replace"])
+@with_mounts
+async def test_o_creat_succeeds_although_its_folder_was_renamed_and_then_the_file_changes(m, change):
+    await m.files.put(b"pid", "/old/lock", parents=True)
+    await m.a.walk("/old")
+    await m.files.rename("/old", "/new")
+    m.a.after_lookup = lambda: m.files.remove("/new/lock") if change == "remove" else m.files.put(b"", "/new/lock")
+
+    assert await m.a.read(await m.a.open("/new/lock", SHARED), 0, 9) == b"pid"
+
+
+@with_mounts
+async def test_o_creat_succeeds_although_the_cached_folder_was_replaced_and_then_the_file_changes(m):
+    mount = m.mount(cache_s=60.0)
+    await m.files.mkdir("/d")
+    cached = await mount.open_folder("/d")
+    await m.files.remove("/d")
+    await m.files.put(b"pid", "/d/lock", parents=True)
+    assert await errno_of(mount.walk("lock", 7, cached)) == errno.ESTALE
+
+    node = (await mount.walk("/d/lock", 7)).node
+    await m.files.remove("/d/lock")
+
+    assert await mount.read(await mount.files.open(node, os.O_RDWR, 7), 0, 9) == b"pid"
+    await mount.close()
+
+
+@pytest.mark.parametrize("first", ["same folder", "other folder", "open"])
+@with_mounts
+async def test_a_folder_that_is_gone_in_the_second_attempt_is_missing_and_not_stale(m, first):
+    mount = m.mount(cache_s=60.0)
+    await m.files.mkdir("/d")
+    await m.files.create("/d/lock")
+    folder = await mount.open_folder("/d")
+    node = (await mount.walk("/d/lock")).node
+    await m.files.remove("/d/lock")
+    await m.files.remove("/d")
+    call = mount.files.open(node, os.O_RDWR, 7) if first == "open" else mount.walk("other", 7, folder)
+    assert await errno_of(call) == errno.ESTALE
+    if first == "other folder":
+        await m.files.mkdir("/d")
+        folder = (await mount.walk("/d", 7)).node
+        await m.files.remove("/d")
+
+    assert await errno_of(mount.walk("other", 7, folder)) == errno.ENOENT
+    assert await errno_of(mount.walk("other", 7, folder)) == errno.ESTALE, "the next call has two attempts again"
+
+
+@with_mounts
+async def test_a_stat_that_was_sent_back_holds_only_its_own_file(m):
+    for name in ("f", "g"):
+        await m.files.put(b"old", f"/old/{name}", parents=True)
+    await m.a.walk("/old")
+    await m.files.rename("/old", "/new")
+    await m.a.status("/new/f")
+    assert len(m.a.files.all_open()) == 1
+
+    await m.a.status("/new/g")
+    await m.a.status("/new/g")
+
+    assert not m.a.files.all_open()
+
+
+@with_mounts
+async def test_the_second_attempt_keeps_its_file_although_another_thread_looks_up_another_name_of_it(m):
+    await m.files.put(b"pid", "/lock")
+    await m.files.hard_link("/lock", "/other")
+    m.a.files.expect_retry(7)
+    node = (await m.a.walk("/lock", 7)).node
+    await m.a.walk("/other", 8)
+    await write(m.b, "/lock", b"")
+
+    assert await m.a.read(await m.a.files.open(node, os.O_RDWR, 7), 0, 9) == b"pid"
+
+
 @with_mounts
 async def test_o_creat_makes_the_file_if_the_one_that_was_faster_has_gone_again(m, monkeypatch):
     lookup = m.a.names.lookup

@@ -11,9 +11,9 @@ import struct
 
 import pytest
 
-from nodes.files.mount import protocol
+from nodes.files.mount import filesystem, protocol
 from nodes.files.mount.protocol import Opcode
-from tests.nodes.files.mount.mounts import APPEND, Kernel, errno_of, with_mounts, write
+from tests.nodes.files.mount.mounts import APPEND, Kernel, close, errno_of, read, with_mounts, write
 from tests.nodes.files.mount.test_binding import Device
 
 pytestmark = pytest.mark.linux
@@ -96,6 +96,55 @@ async def test_a_page_that_comes_after_the_close_is_stored_with_the_release_or_t
 
         assert (await m.stored(), len(m.said)) == ({"f": stored}, overtakes)
         assert not m.a.files.nodes[mapping.node].pages.were_read
+
+
+async def lose_after_close(m, name: bytes = b"f", *, is_locked: bool = False, syncs: bool = False) -> None:
+    """Let a program close a file and then write its mapping, while another client replaces the file."""
+    await m.files.put(b"old", f"/{name.decode()}")
+    mapping = await Mapping(m.a, m.said).map(name)
+    if is_locked:
+        await mapping.flock(fcntl.F_WRLCK)
+    await mapping.send(Opcode.FLUSH, mapping.node, protocol.FLUSH_IN.pack(mapping.handle, 1))
+    await mapping.write_back(b"new")
+    await m.files.put(b"put", f"/{name.decode()}")
+    if syncs:
+        assert await errno_of(mapping.msync()) == errno.ESTALE
+    await mapping.send(Opcode.RELEASE, mapping.node, protocol.NUMBER.pack(mapping.handle))
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+@pytest.mark.parametrize(("call", "flags"), [("sync", os.O_RDONLY), ("sync", os.O_RDWR), ("flush", os.O_WRONLY)])
+@with_mounts
+async def test_pages_that_are_lost_after_the_close_fail_the_next_fsync_or_close_once(m, call, flags, is_locked):
+    await lose_after_close(m, is_locked=is_locked)
+    assert await read(m.a, "/f") == b"put"
+    await write(m.a, "/other", b"1")
+    handle = await m.a.open("/f", flags)
+
+    assert await errno_of(getattr(m.a, call)(handle)) == errno.EIO
+
+    await m.a.sync(handle)
+    await close(m.a, handle)
+
+
+@with_mounts
+async def test_a_loss_that_msync_has_reported_does_not_fail_the_next_attempt(m):
+    await lose_after_close(m, syncs=True)
+
+    await write(m.a, "/f", b"again")
+
+    assert await m.stored() == {"f": b"again"}
+
+
+@with_mounts
+async def test_only_the_latest_losses_are_remembered(m, monkeypatch):
+    monkeypatch.setattr(filesystem, "LOSSES_MAX", 1)
+    for name in (b"f", b"g"):
+        await lose_after_close(m, name)
+
+    await write(m.a, "/f", b"again")
+
+    assert await errno_of(write(m.a, "/g", b"again")) == errno.EIO
 
 
 @with_mounts

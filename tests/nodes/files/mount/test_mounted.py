@@ -304,7 +304,7 @@ RECORDS = """
 import os, sys
 path, letter = sys.argv[1], sys.argv[2].encode()
 size = 1 << 20
-for flags, sizes in ((os.O_SYNC, [size]), (os.O_DSYNC, [16, size - 16]), (os.O_SYNC, [8] * 127 + [size - 1016])):
+for flags, sizes in ((os.O_SYNC, [size]), (os.O_DSYNC, [16, size - 16]), (os.O_SYNC, [8] * 99 + [size - 792])):
     log = os.open(path, os.O_WRONLY | os.O_APPEND | flags)
     for _ in range(3):
         before = os.stat(sys.argv[3]).st_size
