@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zactor import Actor, ActorFailed, Failure, Message, Ref, Refused, on
+from zactor import Actor, ActorFailed, Failure, Message, Ref, Refused, method, on
 from zactor.debug.replay import Replay
 from zactor.errors import ActorStopped, AskCancelled, AskTimeout, NotBegun, TooLarge
 from zactor.kernel.asking.retries import AskRetries
@@ -145,9 +145,22 @@ def test_it_ends_when_its_handler_is_cancelled(virtual: Stage) -> None:
 def test_it_is_only_for_idempotent_messages(virtual: Stage) -> None:
     store = virtual.probe("store")
 
-    with pytest.raises(ActorFailed, match=r"Change may be handled twice.*idempotent=True"):
+    with pytest.raises(ActorFailed, match=r"Change may be handled twice.*class Change\(.*idempotent=True"):
         virtual.ask(virtual.add("asker", Asker, store=store), Change())
     store.expect_nothing()
+
+
+class Shelf(Actor):
+    @method
+    def clear(self) -> None:
+        pass
+
+
+def test_the_fix_for_a_method_is_its_option(virtual: Stage) -> None:
+    shelf = virtual.add("shelf", Shelf)
+
+    with pytest.raises(TypeError, match=r"clear may be handled twice.*write: @method\(idempotent=True\)"):
+        virtual.ask(shelf, Shelf.clear(), retry=True)
 
 
 def test_the_pauses_double_up_to_a_limit_and_none_reaches_the_deadline():

@@ -17,7 +17,7 @@ from zactor.context import Later
 from zactor.errors import ActorFailed, ActorStopped, ConnectionLost, Failure, NotBegun
 from zactor.kernel.actors.tasks import resume
 from zactor.kernel.cell import WITHDRAWN, Cell, Wait
-from zactor.message import Message, Ref, detached, is_idempotent
+from zactor.message import Message, Ref, detached, is_idempotent, is_of_method
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -34,9 +34,10 @@ PAUSES_NS = Backoff(PAUSE_NS_MIN, PAUSE_NS_MAX)
 def check_repeatable(message: Message[object]) -> None:
     """Raise TypeError for a message that must not be handled twice."""
     if not is_idempotent(message):
-        name = type(message).__name__
-        hint = f"if that does no harm, write: class {name}(Message[...], idempotent=True)"
-        raise TypeError(f"with retry=True {name} may be handled twice; {hint}")
+        kind = type(message)
+        name = kind.__name__
+        fix = "@method(idempotent=True)" if is_of_method(kind) else f"class {name}(Message[...], idempotent=True)"
+        raise TypeError(f"with retry=True {name} may be handled twice; if that does no harm, write: {fix}")
 
 
 def is_passing(error: BaseException | None) -> bool:
