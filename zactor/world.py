@@ -6,6 +6,10 @@ such as a write, is a value with a token, and its completion is an input like an
 
 Two rules bind every world. `complete` is never called from inside `begin`. And the error of an operation is a class of
 `zactor.errors`, or the exception that the called function raised: never an error of asyncio.
+
+**The classes of operations are a stored format.** A recording has a digest of each operation, made from the name of its
+class and from its fields (`zactor.recording.values.operation_digest`). After a rename, each older recording would
+differ in a replay. `tests/compatibility/test_operation_digests.py` pins the digests.
 """
 
 from __future__ import annotations
@@ -24,6 +28,9 @@ RESERVE_FILE = "@reserve"
 """The name of a file that only reserves space on the disk. The file is no state, so saves leave it out."""
 
 
+# --- the operations, down to `Say`. Never rename one of these classes or fields, and never reorder the fields.
+# A new field must not change the digest while it has its default: set `omit_defaults`, as `Write` does, or make a
+# subclass, as `ListenAs` is.
 class Append(msgspec.Struct, frozen=True):
     """Write at the end of a file, which is made if it is missing. Completes with the offset of the data."""
 
@@ -35,7 +42,8 @@ class Append(msgspec.Struct, frozen=True):
 class Write(msgspec.Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True):
     """Write at `offset` bytes. Completes with None.
 
-    With `follows`, the write fails with `DiskFull` unless the file reaches to `offset`: an earlier write found no room.
+    With `follows`, the write fails with `DiskFull` if the file ends before `offset`. That happens when an earlier write
+    has found the disk full, and this write would otherwise leave a hole in its place.
     """
 
     folder: str
@@ -70,7 +78,7 @@ class Size(msgspec.Struct, frozen=True):
 
 
 class Peek(Size, frozen=True):
-    """Like `Size`, but makes no folder. So a node that has never written a file still has no state."""
+    """Like `Size`, but does not create the node's folder, whose existence would show that the node has state."""
 
 
 class Rename(msgspec.Struct, frozen=True):
@@ -124,7 +132,11 @@ class Map(msgspec.Struct, frozen=True):
 
 
 class Call(msgspec.Struct, frozen=True, repr_omit_defaults=True):
-    """Call a function of an asyncio library, and await its return value. Completes with the result."""
+    """Call a function of an asyncio library, and await its return value. Completes with the result.
+
+    The digest of this class, of `InThread` and of `Iterate` has only the class's name, the function's name and the
+    arguments. Their other fields are not stored.
+    """
 
     function: Callable[..., Any]
     values: tuple[Any, ...]
@@ -186,7 +198,10 @@ class Iterate(Call, frozen=True):
 
 
 class Given:
-    """Wraps a coroutine or generator that an actor has made itself, as the `function` of an operation."""
+    """Wraps a coroutine or generator that an actor has made itself, as the `function` of an operation.
+
+    It takes over the `__qualname__`, by which the digest of the operation names the function.
+    """
 
     def __init__(self, awaitable: Any) -> None:
         self.awaitable = awaitable
@@ -368,7 +383,10 @@ class QuickDisk(Protocol):
 
 @runtime_checkable
 class QuickNotes(Protocol):
-    """An optional part of a world: cheap writes of small files that follow each sync, and that only a start reads."""
+    """An optional part of a world: a cheap write of a small file, such as the length of a journal after each sync.
+
+    Only the next start reads such a file, and it must cope with an older content.
+    """
 
     def overwrite(self, folder: str, file: str, data: bytes) -> None:
         """Write over a file of the same size, without a sync or a result. The file may keep its old content."""
