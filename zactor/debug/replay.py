@@ -5,8 +5,9 @@ and the recording has these, turn by turn (`zactor/kernel/tap.py`). So `_play` s
 fills the actor's queues, and lets a real kernel run the turn. A separate scheduler for replays could drift apart from
 the real scheduler.
 
-Nothing leaves that kernel: its `surroundings.py` lead all outputs to `comparison.py`. `decoding.py` turns recorded
-inputs into objects, and `alone.py` has the world. Begin with `run`.
+Nothing leaves that kernel, and no method of it is replaced. The replay passes in three objects, which mypy checks
+against the kernel's protocols: a `World` (`alone.py`), the `Surroundings` that lead all outputs to `comparison.py`
+(`surroundings.py`), and itself as the `Tap`. `decoding.py` turns recorded inputs into objects. Begin with `run`.
 
 A replay runs today's code, and does not compare that code with the code of the run. A change shows only by its effects:
 an output that differs, is new or is missing, or a recorded message whose handler is gone or whose fields have changed.
@@ -88,7 +89,9 @@ class Replay(IdleTap):
         state: Path | None = None,
         watch: ChangeWatch | None = None,
     ) -> None:
-        self._story = story = ActorExtract(recording, name)
+        story = ActorExtract(recording, name)
+        self._story = story
+        """The recorded turns and outputs of the actor. Only the first record in its `damaged` is ever reported."""
         head = recording.head
         about = head[HEAD_ABOUT]
         version = version_of(head)
@@ -97,16 +100,24 @@ class Replay(IdleTap):
         if not story.seen:
             raise NothingRecorded(f"{recording.name}: nothing of {name} was recorded")
         self._unread = "" if story.given or story.start else "its start"
-        if story.overwritten or (self._unread and not story.doubts):
+        """The part without which no turn can run, or "". It is set only for a damaged recording; others are refused."""
+        if story.overwritten or (self._unread and not story.damaged):
             hint = "give its kind a `checkpoint` that can be written down, or record it with `record: full`"
             raise UserError(f"{recording.name}: the start of {name} was overwritten, and it has no checkpoint; {hint}")
         self._stop_at = stop_at
+        """The id of the message at whose handler the replay stops. With 0, a debugger stops at the first message."""
         self._debugger = debugger
         self._decoder = InputDecoder(story, about.get("layouts", {}), state)
         self._comparison = self._new_comparison(version)
         self._inputs = 0
+        """The number of inputs in all turns so far, with the present one."""
         self._turn: Turn | None = None
-        self._timers: dict[int, RecordedOutput] = {}  # recorded timers of a durable actor, by id, for `input`
+        """The turn that runs, or that a report is about. It is one of `_story.turns`, or None before the first."""
+        self._timers: dict[int, RecordedOutput] = {}
+        """The recorded messages of a durable actor's due timers, by id.
+
+        Such an actor takes the message from its own state. `_queue` enters the recorded one, and `input` compares both.
+        """
         self._on_log = on_log
         self._world = ReplayWorld(self._log, version)
         self._surroundings = RecordedSurroundings(story, self._comparison)
@@ -116,7 +127,9 @@ class Replay(IdleTap):
         self._world.boot = about.get("boot", 0)  # the timers in an export depend on this
         kind = kind or self._recorded_kind()
         kernel.life.add(name, kind, policy=policy)
-        self._cell = cell = kernel.cells[name]
+        cell = kernel.cells[name]
+        self._cell = cell
+        """The only cell that gets turns. `_boot` replaces it if the actor was stopped and started again."""
         self._nodes = [each["name"] for each in about.get("instances", ())]
         place_below(cell, self._nodes)
         kernel.tap = self
@@ -142,7 +155,7 @@ class Replay(IdleTap):
         try:
             kind: type[Actor] = find_class(module, name)
         except NotRecordable as problem:
-            if story.doubts:
+            if story.damaged:
                 self._unread = f"its class: {problem}"
                 return Actor
             raise UserError(f"{self._story.name}: {problem}") from None
@@ -160,8 +173,10 @@ class Replay(IdleTap):
 
     # --- the tap: calls from the kernel
     def input(self, cell: Cell, kind: str, *values: Any) -> None:
+        """Give a new random generator its recorded state, compare a timer, or tell the watch of an input."""
         if kind == "chance":
-            _set_rng_state(values[0], self._surroundings.next_answer("chance"))
+            (stream,) = values
+            _set_rng_state(stream, self._surroundings.next_answer("chance"))
         elif kind == "timer":
             (mail,) = values
             if self._watched is not None:
@@ -174,12 +189,14 @@ class Replay(IdleTap):
             self._watched.cancelling(*values)
 
     def reading(self, _cell: Cell, value: Any) -> Any:
+        """Return the recorded reading of a clock, in the type of the `value` that the replay's own clock gave."""
         told: Any = self._surroundings.next_answer("clock")
         if told.__class__ is int:
             return told
         return Interval(*told) if value.__class__ is Interval else tuple(told)
 
     def operation(self, cell: Cell, number: int, operation: Operation) -> None:
+        """Compare an operation that the actor begins."""
         self._surroundings.operation(cell, number, operation)
 
     def _log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
@@ -222,15 +239,15 @@ class Replay(IdleTap):
                 raise self._watched.error from None
             stopped_at = self._state() or "it has no attributes"
         except RecordingEnds:
-            if self._story.doubts:
-                difference = self._difference(self._doubted(self._story.doubts[0]))
+            if self._story.damaged:
+                difference = self._difference(self._damage_without_difference(self._story.damaged[0]))
         except SystemExit as problem:  # where the kernel calls no handler, as in an `__init__`
             ended = Differs("all that follows", "the actor goes on", f"SystemExit: {problem}")
             difference = self._difference(ended.with_traceback(problem.__traceback__))
         except Exception as problem:
-            if not self._is_in_doubt():
+            if not self._has_reached_damage():
                 raise
-            difference = self._difference(self._missed(f"it cannot be fed: {problem!r}"))
+            difference = self._difference(self._damaged_input(f"it cannot be fed: {problem!r}"))
         if self._watched is not None and not stopped_at:
             try:
                 self._watched.end()  # of an input within which the replay has ended
@@ -240,7 +257,7 @@ class Replay(IdleTap):
             self._decoder.unkept = (
                 self._decoder.unkept or "it has revealed or compared a Secret, which no recording has"
             )
-        if difference is not None and self._is_in_doubt():
+        if difference is not None and self._has_reached_damage():
             self._decoder.unkept = ""  # the value was recorded, and is missing because of the damage
         if self._debugger is not None and self._debugger.quitting:
             difference = None
@@ -262,7 +279,7 @@ class Replay(IdleTap):
     def _play_all(self) -> None:
         story = self._story
         if self._unread:
-            raise self._missed(f"{self._unread} cannot be read")
+            raise self._damaged_input(f"{self._unread} cannot be read")
         self._restore_rng(story.rng_state)
         if story.start is not None:
             self._begin_at_checkpoint()
@@ -274,33 +291,33 @@ class Replay(IdleTap):
                 last_id = story.turns[index + 1].sequence
             self._comparison.look_for_missing(last_id)
         self._comparison.look_for_unanswered()
-        if story.doubts:
-            raise self._doubted(story.doubts[0])
+        if story.damaged:
+            raise self._damage_without_difference(story.damaged[0])
 
     # --- damage in the recording
-    def _is_in_doubt(self) -> bool:
+    def _has_reached_damage(self) -> bool:
         """Return whether the recording is damaged at or before the current turn."""
-        if not self._story.doubts:
+        if not self._story.damaged:
             return False
-        sure_turns = self._story.turns[: self._story.doubts[0].turn]
+        sure_turns = self._story.turns[: self._story.damaged[0].turn]
         return not any(self._turn is each for each in sure_turns)
 
-    def _missed(self, replayed: str) -> Differs:
+    def _damaged_input(self, replayed: str) -> Differs:
         """Return the `Differs` error for an input that is damaged in the recording, so that the replay cannot go on."""
-        return self._damaged(self._story.doubts[0], replayed)
+        return self._damaged(self._story.damaged[0], replayed)
 
-    def _doubted(self, doubt: Damage) -> Differs:
+    def _damage_without_difference(self, damage: Damage) -> Differs:
         """Return the `Differs` error for a damaged recording whose readable outputs all match the replay.
 
         The error names the first output after the damage.
         """
         turns = self._story.turns
-        self._turn = turns[min(doubt.next, len(turns) - 1)] if turns else None
-        return self._damaged(doubt, "the same, as far as the recording can be read")
+        self._turn = turns[min(damage.next, len(turns) - 1)] if turns else None
+        return self._damaged(damage, "the same, as far as the recording can be read")
 
-    def _damaged(self, doubt: Damage, replayed: str) -> Differs:
+    def _damaged(self, damage: Damage, replayed: str) -> Differs:
         output = output_after(self._story, self._turn, self._comparison.outputs)
-        return Differs(output, f"the record at offset {doubt.offset} is damaged", replayed)
+        return Differs(output, f"the record at offset {damage.offset} is damaged", replayed)
 
     # --- turns
     def _begin_at_checkpoint(self) -> None:
@@ -351,9 +368,8 @@ class Replay(IdleTap):
         kernel.queue.clear()  # only the recording says when the next turn is
         if self._surroundings.unraised is not None:
             raise self._surroundings.unraised
-        if self._watched is not None and not (
-            first.tag == "boot" and self._cell.commands
-        ):  # `on_start` belongs to the boot
+        is_starting = first.tag == "boot" and self._cell.commands  # `on_start` follows, and a watch shows both as one
+        if self._watched is not None and not is_starting:
             self._watched.end()
 
     def _boot(self, given: Any) -> None:
@@ -377,7 +393,7 @@ class Replay(IdleTap):
             self._queue(what, values)
         if turn.mail:
             cell.mailbox = deque(self._mail(fed) for fed in turn.mail)
-        kernel.hlc -= 1  # the turn adds this tick again
+        kernel.hlc -= 1  # the recorded stamp includes the tick that `take_turn` will add
         kernel.take_turn(cell)
         if cell.mailbox:
             self._surroundings.end_if_cut()
@@ -397,15 +413,16 @@ class Replay(IdleTap):
             values = list(own._replace(wire=wire, body=body))
         for value in values:
             if isinstance(value, LostValue):
-                if self._is_in_doubt():
-                    raise self._missed(f"a {what} is not there: {value.because}")
+                if self._has_reached_damage():
+                    raise self._damaged_input(f"a {what} is not there: {value.because}")
                 if cell.durable is not None and cell.state == "starting":
                     limits = "a ring keeps 1 MiB, and `record: full` 8 MiB"
                     self._decoder.unkept = f"its state was not kept, since it is {value.because}; {limits}"
                 self._decoder.unkept = (
                     self._decoder.unkept or f"what a {what} brought could not be written down: {value.because}"
                 )
-                if what != "settle" or values[1:2] != ["value"]:  # the result of a call gets a stand-in
+                # A replay can go on without the result of a call: a stand-in raises only if the handler uses it.
+                if what != "settle" or named(ResultRow, values).how != "value":
                     raise Differs("an input", what, "nothing")
         if what == "timer":
             timer = named(TimerRow, values)
@@ -448,8 +465,8 @@ class Replay(IdleTap):
     def _message(self, fed: RecordedInput) -> Any:
         """Return a message that the actor was fed. Raises `Differs` if the message is missing or unreadable."""
         if isinstance(fed.body, LostValue):
-            if self._is_in_doubt():
-                raise self._missed("a message is not there")
+            if self._has_reached_damage():
+                raise self._damaged_input("a message is not there")
             self._decoder.unkept = self._decoder.unkept or f"a message is not there: {fed.body.because}"
             raise Differs("an input", "a message", "nothing")
         return self._decoder.message(self._cell, fed)

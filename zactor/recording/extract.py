@@ -159,7 +159,7 @@ class ActorExtract:
         """Whether the recording may end in the middle of the actor's last turn."""
         self._mailbox = RecordedMailbox(_fed, _lost)
         self._open: Turn | None = None  # the actor's last turn, until the next turn of any actor gives its `ends`
-        self.doubts: list[Damage] = []
+        self.damaged: list[Damage] = []
         """The damaged records that may concern this actor."""
         self._read(recording)
 
@@ -176,21 +176,21 @@ class ActorExtract:
                 makes_sense = False
             if place is None:
                 if not makes_sense:
-                    self._doubt(offset, is_known=False)
+                    self._note_damage(offset, is_known=False)
             elif not (place.entries and makes_sense):
-                self._doubt(place.offset, is_known=False)
+                self._note_damage(place.offset, is_known=False)
             else:
                 if others is None:
                     others = _names(recording, damaged) - {self.name}
                 if not _is_of_others(record, others):
-                    self._doubt(place.offset, is_known=True)
+                    self._note_damage(place.offset, is_known=True)
         if len(recording.records) in damaged:
-            self._doubt(damaged[len(recording.records)].offset, is_known=False)
+            self._note_damage(damaged[len(recording.records)].offset, is_known=False)
 
-    def _doubt(self, offset: int, *, is_known: bool) -> None:
+    def _note_damage(self, offset: int, *, is_known: bool) -> None:
         """Note that the recording is damaged in the last turn. If the record is unreadable, it may begin a new turn."""
         turn = max(0, len(self.turns) - 1)
-        self.doubts.append(Damage(turn, turn if is_known else turn + 1, offset))
+        self.damaged.append(Damage(turn, turn if is_known else turn + 1, offset))
 
     def _take(self, record: list[Any]) -> None:
         kind = record[KIND]
@@ -241,7 +241,7 @@ class ActorExtract:
         self.overwritten = False
         self.turns = []
         self.outputs = []
-        self.doubts = []
+        self.damaged = []
         self._open = None
 
     def _turn(self, name: str, when: list[int] | None, *, nested: bool) -> Turn | None:
