@@ -2,6 +2,21 @@
 
 If the user has a console handler, the level, filters and formatter of that handler decide about the event.
 Invariant: all other handlers get the same records as without zactor.
+
+Adding a handler to the root logger would be simpler, but it fails in three ways:
+
+- `logging.basicConfig` does nothing once the root logger has a handler, so the user's configuration would be lost.
+- A console handler would print each record as well, and the captured output would bring it into the log a second time.
+- To get INFO records, zactor lowers the root logger's level. The user's file handlers would then get those records too.
+
+So `hook` replaces two methods of `logging`, for the whole process and for good:
+
+- `Logger.callHandlers` becomes `deliver`, which gets each record once, in the thread that logs. It asks the listeners
+  which node that is, lets the handlers run, and writes the event unless a console handler has decided about it.
+- `Handler.handle` becomes `take_or_handle`, which gets a record once for each handler. It turns the output of a console
+  handler into the event, and hides the records that pass only by zactor's level from all other handlers.
+
+If the code that logs belongs to no node, all handlers get what they would get without zactor.
 """
 
 from __future__ import annotations
@@ -21,6 +36,7 @@ from zactor.tracing.failures import FAILURES_LOGGER
 from zactor.values.event_names import renamed
 
 _OF_ALL_RECORDS = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"})
+"""The attributes that `logging` gives a record. Any other attribute comes from `extra`, and becomes a field."""
 
 
 class _Default(int):
@@ -28,19 +44,24 @@ class _Default(int):
 
 
 _INFO = _Default(logging.INFO)
+"""The level that zactor gives the root logger. Compare it with `is`, never with `==`.
+
+`logging` stores the very object that `setLevel` gets, and does not report changes. If the user sets INFO later, the
+root logger has an equal but other object. From then on INFO records reach all handlers, and zactor leaves the level.
+"""
 
 
 class _Delivery:
-    """A `logging` record on its way through the handlers.
-
-    `is_extra` means that the record passes only because zactor has lowered the root logger's level.
-    """
+    """A `logging` record on its way through the handlers."""
 
     def __init__(self, record: logging.LogRecord, write: Write | None, *, echoes: bool, is_extra: bool) -> None:
         self.record = record
         self.echoes = echoes
+        """Whether console handlers also print the record, because the console belongs to the user's program."""
         self.is_extra = is_extra
+        """Whether the record passes only because zactor has lowered the level. Then no handler may emit it."""
         self._write: Write | None = write
+        """The function that writes the event. It is None after the first `take`, or if no event is wanted."""
 
     def take(self, record: logging.LogRecord, formatter: logging.Formatter | None) -> None:
         """Write the `logging` record to zactor's log as an event, at most once."""
@@ -58,7 +79,14 @@ class _Delivery:
 
 
 _delivery: ContextVar[_Delivery | None] = ContextVar("delivery", default=None)
+"""The record that `deliver` is passing to the handlers in this thread or task, for `take_or_handle`."""
+
 _has_queues = False
+"""Whether a record has ever met a handler that passes records on, such as a `QueueHandler`. It never becomes false.
+
+`deliver` writes the event of such a record at once, while it still knows which node has logged. If the record later
+reaches a console handler from the queue, this flag keeps it from becoming a second event.
+"""
 
 
 def lower_level(is_wanted: bool) -> None:
@@ -72,12 +100,15 @@ def lower_level(is_wanted: bool) -> None:
 
 @functools.cache
 def hook() -> None:
-    """Wrap `Logger.callHandlers` and `Handler.handle` of `logging`, so that records become events of zactor's log."""
+    """Wrap `Logger.callHandlers` and `Handler.handle` of `logging`, so that records become events of zactor's log.
+
+    Only the first call acts. The wrappers are never removed, since another library may have wrapped them in turn.
+    """
     call_handlers = logging.Logger.callHandlers
     handle = logging.Handler.handle
 
     def deliver(logger: logging.Logger, record: logging.LogRecord) -> None:
-        if events.is_muted.get():
+        if events.is_muted.get():  # a workflow runs code again whose records were logged the first time
             return
         is_extra = record.levelno < logging.WARNING and logger.getEffectiveLevel() is _INFO
         found = listeners.find()
@@ -87,13 +118,13 @@ def hook() -> None:
             return
         write = None if record.name == FAILURES_LOGGER else found.write  # the log has that failure already
         delivery = _Delivery(record, write, echoes=found.echoes, is_extra=is_extra)
-        is_ours = _reaches_the_log(logger)
+        reaches_the_log = _reaches_the_log(logger)
         token = _delivery.set(delivery)
         try:
             call_handlers(logger, record)
         finally:
             _delivery.reset(token)
-        if is_ours:
+        if reaches_the_log:
             delivery.take(record, None)  # does nothing if a console handler has taken the record
 
     def take_or_handle(handler: logging.Handler, record: logging.LogRecord) -> Any:
