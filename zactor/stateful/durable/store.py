@@ -4,8 +4,14 @@ A sync is slow, and with a journal for each actor, a thousand actors would need 
 arrive during one sync form the next batch (group commit). A failed sync ends the process: a second sync could report
 success for data that the operating system has dropped.
 
-The store is a hidden actor that gets no messages: a shell calls a method, and gets a `Wait`. The store is not recorded,
-and never runs in a replay.
+The store is a hidden actor that gets no messages: a shell calls a method, and gets a `Wait`. A *record* is the changes
+of one actor's entries. Two rules hold: records reach the disk in the order of the calls, and a wait of `keep` ends only
+after the sync of its record. Begin with `_work`.
+
+The store also owns the file of the crash marker, because it is the one object that all durable actors of a process
+share. `strikes.py` explains the marker, and only `_recover` and the methods that it calls touch it here.
+
+The store is not recorded, and never runs in a replay: there the results of its waits are recorded inputs of the actor.
 """
 
 from __future__ import annotations
@@ -34,17 +40,30 @@ SNAPSHOT_BYTES = 16 << 20
 
 
 class DurableStore(Actor):
-    """The store of one process. `crash_marker` is for the message whose handler runs; see `strikes.py`."""
+    """The store of one process."""
 
     def __init__(self) -> None:
         self.crash_marker: Any = bytearray(CRASH_MARKER.size)
+        """The memory in which the shells name the message whose handler runs. Its last byte is 0 between handlers.
+
+        `_recover` replaces it by the mapped file. No handler runs before that, since each actor waits for `load`.
+        """
         self.journals = Journals(self, SNAPSHOT_BYTES)
         self._ownership = Ownership(self, self.journals)
         self._batch: Batch = []
-        self._keeping: list[Wait] = []
+        """The records that the journals have not got yet, in order. `_work` takes all of them at once."""
+        self._syncing: list[Wait] = []
+        """The waits of `keep` whose records are in `_batch`. `_work` takes them together with that batch."""
         self._loading: list[Wait] = []
+        """The waits of `load`. They end after `_batch` is written, so a restarted actor reads all its own records."""
         self._idle: Wait | None = None
+        """The wait in which `_work` sleeps, or None.
+
+        While it is set, recovery is over, no write is in progress, and the three lists above are empty. So whoever adds
+        to a list calls `_wake`, and only an idle store may write a record at once without overtaking another.
+        """
         self._has_planned_snapshot = False
+        """Whether the timer of `plan_snapshot` is set."""
 
     @property
     def trouble(self) -> str:
@@ -56,7 +75,7 @@ class DurableStore(Actor):
         return self._wait(cell, self._loading)
 
     def keep(self, cell: Cell, changes: Changes) -> Wait:
-        """Take a record, and return a wait for the sync."""
+        """Store a record, and return a wait that ends when the record is durable."""
         kernel = cell.kernel
         is_alone = self._idle is not None and not (kernel.queue or cell.mailbox)  # no record could share its sync
         if is_alone and self.journals.write_now([(cell.name, changes)]):
@@ -64,10 +83,10 @@ class DurableStore(Actor):
             kernel.settle(wait, None, None)  # `write_now` has synced already
             return wait
         self._batch.append((cell.name, changes))
-        return self._wait(cell, self._keeping)
+        return self._wait(cell, self._syncing)
 
     def note(self, cell: Cell, changes: Changes) -> None:
-        """Take a record for which nobody waits."""
+        """Store a record for which nobody waits. It is merged into the last record if that is of the same actor."""
         last_name, last_changes = self._batch[-1] if self._batch else (None, None)
         if last_name == cell.name:
             self._batch[-1] = cell.name, {**(last_changes or {}), **changes}
@@ -76,7 +95,10 @@ class DurableStore(Actor):
         self._wake()
 
     def plan_snapshot(self, span_ns: int) -> None:
-        """Begin a snapshot after that time, unless one is planned already. Former values then leave the disk."""
+        """Begin a snapshot after `span_ns`, unless one is planned already.
+
+        A snapshot replaces the older journals, so values that were overwritten or deleted then leave the disk.
+        """
         if not self._has_planned_snapshot:
             self._has_planned_snapshot = True
             kernel = self._cell.kernel
@@ -112,11 +134,19 @@ class DurableStore(Actor):
             cell.kernel.life.end(cell, f"state/{cell.folder}: {name}: {error}{hint}")
 
     def on_stop(self) -> None:
-        """Write the records that wait: a stop loses no message that was handled."""
+        """Write the records that wait, so that a stop loses no message that was handled."""
         if self._batch:
             self.journals.write_last(self._batch)
 
     async def _recover(self) -> None:
+        """Read the journals, and then store the strike that the last process may have left on the crash marker."""
+        await self._map_crash_marker()
+        await self._ownership.recover()
+        await self.journals.recover()
+        await self._store_strike()
+
+    async def _map_crash_marker(self) -> None:
+        """Map the file of the crash marker, which keeps its older name on the disk. Wait while the disk is full."""
         cell = self._cell
         while True:
             try:
@@ -127,12 +157,16 @@ class DurableStore(Actor):
             except DiskFull as problem:
                 await self.journals.wait_for_free_space(problem)
         self.journals.on_free_space()
-        await self._ownership.recover()
-        await self.journals.recover()
+
+    async def _store_strike(self) -> None:
+        """If the last process died within a handler, note that message in the entries of its actor.
+
+        The marker is cleared only after the sync. A crash in between stores the same count again, and so adds nothing.
+        """
         checksum, source, number, strikes = CRASH_MARKER.unpack_from(self.crash_marker)
         if strikes:
             for name in [name for name in self.journals.states if crc32c(name.encode()) == checksum]:
-                before = self.journals.states[name].get(STRIKES, [])[1 - SUSPECTS_MAX :]
+                before = self.journals.states[name].get(STRIKES, [])[1 - SUSPECTS_MAX :]  # the oldest is forgotten
                 await self.journals.write([(name, {STRIKES: [*before, (source, number, strikes)]})])
                 self.log.warning("died_in_handler", actor=name, times=strikes)
             self.crash_marker[-1] = 0
@@ -143,19 +177,20 @@ class DurableStore(Actor):
             self._idle = kernel.waits.wait(self._cell)
             await self._idle
         batch = self._batch
-        keeping = self._keeping
+        syncing = self._syncing
         loading = self._loading
         self._batch = []
-        self._keeping = []
+        self._syncing = []
         self._loading = []
         if batch or self.journals.is_copying:
             await self.journals.write(batch)  # returns after the sync
-        for wait in keeping:
+        for wait in syncing:
             kernel.settle(wait, None, None)
         if loading:
             await self._ownership.claim(dict.fromkeys(wait.cell.name for wait in loading if wait.is_pending))
         for wait in loading:
-            # Of long `bytes` a ring would record only the checksum.
+            # A replay needs the whole state. A ring records only the length and the checksum of long `bytes`, but it
+            # records the content of a `bytearray`.
             kernel.settle(wait, bytearray(encode(self.journals.states.get(wait.cell.name))), None)
 
 
@@ -173,7 +208,10 @@ def store_of(kernel: Kernel, snapshot_bytes: int) -> DurableStore:
 
 
 def drop_former_values(actor: Actor, within_ns: int) -> None:
-    """Have the former values of a durable actor leave the disk. With copies, its shard does so by itself."""
+    """Remove the overwritten and deleted values of a durable actor from the disk, by a snapshot within `within_ns`.
+
+    For an actor with copies this does nothing, since its shard removes such values by itself.
+    """
     kernel = actor._cell.kernel
     cell = kernel.cells.get(durable_folder(kernel.process))
     if actor._cell.sharding is None and cell is not None and isinstance(cell.actor, DurableStore):
