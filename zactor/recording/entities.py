@@ -1,14 +1,19 @@
 """The entries in which a recording holds entities, and their reader. All these entries are of the kind `INPUT`.
 
+An entry is `(INPUT, actor, when, tag, values)`. `when` is a `TurnStart` in an entity's input, and None elsewhere.
+
 | actor | tag | values |
 | --- | --- | --- |
-| `carts/1` | `GIVEN` | the instance's settings and links; once in a segment |
-| `carts/1` | `SHARED` | name and content of the entries that entities share; once in a segment |
+| `carts/1` | `GIVEN` | a `GivenRow`; once in a segment |
+| `carts/1` | `SHARED` | a `SharedRow`; once in a segment for each name |
 | `carts:ada` | `OPENED` | an `OpenedRow` |
 | `carts:ada` | `HANDLED`, "timer" | a `HandledRow` |
-| `carts:ada` | `DID` | the outputs (deeds) of that handler, or of the start |
+| `carts:ada` | `DID` | a `DidRow`, for that handler or for the start |
 
-Readings of clocks are recorded as inputs of the instance, between the entity's input and its deeds.
+The rows are a stored format. A row is stored as a plain array, so the order of its fields never changes, and a new
+field goes at the end, with a default. `zactor.stateful.entities.recorded` writes them.
+
+Readings of clocks are recorded as inputs of the instance, between the entity's input and its outputs.
 """
 
 from __future__ import annotations
@@ -33,6 +38,25 @@ HANDLED = "handled"
 DID = "did"
 
 _OVERWRITTEN = LostValue("it was overwritten")
+
+
+class GivenRow(NamedTuple):
+    """The settings and links of the instance that serves the entities."""
+
+    given: Any
+
+
+class SharedRow(NamedTuple):
+    """The entries that many entities have in common, under the name that `OpenedRow.shared` uses."""
+
+    name: str
+    entries: Any
+
+
+class DidRow(NamedTuple):
+    """The outputs of one handler or start, in order. Each is an `EntityOutput`."""
+
+    outputs: Any
 
 
 class OpeningRow(NamedTuple):
@@ -83,13 +107,33 @@ class EntityAskRow(NamedTuple):
     run_mark: int = 0  # of the run of a workflow for whose end the ask waits
 
 
-class Deed(NamedTuple):
-    """One output of an entity, such as an answer or a told message."""
+class EntityOutput(NamedTuple):
+    """One output of an entity. The `sort` says what the other fields hold; a field that is not used is "" or None.
+
+    | sort | to | kind | body |
+    | --- | --- | --- | --- |
+    | answer | | | the answer |
+    | error | | wire name of the failure | its text |
+    | tell | the receiver | kind of the message | the message |
+    | full | the receiver whose outbox refused | | the count of messages |
+    | publish | the topic | wire name of the message | the message |
+    | timer | the span, as a text | kind of the message | the message |
+    | cancel | the number of the timer | | |
+    | step | the idempotency key | name of the step | digest of attempt and arguments |
+    | emit | | | the item of the feed |
+    | log | the level | name of the event | |
+    | keys | | format of the idempotency keys | |
+    | state | | `RUN_STATE` for a run | digest of the changed entries |
+    | erase | | | |
+    | more | | | digest of all further outputs |
+
+    An answer, a message or an item is in encoded form, or is a digest if it is large.
+    """
 
     sort: str
-    to: str  # the receiver; for other sorts a topic, a log level, or the idempotency key of a step
-    kind: str  # of the message
-    body: Any  # bytes, a digest, a text or None, by the sort
+    to: str
+    kind: str
+    body: Any
 
     @property
     def wire(self) -> str:
@@ -101,7 +145,7 @@ class Deed(NamedTuple):
 class EntityInput(msgspec.Struct):
     """An input of an entity: its start, a message, or the end of a turn.
 
-    `deeds` is None if the recording ends first.
+    `outputs` is None if the recording ends first.
     """
 
     stamp: int
@@ -117,7 +161,7 @@ class EntityInput(msgspec.Struct):
     timer: int = 0
     mark: str = ""
     readings: list[Any] = []
-    deeds: list[Deed] | None = None
+    outputs: list[EntityOutput] | None = None
     pieces: tuple[bytes, ...] = ()
 
 
@@ -176,17 +220,17 @@ class _StayReader:
         self.in_frames: dict[int, list[EntityInput]] = {}  # by message id: inputs whose body `take_frame` fills in
         self._given: dict[str, list[Any]] = {}  # by instance
         self._shared: dict[str, Any] = {}
-        self._running: EntityInput | None = None  # the input to which the next readings and deeds belong
+        self._running: EntityInput | None = None  # the input to which the next readings and outputs belong
 
     def take(self, entry: list[Any]) -> None:
         if entry[KIND] != INPUT:
             return
         _, name, when, tag, values = entry
         if tag == GIVEN:
-            self._given.setdefault(name, []).append(values[0])
+            self._given.setdefault(name, []).append(named(GivenRow, values).given)
         elif tag == SHARED:
-            shared, content, *_ = values
-            self._shared[shared] = content
+            shared = named(SharedRow, values)
+            self._shared[shared.name] = shared.entries
         elif tag == "clock" and self._running is not None and name == self.stays[-1].instance:
             self._running.readings += values
         elif entry[ACTOR] != self._address:
@@ -194,7 +238,7 @@ class _StayReader:
         elif tag == OPENED:
             self._opened(named(OpenedRow, values))
         elif tag == DID and self._running is not None:
-            self._running.deeds = [Deed(*fields) for fields in values[0]]
+            self._running.outputs = [EntityOutput(*fields) for fields in named(DidRow, values).outputs]
             self._running = None
         elif tag in (HANDLED, "timer") and self.stays:  # without a stay, the entity's opening was overwritten
             self._handled(TurnStart(*when), named(HandledRow, values))

@@ -47,7 +47,7 @@ _DROPPED = Timer(0, 0, ("", b""))
 
 
 class _FirstStart(NamedTuple):
-    """The deeds of a new entity up to the end of `on_start`. Any further deed of a handler stores the entity."""
+    """The outputs of a new entity up to the end of `on_start`. Any further output of a handler stores the entity."""
 
     effect_count: int
     timers: dict[int, Timer | None]
@@ -249,11 +249,11 @@ class Entity(DurableContext):
                 self.must_write = True
             self._finish()
         else:
-            self._first = self._deeds_so_far()  # the transaction stays open: `_finish` compares after the handler
+            self._first = self._outputs_so_far()  # the transaction stays open: `_finish` compares after the handler
             self.must_write = False
         return None
 
-    def _deeds_so_far(self) -> _FirstStart:
+    def _outputs_so_far(self) -> _FirstStart:
         rng_state = None if self._stream is None else self._stream.getstate()
         return _FirstStart(len(self._effects), dict(self.timers.changes), rng_state)
 
@@ -468,7 +468,7 @@ class Entity(DurableContext):
         if self._first is not None:
             first = self._first
             self._first = None
-            if not self.must_write and self._deeds_so_far() == first:
+            if not self.must_write and self._outputs_so_far() == first:
                 self.close()
                 return
             if self._is_erasing:

@@ -1,11 +1,13 @@
-"""Records each entity separately: entries, inputs and *deeds*, which are the outputs of a handler.
+"""Records each entity separately: its stored entries, its inputs, and the outputs of its handlers.
 
 An ordinary actor is replayed from one checkpoint and the mailbox. Here a checkpoint would need all entities of the
 process, and the mailbox also has repeated and refused calls. So the entries of an entity are written when the object is
 made, and again in each segment that has an input. An input is recorded only after the shard has accepted the message,
 so a replay needs nothing of the shard.
 
-`zactor.recording.entities` has the format and the reader. `replay.py` has the tap that compares deeds.
+This file writes a stored format. `zactor.recording.entities` names each position, in classes such as `HandledRow`, and
+has the reader. Code that runs for each message builds plain tuples instead, since a named tuple costs a Python call.
+Each such tuple names its class, and has the order of that class. `replay.py` has the tap that compares outputs.
 """
 
 from __future__ import annotations
@@ -20,7 +22,18 @@ from zactor.kernel.cell import chain_of, sender_name
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import digest_of
 from zactor.message import UNSIGNED, Message
-from zactor.recording.entities import DID, GIVEN, HANDLED, OPENED, SHARED, HandledRow, OpenedRow, OpeningRow
+from zactor.recording.entities import (
+    DID,
+    GIVEN,
+    HANDLED,
+    OPENED,
+    SHARED,
+    GivenRow,
+    HandledRow,
+    OpenedRow,
+    OpeningRow,
+    SharedRow,
+)
 from zactor.recording.file import INPUT
 from zactor.recording.recorder import Recorder
 from zactor.recording.values import NotRecordable, freeze, unkept
@@ -43,25 +56,31 @@ INLINE_BYTES = 256
 BODY_BYTES = 16 << 10
 """The size above which only the digest of an answer or a told message is recorded."""
 
-DEED_BYTES = 64
-"""The estimated bytes of a deed, without texts and body."""
+OUTPUT_BYTES = 64
+"""The estimated bytes of an output, without texts and body."""
 
-DEEDS_MAX = 256
-"""Deeds of one handler that are written out. The rest has one digest."""
+OUTPUTS_MAX = 256
+"""The most outputs of one handler that are recorded one by one. All further outputs share one digest."""
 
 RUN_STATE = "run 3"
-"""The kind of the deed with the state of a run. A replay compares no state of an older kind, which has other rows."""
+"""The `kind` of the output that has the digest of a run's state. Raise the number when the rows of a run change.
+
+A replay does not compare a state with another number, since its digest would always differ.
+"""
 
 _LINE_NUMBER = re.compile(r"(?<=\.py):\d+")
 _STATE = ATTRIBUTES + ROW
 _UNRECORDED = rows.IS_SHARED + FEED  # shared entries are recorded once, and no handler reads a feed
 
-# The positions of the values that give way to a reason if they cannot be recorded.
+# The position of the one field in each row that may be too large or unencodable. `Recorder.write` then replaces that
+# field by the reason, and still writes the other fields.
+_GIVEN_AT = GivenRow._fields.index("given")
+_ENTRIES_AT = SharedRow._fields.index("entries")
 _OWN_AT = OpenedRow._fields.index("own")
 _BODY_AT = HandledRow._fields.index("body")
 
-DeedFields: TypeAlias = tuple[str, str, str, object]
-"""A `Deed` as a plain tuple. Each handler has deeds, and a named tuple would cost a Python call for each."""
+OutputFields: TypeAlias = tuple[str, str, str, object]
+"""An `EntityOutput` as a plain tuple: sort, to, kind and body."""
 
 
 def without_line_numbers(text: str) -> str:
@@ -70,15 +89,21 @@ def without_line_numbers(text: str) -> str:
 
 
 class EntityTap(ABC):
-    """Collects the deeds of the running handler. Between handlers, `deeds` is None."""
+    """Collects the outputs of the running handler or start.
+
+    The recorder and the replay share this code, so equal behaviour gives equal outputs. A change of what is added, or
+    of a limit such as `BODY_BYTES`, makes older recordings differ.
+    """
 
     def __init__(self) -> None:
-        self.deeds: list[DeedFields] | None = None
-        self.size = 0  # about the bytes of the deeds
+        self.outputs: list[OutputFields] | None = None
+        """The outputs so far. It is None unless a recorded handler or start runs, and `add` then does nothing."""
+        self.size = 0
+        """The estimated bytes of `outputs`. It is 0 while `outputs` is None."""
 
     @abstractmethod
     def opening(self, entity: Entity, /) -> bool:
-        """Note that an entity is about to be used. Return whether this tap wants the entity's inputs and deeds."""
+        """Note that an entity is about to be used. Return whether this tap wants the entity's inputs and outputs."""
 
     @abstractmethod
     def handling(self, entity: Entity, message: Message[object] | None, is_asked: bool, /) -> None:
@@ -89,14 +114,14 @@ class EntityTap(ABC):
         """Note that the handler or the start has ended."""
 
     def add(self, sort: str, to: str = "", kind: str = "", body: object = None) -> None:
-        """Add a deed. A large body becomes a digest, so that one handler cannot fill the recording."""
-        if self.deeds is not None:
+        """Add an output. A large body becomes a digest, so that one handler cannot fill the recording."""
+        if self.outputs is not None:
             size = len(body) if body.__class__ is bytes else 0
             if size > BODY_BYTES or (size > INLINE_BYTES and self.size > 4 * BODY_BYTES):
                 body = digest_of(body)
                 size = 0
-            self.size += size + DEED_BYTES + len(to) + len(kind)
-            self.deeds.append((sort, to, kind, body))
+            self.size += size + OUTPUT_BYTES + len(to) + len(kind)
+            self.outputs.append((sort, to, kind, body))
 
     def key_format(self, number: int) -> int:
         """Add and return the format of the idempotency keys of a run that begins."""
@@ -109,68 +134,79 @@ class EntityTap(ABC):
 
     def answered(self, outcome: Outcome) -> None:
         """Add the answer or the failure of a handler."""
-        _, kept, error = outcome
+        _answer, stored_answer, error = outcome
         if error is not None:
             self.failed(error)
-        elif kept is not None:
-            _, body = kept
-            if self.deeds is not None and len(body) <= INLINE_BYTES:  # `add`, written out for each usual call
-                self.size += len(body) + DEED_BYTES
-                self.deeds.append(("answer", "", "", body))
+        elif stored_answer is not None:
+            _kind, body = stored_answer
+            if self.outputs is not None and len(body) <= INLINE_BYTES:  # the usual case saves the call of `add`
+                self.size += len(body) + OUTPUT_BYTES
+                self.outputs.append(("answer", "", "", body))
             else:
                 self.add("answer", "", "", body)
 
     def finishing(self, entity: Entity, effects: list[tuple[Any, tuple[Any, ...]]]) -> None:
-        """Add the effects and the timers of a handler that has ended."""
+        """Add the outputs that a handler has put off until its end, and its timers.
+
+        Each of the `effects` is a function with its arguments. Effects that nobody outside can see are left out.
+        """
         for function, values in effects:
             if values and values[0].__class__ is StepJob:
                 job = values[0]
                 if not job.target:
                     self.add("step", job.key, job.name, digest_of((job.attempt, job.values, job.named)))
             elif function is append_items:
-                _, bodies = values
+                _context, bodies = values
                 for body in bodies:
                     self.add("emit", "", "", body)
             elif function == entity.delivery.add:
-                address, (kind, body), _ = values
+                address, (kind, body), _message = values
                 self.add("tell", address, kind, body)
             elif function == entity.hold and values[0] == entity._publish:
-                _, topic, message = values
+                _publish, topic, message = values
                 self.add("publish", topic, message.wire, encoded(packed(message, message.__class__)))
         for number, timer in entity.timers.changes.items():
             if timer is None or timer.sort == CANCELLED:
                 self.add("cancel", str(number))
             else:
-                self.add("timer", f"{timer.span_ns / 1e9:.9g} s", *timer.kept)
+                kind, body = timer.kept
+                self.add("timer", f"{timer.span_ns / 1e9:.9g} s", kind, body)
 
     def saving(self, entity: Entity, changes: dict[str, object]) -> None:
-        """Add the changes of attributes and tables. The numbers of rows depend on when the object was made."""
+        """Add the changed values of attributes and tables.
+
+        Their names are left out: they contain the numbers of rows, which depend on when the object was made.
+        """
         if state := [value for name, value in changes.items() if name[0] in _STATE]:
             self.add_state(entity, state)
 
     def add_state(self, entity: Entity, state: list[Any]) -> None:
         """Add the digest of changed entries."""
-        if self.deeds is not None:
+        if self.outputs is not None:
             kind = ""
             if entity.shard.runtime.has_runs:
                 kind = RUN_STATE
                 workflow: Any = entity.cell.kind
                 state = workflow._state_to_record(state, entity.entries.values.get(ATTRIBUTES, b""))
-            self.size += DEED_BYTES + len(kind)
-            self.deeds.append(("state", "", kind, digest_of(state)))
+            self.size += OUTPUT_BYTES + len(kind)
+            self.outputs.append(("state", "", kind, digest_of(state)))
 
-    def take_deeds(self) -> list[DeedFields]:
-        """End the collection, and return the deeds in recorded form."""
-        deeds = self.deeds or []
-        self.deeds = None
+    def take_outputs(self) -> list[OutputFields]:
+        """End the collection, and return the outputs in recorded form."""
+        outputs = self.outputs or []
+        self.outputs = None
         self.size = 0
-        if len(deeds) > DEEDS_MAX:
-            deeds[DEEDS_MAX:] = [("more", "", "", digest_of(deeds[DEEDS_MAX:]))]
-        return deeds
+        if len(outputs) > OUTPUTS_MAX:
+            outputs[OUTPUTS_MAX:] = [("more", "", "", digest_of(outputs[OUTPUTS_MAX:]))]
+        return outputs
 
 
 class EntityRecorder(EntityTap):
-    """The tap of one process of a node. `segment` is the last segment that has the node's settings and links."""
+    """The tap that records the entities of a node in one process.
+
+    A ring overwrites its oldest segment, so each segment must be readable alone. Before an entity's first input in a
+    segment, `opening` writes its entries there, unless they are too large (`Recorder.reserve`).
+    """
 
     def __init__(self, runtime: EntityRuntime) -> None:
         super().__init__()
@@ -178,7 +214,9 @@ class EntityRecorder(EntityTap):
         self._kernel: RuntimeKernel = runtime.cell.kernel
         self._recorder: Recorder  # set by `opening`, which comes before all other calls
         self.segment = -1
-        self._shared: set[str] = set()  # the names of the shared entries in this segment
+        """The last segment of the recording that has the node's `GivenRow`, or -1."""
+        self._shared: set[str] = set()
+        """The names of the `SharedRow`s in that segment."""
 
     def opening(self, entity: Entity) -> bool:
         """Write the entries of an entity that has no object, or that this segment does not have."""
@@ -193,11 +231,11 @@ class EntityRecorder(EntityTap):
             size = entity.size - feed_size(entity.entries) if FEED in entity.entries.values else entity.size
             if recorder.reserve(size):
                 self._write_state(entity, OpeningRow(is_new, goes_on))
-            elif not goes_on:
+            elif not goes_on:  # otherwise a replay can go on with the object from the segment before
                 hint = "a ring has little room for entities above 4 KiB, and `record: full` keeps 16 MiB"
                 lost = unkept(ValueError(f"{size:,} bytes; {hint}"))
                 self._write_opened(entity, OpeningRow(is_new, goes_on=False), "", lost)
-            self.deeds = [] if is_new else None
+            self.outputs = [] if is_new else None
         return True
 
     def _write_state(self, entity: Entity, opening: OpeningRow) -> None:
@@ -212,10 +250,11 @@ class EntityRecorder(EntityTap):
                 given = freeze(runtime.cell.given)
             except NotRecordable as problem:
                 given = unkept(problem)
-            recorder.write((INPUT, runtime.name, None, GIVEN, (given,)), 0)
+            recorder.write((INPUT, runtime.name, None, GIVEN, tuple(GivenRow(given))), _GIVEN_AT)
         if shared and shared not in self._shared:
             self._shared.add(shared)
-            recorder.write((INPUT, runtime.name, None, SHARED, (shared, entity.shard.shared.named(shared))), 1)
+            row = SharedRow(shared, entity.shard.shared.named(shared))
+            recorder.write((INPUT, runtime.name, None, SHARED, tuple(row)), _ENTRIES_AT)
         own = {name: value for name, value in values.items() if name[0] not in _UNRECORDED}
         self._write_opened(entity, opening, shared, own)
 
@@ -229,7 +268,7 @@ class EntityRecorder(EntityTap):
         """Write an input as a `HandledRow`. Its parts are plain tuples, since each message comes here."""
         kernel = self._kernel
         mail = kernel.current
-        self.deeds = []
+        self.outputs = []
         timer = entity.timers.taken
         if timer:
             entity.timers.taken = 0
@@ -241,7 +280,7 @@ class EntityRecorder(EntityTap):
             ask = mail.ask
             is_in_frame = False
             if ask is not None:
-                _, (sort, _), *_ = ask.chain or chain_of(ask)
+                _session, (sort, _lowest), *_ = ask.chain or chain_of(ask)  # as `chain_of_call` lays it out
                 asked = ask.deadline_ns, sort, is_asked
                 if sort == WAITING:
                     asked = *asked, run_mark_in(chain_of(ask))
@@ -249,13 +288,14 @@ class EntityRecorder(EntityTap):
             if not is_in_frame:
                 body = packed(message, message.__class__) if message.signed is UNSIGNED else message
         sender = mail.sender if mail.size else sender_name(mail)
-        call = asked, timer, entity.common.values[RNG]
-        values = mail.cause, mail.root, sender, wire, body, mail.id, call
+        call = asked, timer, entity.common.values[RNG]  # a `CallRow`
+        values = mail.cause, mail.root, sender, wire, body, mail.id, call  # a `HandledRow`
         tag = "timer" if wire and mail.id == self._runtime.fed else HANDLED
-        when = kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
+        when = kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns  # a `TurnStart`
         self._recorder.write((INPUT, entity.name, when, tag, values), _BODY_AT)
 
     def done(self, entity: Entity) -> None:
-        """Write the deeds."""
-        size = self.size + DEED_BYTES
-        self._recorder.write_soon((INPUT, entity.name, None, DID, (self.take_deeds(),)), size)
+        """Write the outputs."""
+        size = self.size + OUTPUT_BYTES
+        values = (self.take_outputs(),)  # a `DidRow`
+        self._recorder.write_soon((INPUT, entity.name, None, DID, values), size)

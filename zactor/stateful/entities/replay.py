@@ -38,7 +38,7 @@ from zactor.kernel.events import is_muted
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import BUILT_IN, Message, Opaque, format_id
-from zactor.recording.entities import Deed, EntityInput, EntityStay
+from zactor.recording.entities import EntityInput, EntityOutput, EntityStay
 from zactor.recording.objects import Needed
 from zactor.recording.values import ElidedBytes, ElidedPiece, LostValue, NotRecordable, thaw
 from zactor.stateful.durable.delivery import KnownReceivers
@@ -60,7 +60,7 @@ from zactor.values.secret import Secret, blanked
 from zactor.values.words import encode
 
 _ORDER = {"error": 0, "answer": 1, "state": 3}
-"""The order in which deeds are compared; other sorts rank 2. An error explains more than the digest of a state."""
+"""The order in which outputs are compared; other sorts rank 2. An error explains more than the digest of a state."""
 
 _PARKED_AT = re.compile(r"(?<= is parked) at \S+(?=, see)")
 
@@ -334,42 +334,42 @@ class EntityReplay(EntityTap, IdleTap):
 
     # --- the taps of entity and kernel
     def opening(self, _entity: Entity) -> bool:
-        """Begin to collect the deeds of a start."""
-        self.deeds = []
+        """Begin to collect the outputs of a start."""
+        self.outputs = []
         return True
 
     def handling(self, *_values: object) -> None:
-        """Begin to collect the deeds of a handler."""
-        self.deeds = []
+        """Begin to collect the outputs of a handler."""
+        self.outputs = []
 
     def done(self, entity: Entity) -> None:
-        """Compare the deeds."""
-        deeds = [Deed(*fields) for fields in self.take_deeds()]
-        recorded = self._input.deeds
+        """Compare the outputs."""
+        outputs = [EntityOutput(*fields) for fields in self.take_outputs()]
+        recorded = self._input.outputs
         if recorded is None:
             if self._is_shown:
-                self._unknown += len(deeds)
+                self._unknown += len(outputs)
             return
-        has_other_rows = not any(deed.kind == RUN_STATE for deed in recorded) or _has_former_status(self._mail.message)
+        has_other_rows = not any(each.kind == RUN_STATE for each in recorded) or _has_former_status(self._mail.message)
         if entity.shard.runtime.has_runs and has_other_rows:  # those of an older version
-            recorded = [deed for deed in recorded if deed.sort != "state"]
-            deeds = [deed for deed in deeds if deed.sort != "state"]
-        for old, new in zip_longest(_in_order(recorded), _in_order(deeds)):
+            recorded = [output for output in recorded if output.sort != "state"]
+            outputs = [output for output in outputs if output.sort != "state"]
+        for old, new in zip_longest(_in_order(recorded), _in_order(outputs)):
             if old is None or new is None or not self._is_same(old, new):
                 raise Differs(_name_of(old or new), self._text(old), self._text(new, is_replayed=True))
             self._compared += 1
 
     def key_format(self, number: int) -> int:
         """Return the recorded format of a run's idempotency keys. Version 0.2.0 had format 1, and recorded none."""
-        if self._input.deeds is None:
+        if self._input.outputs is None:
             return number
-        recorded = [int(deed.kind) for deed in self._input.deeds if deed.sort == "keys"]
+        recorded = [int(output.kind) for output in self._input.outputs if output.sort == "keys"]
         return super().key_format(recorded[0]) if recorded else 1
 
     def reading(self, _cell: Cell, value: Any) -> Any:
         """Return the recorded reading of a clock."""
         if not self._readings:
-            if self._input.deeds is None:  # the recording ends here, or only the replay starts an object here
+            if self._input.outputs is None:  # the recording ends here, or only the replay starts an object here
                 return value
             raise Differs("what it does: clock", "nothing of the kind", "it does so here")
         told = self._readings.popleft()
@@ -378,8 +378,8 @@ class EntityReplay(EntityTap, IdleTap):
         return Interval(*told) if value.__class__ is Interval else tuple(told)
 
     def repeat_refusal(self, target: str, count: int) -> bool:
-        """If an outbox refused this message of the running handler in the recording, add that deed and return True."""
-        is_full = ("full", target, "", count) in (self._input.deeds or ())
+        """Return whether an outbox refused this message of the handler in the recording. If so, add that output."""
+        is_full = ("full", target, "", count) in (self._input.outputs or ())
         if is_full:
             self.add("full", target, "", count)
         return is_full
@@ -389,11 +389,11 @@ class EntityReplay(EntityTap, IdleTap):
             self._on_log(level, self._address, event, fields)
             if event in ("handler_failed", "run_parked") and "error" in fields and BY_USER not in fields:
                 self._errors[event] = fields["error"]
-                is_new = self._input.deeds is None
+                is_new = self._input.outputs is None
                 self._failures.add(self._kernel.current, event, fields, is_new=is_new)
 
     # --- comparing
-    def _is_same(self, old: Deed, new: Deed) -> bool:
+    def _is_same(self, old: EntityOutput, new: EntityOutput) -> bool:
         if (old.sort, old.to, old.wire) != (new.sort, new.to, new.wire):
             return False
         if old.sort == "error" and self._entity.shard.runtime.has_runs:
@@ -407,17 +407,17 @@ class EntityReplay(EntityTap, IdleTap):
             return _status_of_run(old.body).items() <= _status_of_run(new.body).items()  # later versions add fields
         return same_value(new.body, old.body, kind)
 
-    def _type_of(self, deed: Deed) -> object:
-        if deed.sort != "answer":
-            return kind_of(_opaque(deed)) or Any
+    def _type_of(self, output: EntityOutput) -> object:
+        if output.sort != "answer":
+            return kind_of(_opaque(output)) or Any
         message: Any = self._kernel.current.message
         handler = self._entity.cell.wires.get(message.message.wire) if message.__class__ is DurableAsk else None
         return (message if handler is None else handler.message).answer
 
-    def _text(self, deed: Deed | None, *, is_replayed: bool = False) -> str:
-        if deed is None:
+    def _text(self, output: EntityOutput | None, *, is_replayed: bool = False) -> str:
+        if output is None:
             return "it does not do so" if is_replayed else "nothing of the kind"
-        what, to, kind, body = deed
+        what, to, kind, body = output
         if what == "error":
             return f"{kind}: {body}"
         if what == "log":
@@ -429,10 +429,10 @@ class EntityReplay(EntityTap, IdleTap):
             item = FeedItem(0, "item", body)
             return f"emit {item.class_name()} {text_of(item.plain())}"
         if body.__class__ is bytes:
-            content = text_of(_opaque(deed), self._type_of(deed))
+            content = text_of(_opaque(output), self._type_of(output))
         else:
             digest = "" if body is None else f"digest {body:08x}"
-            content = f"{deed.wire}, {digest}" if kind and digest else deed.wire + digest
+            content = f"{output.wire}, {digest}" if kind and digest else output.wire + digest
         if what == "answer":
             return content
         receiver = "" if what == "step" else to  # a step has its idempotency key there
@@ -520,19 +520,19 @@ def _rows(value: object) -> object:
     return dict(value) if value.__class__ is Table else value
 
 
-def _in_order(deeds: list[Deed]) -> list[Deed]:
-    """Return the deeds that are compared. An upgrade is left out, since a process logs only the first upgrade."""
-    own = (deed for deed in deeds if (deed.sort, deed.to, deed.kind) != ("log", "info", "entity_upgraded"))
-    return sorted(own, key=lambda deed: _ORDER.get(deed.sort, 2))
+def _in_order(outputs: list[EntityOutput]) -> list[EntityOutput]:
+    """Return the outputs that are compared. An upgrade is left out, since a process logs only the first upgrade."""
+    own = (output for output in outputs if (output.sort, output.to, output.kind) != ("log", "info", "entity_upgraded"))
+    return sorted(own, key=lambda output: _ORDER.get(output.sort, 2))
 
 
-def _opaque(deed: Deed) -> Opaque:
-    return Opaque(name=deed.wire, body=Raw(deed.body))
+def _opaque(output: EntityOutput) -> Opaque:
+    return Opaque(name=output.wire, body=Raw(output.body))
 
 
-def _name_of(deed: Deed) -> str:
-    what, to, kind, _ = deed
-    wire = deed.wire.removeprefix(BUILT_IN)
+def _name_of(output: EntityOutput) -> str:
+    what, to, kind, _ = output
+    wire = output.wire.removeprefix(BUILT_IN)
     names = {"tell": f"{wire} to {to}", "publish": f"{wire} on {to}", "timer": f"the timer {wire}"}
     names |= {"step": f"the step {kind}", "log": "a log event", "state": "its state", "answer": "its answer"}
     names["emit"] = "an item of its feed"

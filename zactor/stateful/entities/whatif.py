@@ -1,4 +1,4 @@
-"""Replays an entity with other values in one message, and lists the entity's deeds from there on.
+"""Replays an entity with other values in one message, and lists the entity's outputs from there on.
 
 Up to that message everything is compared. The recorded states of later stays would undo the change. So the entity then
 goes on with the changed state, and gets the remaining inputs for as long as these fit.
@@ -21,7 +21,7 @@ from zactor.kernel.cell import Cell
 from zactor.kernel.envelopes import ENVELOPES
 from zactor.kernel.versions import read_message
 from zactor.message import BUILT_IN, Message, encode, format_id
-from zactor.recording.entities import Deed, EntityInput, EntityStay
+from zactor.recording.entities import EntityInput, EntityOutput, EntityStay
 from zactor.stateful.durable.durable_asks import unwrapped, wrapped
 from zactor.stateful.durable.entries import TIMER
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob
@@ -118,29 +118,29 @@ class EntityWhatIf(EntityReplay):
         """Return the recorded reading of a clock, if there is one."""
         return value if self.changed and not self._readings else super().reading(cell, value)
 
-    # --- deeds are listed, and a difference ends nothing
+    # --- outputs are listed, and a difference ends nothing
     def finishing(self, entity: Entity, effects: list[tuple[Any, tuple[Any, ...]]]) -> None:
-        """Also note the arguments of steps, of which a deed has only the digest."""
+        """Also note the arguments of steps, of which an output has only the digest."""
         super().finishing(entity, effects)
         for job in (values[0] for _, values in effects if values and values[0].__class__ is StepJob):
             given = [*map(text_of, job.values), *(f"{name}={text_of(each)}" for name, each in job.named.items())]
             self._calls[job.key] = f"{job.name}({', '.join(given)})"
 
     def done(self, entity: Entity) -> None:
-        """List the deeds, each beside the recorded deed in the same place."""
+        """List the outputs, each beside the recorded output in the same place."""
         if not self.changed:
             super().done(entity)
             return
-        deeds = [Deed(*fields) for fields in self.take_deeds()]
+        outputs = [EntityOutput(*fields) for fields in self.take_outputs()]
         if self._is_opening:
             return
-        left = [each for each in self._input.deeds or () if _is_listed(each)]
-        for new in filter(_is_listed, deeds):
+        left = [each for each in self._input.outputs or () if _is_listed(each)]
+        for new in filter(_is_listed, outputs):
             same = next((old for old in left if self._is_same(old, new)), None)
             old = same or next((old for old in left if _is_alike(old, new)), None)
             if old is not None:
                 left.remove(old)
-            if same is not None or self._input.deeds is None:
+            if same is not None or self._input.outputs is None:
                 self._note(self._does(new))
             elif old is not None and old.sort == "step":
                 self._note(self._does(new), "other values; the entity gets the result for those, if there is one")
@@ -149,13 +149,13 @@ class EntityWhatIf(EntityReplay):
         for old in left:
             self._note("leaves something out", self._does(old))
 
-    def _does(self, deed: Deed) -> str:
-        what, to, kind, body = deed
+    def _does(self, output: EntityOutput) -> str:
+        what, to, kind, body = output
         if what == "step":
             return f"calls the step {self._calls.get(to, kind)}"
         if what == "tell" and body.__class__ is bytes and (inner := unwrap(kind, body)) is not None:
-            return f"asks {self._text(Deed('tell', to, inner.wire, inner.body)).removeprefix('tell ')}"
-        text = self._text(deed)
+            return f"asks {self._text(EntityOutput('tell', to, inner.wire, inner.body)).removeprefix('tell ')}"
+        text = self._text(output)
         if what in ("answer", "error"):
             return f"{'answers' if what == 'answer' else 'raises'} {text}"
         return _VERBS.get(what, what) + text.removeprefix(what)
@@ -176,15 +176,15 @@ def _short_name(wire: str) -> str:
     return name
 
 
-def _is_listed(deed: Deed) -> bool:
-    """Return whether a deed is one for people: no digest, no timer of zactor, and no empty answer."""
-    is_own = deed.sort == "timer" and BUILT_IN in deed.kind
+def _is_listed(output: EntityOutput) -> bool:
+    """Return whether an output is one for people: no digest, no timer of zactor, and no empty answer."""
+    is_own = output.sort == "timer" and BUILT_IN in output.kind
     return (
-        deed.sort not in ("state", "keys", "log", "full", "cancel")
+        output.sort not in ("state", "keys", "log", "full", "cancel")
         and not is_own
-        and deed != ("answer", "", "", encode(None))
+        and output != ("answer", "", "", encode(None))
     )
 
 
-def _is_alike(old: Deed, new: Deed) -> bool:
+def _is_alike(old: EntityOutput, new: EntityOutput) -> bool:
     return (old.sort, old.kind) == (new.sort, new.kind) or {old.sort, new.sort} <= {"answer", "error"}
