@@ -150,7 +150,7 @@ class OutputComparison:
                 body, blobs = (value.body, value.blobs) if value.__class__ is Opaque else take_apart(value, known_as)
                 encoded(body)  # only to see whether it raises
             except Exception as problem:  # as in `Mailroom.answer`
-                error = unsendable_answer(cell.name, problem, cell, ask.message)
+                error = unsendable_answer(cell.name, problem, cell, ask.message, value)
         if error is None and known.wire != "error":
             self._compare(output, known, body, blobs, value, Any if ask.message is None else ask.message.answer)
             return

@@ -283,13 +283,17 @@ def _copied(cell: Cell, ask: Wait, value: object) -> tuple[object, BaseException
         return None, unsendable_answer(cell.name, problem, cell, message.__class__)
 
 
-def unsendable_answer(sender: str, problem: Exception, cell: Cell | None = None, kind: Any = None) -> Failure:
+def unsendable_answer(
+    sender: str, problem: Exception, cell: Cell | None = None, kind: Any = None, value: object = None
+) -> Failure:
     """Return the error for an asker whose answer is too large, or has a value that cannot be sent.
 
-    Given `cell` and the class of the message, the error names the handler.
+    Given `cell` and the class of the message, the error names the handler. Given the answer as `value`, the error
+    names a missing `await`, for which the encoder's `problem` would only describe the inside of a `Wait`.
     """
     handler = "" if cell is None else _handler_name(cell, kind)
-    text = f"{sender}: its answer cannot be sent: {problem}"
+    reason = "it is a call that was not awaited; write `await` before the call" if isinstance(value, Wait) else problem
+    text = f"{sender}: its answer cannot be sent: {reason}"
     if isinstance(problem, TooLarge):
         return TooLarge(text)
     if not handler:

@@ -237,7 +237,7 @@ class Mailroom:
                 blobs = kernel.sharing.blobs_for([link], body, pieces) if pieces else ()
                 large_bytes = link.answer("$reply", sender, numbers, body, blobs, load, layout)
             except Exception as problem:  # it is too large, or has a value that cannot be encoded
-                error = unsendable_answer(sender, problem, cell, ask.message)
+                error = unsendable_answer(sender, problem, cell, ask.message, value)
         if error is not None:
             known = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
             about = (known.wire, readable(str(known))[:10_000], readable(known.detail)[:100_000])
