@@ -16,6 +16,12 @@ DOCS = ROOT / "zactor" / "docs"
 PAGES = sorted(page for page in DOCS.rglob("*.md") if page.parent.name != "api")
 """The pages of the manual, without the API reference."""
 
+LADDER = [
+    DOCS / "framework" / "tutorial" / f"first-{name}.md"
+    for name in ("actor", "topology", "failure", "test", "simulation", "diagnosis")
+]
+"""The steps of the first book's tutorial, in their order. Each step goes on with the files of the steps before it."""
+
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 _NAMED = re.compile(r"# (\S+\.\w+)\n")
 _LINK = re.compile(r"\]\(([^)\s]+)\)")

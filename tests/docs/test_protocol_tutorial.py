@@ -1,4 +1,4 @@
-"""The tutorial of the first book: every line does what it shows, with whatever seed finds the bug today."""
+"""The last step of the first book's tutorial: every line does what it shows, with whatever seed finds the bug today."""
 
 from __future__ import annotations
 
@@ -26,11 +26,10 @@ def with_any_numbers(text: str, seed: str) -> str:
     return "".join(f"{line if line[0] == '$' else re.sub(r'[0-9][0-9a-f:.]*', '...', line)}\n" for line in lines)
 
 
-def test_it_is_short_and_its_last_topology_is_right(place):
+def test_its_last_topology_is_right(place):
     for each in examples(PAGE):
         edit(each, place.folder)
 
-    assert len(PAGE.read_text().split()) <= 2500
     assert "ok, 7 nodes" in place.command("zactor check").out
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.transcript import TIMEOUT_S, Place, forking, masked
-from tests.docs.pages import PAGES, ROOT, Example, examples, page_of
+from tests.docs.pages import LADDER, PAGES, ROOT, Example, examples, page_of
 from tests.docs.reader import edit
 
 pytestmark = pytest.mark.live
@@ -22,6 +22,7 @@ SESSIONS = [page for page in (README, *PAGES) if any(each.language == "console" 
 SESSIONS.remove(page_of("tutorial"))  # it begins without a checkout: see test_tutorial.py
 SESSIONS.remove(page_of("protocol-tutorial"))  # see test_protocol_tutorial.py
 SESSIONS.remove(page_of("plugins"))  # see test_plugins.py
+SESSIONS = [page for page in SESSIONS if page not in LADDER]  # see test_ladder.py
 
 ELSEWHERE = "/home/you/zactor"
 

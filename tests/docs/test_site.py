@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import sync_playwright
 
-from tests.docs.pages import PAGES, ROOT
+from tests.docs.pages import DOCS, LADDER, PAGES, ROOT, page_of
 from tests.docs.site import stage
 
 pytestmark = pytest.mark.costly
@@ -24,6 +24,13 @@ def test_each_page_and_each_readme_of_a_system_stands_once_in_the_navigation(tmp
     systems = [each for each in ROOT.glob("nodes/*/README.md") if each.parent.name != "entities"]
     for page in (*PAGES, *systems, ROOT / "zactor/docs/api/zactor.md"):
         assert lines.count(f"/{page.relative_to(ROOT).with_suffix('')}") == 1, page
+
+
+def test_the_steps_of_the_tutorial_follow_each_other_in_the_navigation_of_their_book(tmp_path: Path) -> None:
+    stage(tmp_path)
+
+    steps = [f"/{page.relative_to(ROOT).with_suffix('')}" for page in (*LADDER, page_of("protocol-tutorial"))]
+    assert "\n".join(steps) in (tmp_path / DOCS.relative_to(ROOT) / "framework/index.md").read_text()
 
 
 @pytest.mark.extra

@@ -18,8 +18,9 @@ from packaging.version import Version
 from ruamel.yaml import YAML
 
 from tests.cli.transcript import Place
-from tests.docs.pages import ROOT, examples, page_of
+from tests.docs.pages import LADDER, ROOT, examples, page_of
 from tests.docs.reader import Reader, commands, edit, fits
+from tests.docs.test_ladder import blocks_of
 from tests.docs.test_tutorial import ON_ONE_COMPUTER, on_a_free_port
 from tests.support.ports import free_port
 from tests.support.pythons import by_version
@@ -209,6 +210,19 @@ def test_with_a_wheel_the_first_program_runs_alone_and_by_up_and_is_made_durable
             assert "as recorded" in said(place, f"zactor replay {actor}")
         said(place, "zactor down -t counter.py && zactor new --from counter.py && zactor up -d")
         assert said(place, "zactor ask counter:ada add amount=1") == "6\n"
+
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_with_a_wheel_help_has_the_steps_of_the_first_tutorial_and_each_line_works(tmp_path):
+    pip = pip_in(sys.executable, tmp_path)
+    run(*pip, "install", wheel_by(pip, tmp_path), "pytest")
+
+    with empty_place(tmp_path) as place:
+        reader = Reader(place.folder, place.environment)
+        for number, page in enumerate(LADDER, 1):
+            assert said(place, f"zactor help {page.stem}").startswith(f"# Tutorial {number}: ")
+            reader.follow(blocks_of(page))
 
 
 @pytest.mark.extra
