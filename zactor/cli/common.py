@@ -83,6 +83,10 @@ RunOption = Annotated[
 RecordOption = Annotated[
     str | None, typer.Option("--record", metavar="MODE", help="How each node is recorded: ring, full or off.")
 ]
+SetOption = Annotated[
+    list[str] | None,
+    typer.Option("--set", metavar="NODE.SETTING=VALUE", help="Change a setting, or VARIABLE=VALUE; repeatable."),
+]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print one JSON value per line.")]
 """The type of a parameter for the flag `--json`."""
 NodeOption = Annotated[

@@ -16,13 +16,14 @@ import typer
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
-from zactor.cli.commands.topology import FileArgument, SetOption
+from zactor.cli.commands.topology import FileArgument
 from zactor.cli.common import (
     DEFAULT_FILE,
     STANDARD,
     DirOption,
     OutputOption,
     RunOption,
+    SetOption,
     SinceOption,
     TopologyOption,
     UntilOption,

@@ -26,6 +26,7 @@ from zactor.cli.common import (
     STANDARD,
     DirOption,
     JsonOption,
+    SetOption,
     given_file,
     say,
     seconds,
@@ -82,6 +83,7 @@ def sim(
         str | None,
         typer.Option("--record", metavar="WHAT", help="full records every seed, off none; default: only failures."),
     ] = None,
+    set_: SetOption = None,
     as_json: JsonOption = False,
     folder: DirOption = None,
 ) -> None:
@@ -90,12 +92,14 @@ def sim(
         raise UserError(f"--record takes {', '.join(RECORDS)}, not {record!r}")
     if changes and not story:
         raise UserError("--changes adds to the story: give --story, too; or use: replay NODE -r FOLDER --changes")
-    given = None if is_bundle(file) else given_file(file)
+    given = None if is_bundle(file) else given_file(file, set_ or ())
     bundle = read_bundle(file) if given is None else None
     if given is not None and file == STANDARD and '"zactor_bundle"' in given.text:
         bundle = read_bundle(file, given.text)
     if seeds is not None and (seed is not None or bundle is not None):
         raise UserError("--seeds: one seed is named already; leave it out, or name the topology's file and no --seed")
+    if set_ and bundle is not None:
+        raise UserError("--set: a saved failure has its settings already; name the topology's file and --seed instead")
     if bundle is not None:
         with capture.listening(InTurns(is_simulated=True)):
             with quietly():

@@ -26,6 +26,7 @@ from zactor.cli.common import (
     JsonOption,
     OutputOption,
     RecordOption,
+    SetOption,
     StopTimeoutOption,
     TopologyOption,
     confirm,
@@ -76,11 +77,6 @@ DOWN_S = 10.0
 
 FileArgument = Annotated[
     Path, typer.Argument(metavar="FILE", help="The topology, or a Python file with actors; - reads standard input.")
-]
-
-SetOption = Annotated[
-    list[str] | None,
-    typer.Option("--set", metavar="NODE.SETTING=VALUE", help="Change a setting, or VARIABLE=VALUE; repeatable."),
 ]
 
 
