@@ -71,14 +71,22 @@ FORMER_NAMES = {
 """The present topic for each name that a page or a section had in an earlier version."""
 
 SYNONYMS = {
+    "back-pressure": "limits backpressure",
+    "backpressure": "limits backpressure",
+    "checker": "judges",
     "choose": "choosing",
+    "cluster-id": "state the cluster id of a store",
     "cron": "timers schedules",
     "deploy": "new-code",
+    "directory": "operating files of a topology",
     "faq": "troubleshooting",
     "gdpr": "erasing",
+    "poison-message": "durable parked messages",
     "queue": "jobs",
     "rate-limit": "recipes a rate limit",
     "reload": "new-code reload on save",
+    "roll-back": "new-code",
+    "rollback": "new-code",
     "saga": "recipes a saga",
     "src": "recipes a project with src",
     "upgrade": "upgrading",
