@@ -80,7 +80,7 @@ _LOCK_KINDS: dict[int, Literal["none", "shared", "exclusive"]] = {
 }
 _LOCK_TYPES = {kind: number for number, kind in _LOCK_KINDS.items()}
 
-_MUST_EXIST = {protocol.XATTR_CREATE: False, protocol.XATTR_REPLACE: True}
+_MUST_EXIST = {0: None, protocol.XATTR_CREATE: False, protocol.XATTR_REPLACE: True}
 
 
 class _Call(NamedTuple):
@@ -206,6 +206,7 @@ class FuseCalls:
         if not node.descriptors:
             return
         pages = node.pages
+        changes = pages.changes
         longest = node.longest
         size = longest.file.size
         # The byte that tells the size must not get into a page that a program changes meanwhile.
@@ -213,7 +214,7 @@ class FuseCalls:
         last_byte = await longest.file.last_byte(longest) if size and needs_size else b""
         node.size = size
         await asyncio.to_thread(self._channel.refresh, node.number, size, last_byte)
-        pages.are_outdated = False
+        pages.dropped_after = max(pages.dropped_after, changes)
 
     async def _refresh_readers(self, handle: int, *, holds_pages: bool = False) -> None:
         """Refresh the nodes that the kernel gets wrong after a descriptor has changed its file.
@@ -229,7 +230,7 @@ class FuseCalls:
         nodes = {each.node: None for each in writer.file.descriptors if each.may_read}  # after a lock or a rename
         nodes.pop(writer.node, None)
         for node in nodes:
-            node.pages.are_outdated = True
+            node.pages.changes += 1
         if writer.node.is_split:
             nodes[writer.node] = None
         for node in nodes:
@@ -464,7 +465,9 @@ class FuseCalls:
     async def _setxattr(self, call: _Call) -> None:
         _, flags = protocol.SETXATTR_IN.unpack_from(call.request.body)
         name, value = _xattr_in(call.request.body[protocol.SETXATTR_IN.size :])
-        await self._names.set_xattr(call.node, name, value, _MUST_EXIST.get(flags))
+        if flags not in _MUST_EXIST:
+            raise OSError(errno.EINVAL, "XATTR_CREATE and XATTR_REPLACE exclude each other")
+        await self._names.set_xattr(call.node, name, value, _MUST_EXIST[flags])
 
     async def _removexattr(self, call: _Call) -> None:
         name, _ = _xattr_in(call.request.body)
@@ -543,6 +546,8 @@ class FuseCalls:
     async def _lseek(self, call: _Call) -> bytes:
         """Serve `SEEK_DATA` and `SEEK_HOLE`, by which cp and tar keep a file sparse. The kernel does the others."""
         handle, offset, whence = protocol.LSEEK_IN.unpack_from(call.request.body)
+        if call.node.page_writers:  # a changed page may be in a hole, and the kernel does not send it first
+            await self._refresh(call.node)
         return protocol.NUMBER.pack(await self._files.seek(handle, offset, wants_hole=whence == os.SEEK_HOLE))
 
     async def _flush(self, call: _Call) -> None:
@@ -568,6 +573,8 @@ class FuseCalls:
 
         may_wait = call.request.opcode == Opcode.SETLKW
         await self._locks.set(_handle(call), _lock_of(call), is_interrupted if may_wait else None)
+        if self._refreshing:  # the new holder must not read a page from before the last holder's write
+            await asyncio.wait(self._refreshing)
 
 
 def _handle(call: _Call) -> int:

@@ -552,7 +552,6 @@ class MountedFiles:
     async def move(self, descriptor: Descriptor, file: OpenFile) -> None:
         """Move a descriptor to a later version of its file, as a lock does. The caller holds the file's lock."""
         old = descriptor.file
-        descriptor.node.pages.are_outdated = True
         must_close = self._detach(descriptor)
         descriptor.file = file
         self._attach(descriptor)
@@ -576,16 +575,31 @@ class MountedFiles:
         elif reaches_end or time.monotonic() - file.checked_s > CHECK_S:
             with suppress(OSError):  # the bytes may be at hand, and a restore is noted all the same
                 await self.catch_up(file)
-        return await self._read(descriptor, offset, size)
+        content = await self._read(descriptor, offset, size)
+        if descriptor.is_displaced:  # only now, since that may happen during the read
+            raise stale(descriptor.node)
+        return content
 
     async def read_for_cache(self, handle: int, offset: int, size: int) -> bytes:
         """Read for the kernel's cache of a node, which `mmap` and `sendfile` use. Only one version may fill it."""
         descriptor = self.descriptors[handle]
         if descriptor.node.has_mixed_readers:
+            await self._displace_others(descriptor)
+        if descriptor.node.has_mixed_readers or descriptor.is_displaced:
             raise self.refuse_split(descriptor.node, "mmap, sendfile or copy_file_range")
         content = await self._read(descriptor, offset, size)
         descriptor.node.pages.note_read(offset, size, len(content))
         return content
+
+    async def _displace_others(self, descriptor: Descriptor) -> None:
+        """Move all readers of a split node to the version of a descriptor, if that is the newest and all may go."""
+        async with descriptor.file.lock:
+            readers = [each for each in descriptor.node.descriptors if each.may_read]
+            others = [each for each in readers if each.file is not descriptor.file]
+            if readers[-1].file is descriptor.file and all(each.may_be_displaced for each in others):
+                for each in others:
+                    each.is_displaced = True
+                    await self.move(each, descriptor.file)
 
     async def seek(self, handle: int, offset: int, *, wants_hole: bool) -> int:
         """Return the offset of the next hole or of the next data, as lseek(2) does with `SEEK_HOLE` or `SEEK_DATA`."""
@@ -651,6 +665,8 @@ class MountedFiles:
 
     async def _write(self, descriptor: Descriptor, content: bytes | memoryview, offset: int | None, thread: int) -> int:
         file = self._changeable(descriptor)
+        if descriptor.is_displaced and offset is not None:
+            raise stale(descriptor.node)
         try:
             written = await file.write(content, offset)
         except OSError as error:
@@ -728,6 +744,8 @@ class MountedFiles:
             await self._before_rewrite(descriptor.file)
         async with descriptor.file.lock:
             file = self._changeable(descriptor)
+            if descriptor.is_displaced:
+                raise stale(descriptor.node)
             was_unchanged = file.change is None
             try:
                 await file.truncate(size)

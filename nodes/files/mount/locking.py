@@ -247,11 +247,18 @@ class MountLocks:
         files = self._files
         stat = seen.found.stat
         files.answers.learn(seen, 0.0)  # 0.0: it may drop kept answers, but confirms none
+        descriptor.has_had_lock = True
+        descriptor.is_displaced = False
         if stat is None:
             return []
-        versions = files.versions(descriptor.file.era, stat.id)
-        others = [each for file in versions if file.stat.inode != stat.inode for each in file.descriptors]
-        movers = [each for each in others if each is descriptor or self._has_same_process(each, lock)]
+        movers = []
+        for file in files.versions(descriptor.file.era, stat.id):
+            for each in file.descriptors:
+                is_behind = file.stat.inode != stat.inode
+                if (is_behind or each.is_displaced) and (each is descriptor or self._has_same_process(each, lock)):
+                    each.is_displaced = False
+                    if is_behind:
+                        movers.append(each)
         for file in {each.file: None for each in movers}:
             if file.change == "append":
                 await files.store_or_discard(file)
@@ -267,6 +274,7 @@ class MountLocks:
             return []
         for mover in movers:
             if mover.file is not newest:
+                mover.node.pages.changes += 1
                 await files.move(mover, newest)
         return list({mover.node: None for mover in movers})
 

@@ -8,6 +8,10 @@ Only a lock can *split* a node: it moves some descriptors to a later version, an
 no page is right for all, so the kernel gets none, and those three calls fail. They would end without an error at the
 kernel's size, so that stays the size of the longest version that is read.
 
+But a fault in a mapping kills the program, and the processes of a database split a node all the time. So if the
+descriptors that stayed behind are likely to take a lock first, too, they are *displaced*: they move along, and get
+ESTALE until that lock. One that only reads and has had no lock never is: it might get both versions from the cache.
+
 The kernel takes two names of one node for hard links, and a rename of one onto the other for done. So a file that
 another client has renamed gets a second node, too. Real hard links share a node, and so its pages and its count.
 """

@@ -73,6 +73,8 @@ class Descriptor:
         self.has_changes = False  # it has made, cut or written the file since the last store
         self.has_only_emptied = False  # by `O_TRUNC`; it has neither written nor cut the file since
         self.lacks_lock = False  # its last request for a lock waits, or has failed
+        self.has_had_lock = False
+        self.is_displaced = False  # it has lost its version to a mapping, and gets ESTALE until its next lock
         self.has_late_pages = False  # the kernel has sent pages of a mapping since its last `close` or `fsync`
         self.is_synchronous = False  # its last write had `O_SYNC` or `O_DSYNC`
         self.last_writer: int | None = None  # a thread
@@ -84,6 +86,11 @@ class Descriptor:
     def is_locked_out(self) -> bool:
         """Whether it has emptied the file only on the way to a lock, as `exec 9> file; flock 9` does, and has none."""
         return self.has_only_emptied and self.lacks_lock
+
+    @property
+    def may_be_displaced(self) -> bool:
+        """Whether it has no changes, and is likely to take a lock before it reads again, as those of databases are."""
+        return self.file.change is None and (self.has_had_lock or self.may_write)
 
     def raise_error(self) -> None:
         """Raise the error by which the descriptor has lost changes, if there is one."""

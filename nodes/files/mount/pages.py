@@ -15,8 +15,14 @@ class KernelPages:
 
     def __init__(self) -> None:
         self.were_read = False  # no page can be changed before that
-        self.are_outdated = False  # the file has got other bytes, and the kernel has not dropped its pages yet
+        self.changes = 0  # how often the file has got other bytes than those in the pages
+        self.dropped_after = 0  # the kernel has dropped its pages after so many of those changes
         self._ends: set[int] = set()  # where the file ended when a page was read; the kernel has put zeros behind
+
+    @property
+    def are_outdated(self) -> bool:
+        """Whether the file has got other bytes, and the kernel has not dropped its pages yet."""
+        return self.dropped_after < self.changes
 
     def note_read(self, start: int, size: int, content_size: int) -> None:
         """Note that the kernel has asked for `size` bytes of pages, and has got `content_size` bytes."""

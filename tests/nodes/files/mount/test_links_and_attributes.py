@@ -230,6 +230,7 @@ async def test_the_requests_of_the_kernel_have_sizes_flags_and_errors(m):
     device = Device(m.a, m.said)
     await put(b"user.a", b"\0x\0", protocol.XATTR_CREATE)
     await put(b"user.b", b"")
+    assert await errno_of(put(b"user.b", b"x", protocol.XATTR_CREATE | protocol.XATTR_REPLACE)) == errno.EINVAL
 
     assert (await get(b"user.a", 3), await get(b"user.a", 0)) == (b"\0x\0", protocol.XATTR_SIZE.pack(3))
     assert await device.send(Opcode.LISTXATTR, ROOT, protocol.XATTR_SIZE.pack(99)) == b"user.a\0user.b\0"

@@ -8,6 +8,7 @@ import fcntl
 import mmap
 import os
 import struct
+import time
 
 import pytest
 
@@ -209,20 +210,47 @@ async def test_a_page_is_refused_if_the_file_was_written_by_way_of_another_node(
     assert (mapping.errors, "discarded" in m.said[0]) == ([errno.ESTALE], True)
 
 
+@pytest.mark.parametrize("waiter", ["end of the mount", "lock"])
 @with_mounts
-async def test_a_page_does_not_wait_for_the_refresh_of_another_node_but_the_end_of_the_mount_does(m):
+async def test_a_page_does_not_wait_for_the_refresh_of_another_node_but_a_lock_and_the_end_do(m, waiter):
     await m.files.put(b"a b", "/f")
     mapping = await Mapping(m.a, m.said).map()
     first = mapping.node
     await m.files.rename("/f", "/g")
     await mapping.map(b"g")
     pages = m.a.files.nodes[first].pages
+    mapping.refresh = lambda *_: time.sleep(0.05)
 
     await mapping.write_back(b"A b")
 
     assert pages.are_outdated
-    await mapping.calls.stop()
+    await (mapping.flock(fcntl.F_WRLCK) if waiter == "lock" else mapping.calls.stop())
     assert not pages.are_outdated
+
+
+@with_mounts
+async def test_pages_stay_outdated_if_the_file_changes_again_while_the_kernel_drops_them(m):
+    await m.files.put(b"old", "/f")
+    mapping = await Mapping(m.a, m.said).map()
+    pages = m.a.files.nodes[mapping.node].pages
+    await m.files.put(b"new", "/f")
+    mapping.refresh = lambda *_: setattr(pages, "changes", pages.changes + 1)
+
+    await mapping.flock(fcntl.F_WRLCK)
+
+    assert await errno_of(mapping.write_back(b"NEW")) == errno.ESTALE
+
+
+@with_mounts
+async def test_a_seek_finds_a_changed_page_in_a_hole(m):
+    await m.files.create("/f")
+    await m.a.truncate("/f", 2 * PAGE)
+    mapping = await Mapping(m.a, m.said).map()
+    mapping.dirty = b"new".ljust(PAGE, b"\0")
+
+    answer = await mapping.send(Opcode.LSEEK, mapping.node, protocol.LSEEK_IN.pack(mapping.handle, 0, os.SEEK_HOLE))
+
+    assert protocol.NUMBER.unpack(answer) == (PAGE,)
 
 
 @with_mounts

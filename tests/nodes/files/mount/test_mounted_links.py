@@ -82,7 +82,7 @@ MAPPINGS = r"""
 mount_on a
 mount_on b
 python - <<'END'
-import ctypes, errno, fcntl, mmap, os, random, sqlite3
+import ctypes, errno, fcntl, mmap, os, random, sqlite3, subprocess, sys
 from pathlib import Path
 import numpy
 
@@ -135,6 +135,26 @@ for number in range(6):
     fcntl.flock(files[number % 2], fcntl.LOCK_UN)
 assert Path("a/count").read_bytes() == b"\6"
 
+# Several processes of one mount use a mapped database, while another mount changes it.
+sqlite3.connect("a/mapped.db").executescript(
+    "CREATE TABLE items (n, content); INSERT INTO items VALUES (0, randomblob(9000)), (0, randomblob(9000))"
+).connection.close()
+USER = '''
+import sqlite3, sys
+database = sqlite3.connect(sys.argv[1], isolation_level=None)
+database.execute("PRAGMA mmap_size=1000000")
+for _ in sys.stdin:
+    found = database.execute("SELECT max(n) FROM items").fetchall()
+    database.execute("UPDATE items SET n = n + 1")
+    print(*found[0], flush=True)
+'''
+users = [subprocess.Popen([sys.executable, "-c", USER, f"{top}/mapped.db"], 0, stdin=-1, stdout=-1) for top in "aab"]
+for number, index in enumerate((0, 1, 2, 0, 1, 2, 1, 0)):
+    users[index].stdin.write(b"\n")
+    assert users[index].stdout.readline() == b"%d\n" % number, number
+for user in users:
+    user.communicate()
+
 # Without a lock the second writer gets an error, also if a lock then moves it to the other's version.
 for locks in (False, True):
     Path("a/race").write_bytes(b"ab")
@@ -160,15 +180,26 @@ assert Path("b/log").read_bytes() == b"newmore"
 
 # A program of C closes the file, writes, and ends.
 Path("a/late").write_bytes(b"old")
+libc = ctypes.CDLL(None)
+libc.mmap.restype = ctypes.c_void_p
 if not os.fork():
-    libc = ctypes.CDLL(None)
-    libc.mmap.restype = ctypes.c_void_p
     file = os.open("a/late", os.O_RDWR)
     address = libc.mmap(None, 3, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, file, 0)
     os.close(file)
     ctypes.memmove(address, b"new", 3)
     os._exit(0)
 os.wait()
+
+# If its pages cannot be stored, the next fsync says so.
+Path("a/race").write_bytes(b"old")
+file = os.open("a/race", os.O_RDWR)
+address = libc.mmap(None, 3, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, file, 0)
+os.close(file)
+Path("b/race").write_bytes(b"put")
+ctypes.memmove(address, b"new", 3)
+libc.munmap(ctypes.c_void_p(address), 3)
+file = os.open("a/race", os.O_RDONLY)
+assert [errno_of(os.fsync, file), errno_of(os.fsync, file), os.read(file, 9)] == ["EIO", None, b"put"]
 
 sqlite3.connect("a/db").executescript("CREATE TABLE items (n); PRAGMA journal_mode=WAL").connection.close()
 for top in "ab":
