@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import permutations
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,7 @@ from nodes.hello import Greeter
 from tests.support.trials import ROOT
 from zactor.errors import UserError
 from zactor.kernel.formats.wire import BULK, MAIL
-from zactor.sim import swarm
+from zactor.sim import runner, swarm
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.nemesis import Nemesis
@@ -156,6 +157,44 @@ def test_a_wrong_path_is_named_with_its_line(paths: str, text: str) -> None:
         Wires(paths)
 
     assert text in str(raised.value)
+
+
+def warnings_of(paths: str = "[]", faults: str = "") -> list[str]:
+    text = TEXT.replace("PATHS", paths).replace("FAULTS", faults)
+    return runner.trial_warnings(read(text, Path("t.yaml")))
+
+
+@pytest.mark.parametrize("how", ["paths", "faults"])
+@pytest.mark.parametrize(
+    "sides", ["a/1, a", "a, a/1", "a, a", "b, b", "a, b", "'*', '*'", "'*', a", "a, '*'", "[a, b], [a/1, kv]"]
+)
+def test_two_sides_get_a_warning_exactly_if_no_path_lies_between_them(how: str, sides: str) -> None:
+    forms = {"paths": "[{between: [%s], delay: 1s}]", "faults": "{at: 0s, do: far, between: [%s], for: 1h, by: 1s}"}
+    written = {how: forms[how] % sides}
+    network = Wires(**written).sim.network
+
+    has_effect = any(network.way(*pair).distance_ns for pair in permutations(("a/0", "a/1", "b", "kv"), 2))
+
+    is_named = ["no process is left for one side" in text for text in warnings_of(**written)]
+    assert is_named == ([] if has_effect else [True])
+
+
+@pytest.mark.parametrize(
+    ("paths", "faults", "expected"),
+    [
+        ("[{between: ['@client-5', '*'], delay: 1s}]", "", []),
+        ("[{between: ['@client-6', '*'], delay: 1s}]", "", ["sim.paths[0]: there is no client '@client-6'; a seed"]),
+        ("[{between: [a, [b, '@clinet-0']], delay: 1s}]", "", ["has at most @client-0 to @client-5"]),
+        ("[]", "{at: 1s, do: cut, between: ['@clients', a]}", ["1.000 s cut @clients <-> a: there is no client"]),
+        ("[]", "{at: 1s, do: kill, node: [a, '@client-0']}", ["no effect on @client-0"]),
+        ("[]\n  spare: '@client-0'\n  steady: '*'\n  away: a", "", ["sim.spare: '@client-0' has", "sim.steady: '*'"]),
+        ("[{between: [[a/0, a/1], a], delay: 1s}]", "", ["no process is left"]),
+        ("[{between: [[a/0, a/1], a], delay: 1s}]\n  replicas: {a: 2..3}", "", []),
+    ],
+)
+def test_a_name_that_means_nothing_in_any_seed_gets_a_warning(paths: str, faults: str, expected: list[str]) -> None:
+    for part, text in zip(expected, warnings_of(paths, faults), strict=True):
+        assert part in text
 
 
 def test_a_test_that_names_no_bandwidth_is_told_how(simulated: Simulated) -> None:

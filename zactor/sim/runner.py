@@ -28,6 +28,7 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, Opaque
 from zactor.plugins import registry
 from zactor.sim import swarm
+from zactor.sim.aimless import aimless_warnings
 from zactor.sim.bounds import constant_of, draw_bounds, tiny
 from zactor.sim.departures import Departures
 from zactor.sim.escapes import guarded
@@ -706,6 +707,11 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
         if names:
             found[role] = tuple(dict.fromkeys(names))
     return found
+
+
+def trial_warnings(topology: Topology) -> list[str]:
+    """Return the warnings of a trial that can run, and tests less than its file seems to say."""
+    return [*bypass_warnings(topology), *aimless_warnings(topology, trial_of(topology))]
 
 
 def bypass_warnings(topology: Topology) -> Iterator[str]:

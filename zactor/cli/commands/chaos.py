@@ -58,7 +58,7 @@ def chaos(
     topology = recorded(with_notices_said(given_file(file).load_to_run()), record)  # its workload runs here
     with quietly():
         runner.check(topology)
-    for warning in runner.bypass_warnings(topology):
+    for warning in runner.trial_warnings(topology):
         say(warning)
     os.environ.clear()  # the nodes do not get what those imports have set
     os.environ.update(before)

@@ -190,7 +190,7 @@ def _prepare(topology: Topology) -> None:
         say(f"a simulation has one environment, so handlers do not get the different values of {', '.join(differing)}")
     with quietly():
         runner.check(topology)
-    for warning in runner.bypass_warnings(topology):
+    for warning in runner.trial_warnings(topology):
         say(warning)
 
 
