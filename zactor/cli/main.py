@@ -24,6 +24,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 
+from zactor.cli.hash_seed import fix_hash_seed
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
 from zactor.live.arguments import take_arguments
 from zactor.live.collector import uncollected
@@ -181,6 +182,7 @@ def zactor(
 
 def command() -> NoReturn:
     """Run `main`, and end the process. This is the entry point of the `zactor` script."""
+    fix_hash_seed()
     _LazyGroup.owns_process = True
     end_after(main)
 

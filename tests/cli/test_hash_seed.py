@@ -1,0 +1,87 @@
+"""A seed and its replay repeat in another process, also if an actor depends on the order of a set of texts."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from zactor.cli.hash_seed import fix_hash_seed
+
+PROGRAM = """
+from zactor import Actor, Message, Ref, Workload, on
+
+
+class Names(Message[list[str]]):
+    pass
+
+
+class Keeper(Actor):
+    @on
+    def names(self, _message: Names) -> list[str]:
+        return list(set("abcdefghijklmnop"))
+
+
+class User(Workload):
+    keeper: Ref[Names]
+
+    async def run(self) -> None:
+        assert not await self.ask(self.keeper, Names())
+"""
+
+TOPOLOGY = """
+name: sets
+nodes: {keeper: {kind: ./sets.py:Keeper}}
+sim: {workload: ./sets.py:User}
+"""
+
+
+@pytest.mark.extra
+def test_a_bundle_and_a_replay_repeat_the_order_of_a_set(tmp_path: Path) -> None:
+    (tmp_path / "sets.py").write_text(PROGRAM)
+    (tmp_path / "sets.yaml").write_text(TOPOLOGY)
+    environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONHASHSEED", "ZACTOR_DIR")}
+
+    def zactor(line: str) -> subprocess.CompletedProcess[str]:
+        words = [sys.executable, "-m", "zactor", *line.split()]
+        return subprocess.run(words, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+
+    first = zactor("sim sets.yaml --seed 1")
+    again = zactor("sim .zactor/sets/sim/seed-1.json")
+    replayed = zactor("replay keeper -r .zactor/sets/sim/seed-1")
+
+    assert (first.returncode, again.returncode, replayed.returncode) == (3, 3, 0), replayed
+    assert again.stdout.splitlines()[0] == first.stdout.splitlines()[0]
+
+
+@pytest.mark.parametrize(
+    ("program", "line", "given", "starts_again"),
+    [
+        ("/venv/bin/zactor", "sim a.yaml", "", True),
+        ("-P -m zactor.cli.main", "replay a", "", True),
+        ("-m zactor", "trace 1.2.3 -r seed-1.json", "", True),
+        ("-m zactor", "trace 1.2.3", "", False),
+        ("-m zactor", "up topology.json", "", False),
+        ("-m zactor", "", "", False),
+        ("-m zactor", "sim", "random", False),
+        ("-m pdb -m zactor", "sim", "", False),
+        ("mine.py", "sim", "", False),
+        ("-", "sim", "", False),
+    ],
+)
+def test_only_a_plain_command_that_repeats_a_run_starts_again(
+    monkeypatch: pytest.MonkeyPatch, program: str, line: str, given: str, starts_again: bool
+) -> None:
+    words = [*program.split(), *line.split()]
+    starts = []
+    monkeypatch.setattr(sys, "orig_argv", ["python3", *words])
+    monkeypatch.setattr(sys, "argv", ["zactor", *line.split()])
+    monkeypatch.setenv("PYTHONHASHSEED", given)
+    monkeypatch.setattr(os, "execve", lambda _path, argv, values: starts.append((argv, values["PYTHONHASHSEED"])))
+
+    fix_hash_seed()
+
+    assert starts == ([([sys.executable, *words], "0")] if starts_again else [])
