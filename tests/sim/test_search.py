@@ -299,16 +299,27 @@ def test_a_client_that_complains_of_a_later_fault_is_heard(trial):
     assert (result.rule, result.short_run > 0) == ("answer", True)
 
 
-def test_shrinking_does_not_trade_the_exception_of_a_node_for_that_of_a_client(trial, monkeypatch):
+@pytest.mark.parametrize(
+    ("without_faults", "is_same"),
+    [
+        ("@client-0: KeyError: 7 (in handler Add(n=1), /a/totals.py:22)", False),
+        ("total: TypeError: 7 (in handler Add(n=1), /a/totals.py:22)", False),
+        ("total: KeyError: 7 (in handler Add(n=1), /a/totals.py:24)", False),
+        ("total: KeyError: 7 (in handler Add(n=1), /a/other.py:22)", False),
+        ("total/1: KeyError: 8 (in handler Add(n=2), /a/totals.py:22)", True),
+    ],
+)
+def test_shrinking_does_not_trade_an_exception_for_another(trial, monkeypatch, without_faults, is_same):
     topology = trial()
     plan = runner.plan_of(topology, 1)
-    first = runner.SeedResult(seed=1, verdict="violation", rule="mistake", because="total: KeyError: 7 (in handler)")
-    other = replace(first, because="@client-0: AskTimeout: total (in handler Work())")
+    because = "total: KeyError: 7 (in handler Add(n=1), /a/totals.py:22)"
+    first = runner.SeedResult(seed=1, verdict="violation", rule="mistake", because=because)
+    other = replace(first, because=without_faults)
     monkeypatch.setattr("zactor.sim.shrink.run", lambda _topology, tried, *_, **__: first if tried.faults else other)
 
     found = shrink(topology, plan, first)
 
-    assert (len(found.plan.faults), found.result) == (1, first)
+    assert (len(found.plan.faults), found.result) == ((0, other) if is_same else (1, first))
 
 
 def test_a_judge_that_raises_in_a_short_run_gets_a_warning(trial):

@@ -45,9 +45,10 @@ def complaining_client(rule: str, because: str) -> int | None:
     return int(named[1]) if named and rule in ("answer", "mistake") else None
 
 
-def sort_of_mistake(because: str) -> tuple[bool, str]:
-    """Return whether the mistake of a violation is a client's, and the class of its exception."""
-    return because[:1] == "@", _class_in(because)
+def sort_of_mistake(because: str) -> tuple[bool, str, str]:
+    """Return whether the mistake of a violation is a client's, the class of its exception, and its file and line."""
+    place = re.search(r"([^\s/(]+:[0-9]+)\)$", because)
+    return because[:1] == "@", _class_in(because), place[1] if place else ""
 
 
 def _class_in(error: str) -> str:

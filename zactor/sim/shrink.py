@@ -4,9 +4,9 @@ Faults, clients and tiny bounds are removed by delta debugging (Zeller and Hilde
 Failure-Inducing Input"). The remaining faults are moved to earlier times and shortened, the end is cut, and clients
 leave after fewer operations. Each change alters all later timing, so each is tried in a run.
 
-Two failures count as the same when they violate the same rule. Invariant: an accepted run takes no more time than
-the run before it, and has no more events or operations than the first. Else a run without faults, in which the bug
-shows by chance after minutes, would count as smaller.
+Two failures count as the same when they violate the same rule, or raise the same class of exception in the same line.
+Invariant: an accepted run takes no more time than the run before it, and has no more events or operations than the
+first. Else a run without faults, in which the bug shows by chance after minutes, would count as smaller.
 """
 
 from __future__ import annotations
@@ -195,7 +195,8 @@ class _Shrinker:
 def _is_same_failure(first: SeedResult, second: SeedResult) -> bool:
     """Return whether two runs break the same rule. All exceptions share one rule, so their sorts must agree, too.
 
-    Else a fault that is moved into a client's set-up would replace the exception of a node by that of the client.
+    Else a fault that is moved into a client's set-up would replace the exception of a node by that of the client, and
+    a rare `assert` would give way to a common one.
     """
     if (first.verdict, first.rule) != (second.verdict, second.rule):
         return False
