@@ -17,6 +17,7 @@ from tests.debug.recorded_actor import Recorded
 from zactor import Actor, Secret, Table, on
 from zactor.cli.change_texts import change_texts, message_text
 from zactor.cli.main import run
+from zactor.debug.attributes import StopCondition
 from zactor.debug.changes import Change
 from zactor.debug.replay import Replay
 from zactor.debug.snapshots import MISSING
@@ -198,6 +199,22 @@ def test_a_state_that_is_being_read_back_does_not_stop_the_replay(till, replay):
 
     assert "the expression never held, in " in printed.err
     assert " inputs of a from " in printed.err
+    assert "raised" not in printed.err  # although the first input has no `old.accounts`
+
+
+def test_an_expression_may_call_a_method_that_calls_super():
+    class Base:
+        def total(self):
+            return self.count
+
+    class Double(Base):
+        def total(self):
+            return 2 * super().total()
+
+    actor = Double()
+    actor.count = 3
+
+    assert StopCondition("self.total() == 6").holds_after(actor)
 
 
 def test_an_expression_can_hold_after_an_input_that_changes_nothing(till, replay):
@@ -358,6 +375,8 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
     [
         (["--changes", "paymets"], 2, "a never had paymets. Did you mean payments?"),
         (["--stop-when", "self.paymets"], 1, "the actor has no attribute paymets. Did you mean payments?"),
+        (["--stop-when", "self.payments > 2 and self.acounts"], 1, "at times: the actor has no attribute acounts. Did"),
+        (["--stop-when", "self.payments > 2 and self.accounts['eve']"], 1, "made it false at times: KeyError: 'eve'"),
         (["--stop-when", "payments"], 1, "write self.NAME or old.NAME"),
         (["--stop-when", "self.lock.locked()"], 1, "lock is not followed"),
         (["--stop-when", "self.now_ns()"], 1, "the expression raised each time"),

@@ -113,11 +113,12 @@ class ChangeReport:
             raise UserError(f"no message {format_id(wanted.message)} is among the {seen}")
         if code == OK and watch.found is None and (unknown := watch.unknown_path()):
             raise UserError(f"{self._node} never had {unknown}")
-        if wanted.condition is not None and watch.found is None:
+        if self._condition is not None and watch.found is None:
             objection = watch.objection()
-            say(f"the expression {'raised each time' if objection else 'never held'}, in {seen}")
+            has_always_raised = objection and not self._condition.has_had_result
+            say(f"the expression {'raised each time' if has_always_raised else 'never held'}, in {seen}")
             if objection:
-                say(f"the last error: {objection}")
+                say(f"{'the last error' if has_always_raised else 'an error made it false at times'}: {objection}")
             return code or FAILED
         if wanted.condition is None and not wanted.message:
             say(f"{watch.reported:,} of {seen} changed {' or '.join(wanted.paths) or 'an attribute'}")

@@ -145,6 +145,11 @@ class _ActorView:
         self.__snapshot = snapshot
         self.__restorer = Restorer(snapshot)
 
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """The class of the actor, which `super()` in its methods and `isinstance` ask for."""
+        return self.__kind
+
     def __getattr__(self, name: str) -> Any:
         snapshot = value_at(self.__snapshot, (name,))
         if type(snapshot) is HandleMark and snapshot.because:
@@ -167,8 +172,10 @@ class StopCondition:
         reads = [node.attr for node in ast.walk(tree) if isinstance(node, ast.Attribute) and node.value in uses]
         self._paths: dict[str, ValuePath] = {name: (name,) for name in reads}
         self._reads_only_these = len(reads) == len(uses)
-        self._error: BaseException | None = None
-        self._has_had_result = False
+        self._error: BaseException | None = None  # the last one that is not in `_lacking`
+        self._lacking: dict[str, None] = {}  # the attributes that the expression has read while the actor lacked them
+        self.has_had_result = False
+        """Whether the expression has ever ended without an error."""
         self._is_due = True
         self.finder = ChangeFinder()
         """Follows the attributes that the expression can read."""
@@ -194,20 +201,28 @@ class StopCondition:
         try:
             result = bool(eval(self._code, (vars(module) if module else {}) | names))  # noqa: S307
         except (Exception, SystemExit) as problem:
-            self._error = problem.with_traceback(None)
+            if isinstance(problem, AttributeError) and type(problem.obj) is _ActorView:
+                self._lacking[str(problem.name)] = None
+            else:
+                self._error = problem.with_traceback(None)
             return False
-        self._has_had_result = True
+        self.has_had_result = True
         return result
 
     def objection(self, attributes: dict[str, Any]) -> str:
-        """Return the last error if the expression has raised each time, and else ""."""
+        """Return an error that may have kept the expression from holding, or "". `attributes` are the actor's last.
+
+        In `self.n > 5 and self.nn`, the error comes only for the inputs that matter. But most expressions raise until
+        `on_start` has set their attributes, so that counts only if the expression never had a result.
+        """
+        for name in self._lacking:
+            if value_at(attributes, (name,)) is MISSING:
+                return f"the actor has no attribute {name}.{nearest_paths(attributes, (name,))}"
         error = self._error
-        if error is None or self._has_had_result:
-            return ""
-        if isinstance(error, AttributeError) and isinstance(error.obj, _ActorView):
-            if value_at(attributes, (error.name,)) is not MISSING:
-                return f"the actor had no attribute {error.name} yet"
-            return f"the actor has no attribute {error.name}.{nearest_paths(attributes, (error.name,))}"
         if isinstance(error, NameError):
             return f"NameError: {error}; write self.NAME or old.NAME for an attribute"
-        return f"{type(error).__name__}: {error}"
+        if error is not None:
+            return f"{type(error).__name__}: {error}"
+        if self._lacking and not self.has_had_result:
+            return f"the actor had no attribute {next(reversed(self._lacking))} yet"
+        return ""

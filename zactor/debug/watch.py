@@ -160,5 +160,5 @@ class ChangeWatch:
         return ""
 
     def objection(self) -> str:
-        """Return the last error of the condition if that has raised each time, and else ""."""
+        """Return an error that may have kept the condition from holding, or ""."""
         return "" if self._condition is None else self._condition.objection(attributes_of(self._last_object))
