@@ -24,6 +24,7 @@ from tests.docs.pages import examples, page_of
 from tests.stateful.durable.harness import Ground
 from zactor import Actor, ActorFailed, Bulk, Message, Ref, Stream, Table, TooLarge, Topic, on
 from zactor.contracts.outputs import rendered
+from zactor.debug.changes import ChangeFinder
 from zactor.debug.replay import Replay
 from zactor.errors import Unhandled
 from zactor.kernel.formats.layouts import layout_of
@@ -35,6 +36,7 @@ from zactor.sim.virtual import Virtual
 from zactor.stateful.sql.unpacking import StoredValues
 from zactor.topics import Interest
 from zactor.values import codec, stored, words
+from zactor.values.arrays import as_lists
 from zactor.values.bulk import copied_pieces, put_together, take_apart
 from zactor.values.comparing import same
 from zactor.values.exact import exact_json
@@ -307,6 +309,27 @@ def test_a_tensor_of_which_a_ring_has_only_the_checksum_is_sent_on_as_recorded(t
 # --- refusals
 class Marked(torch.Tensor):
     pass
+
+
+@pytest.mark.parametrize("left_bytes", [0, 92])
+@pytest.mark.parametrize("view", ["grid", "grid.T", "grid[3]", "grid[1:, 5]", "torch.nn.Parameter(grid)"])
+def test_a_tensor_that_reaches_beyond_its_storage_is_never_read(view: str, left_bytes: int) -> None:
+    grid = GRID.clone()
+    tensor = eval(view, {"grid": grid, "torch": torch})
+    grid.untyped_storage().resize_(left_bytes)
+
+    for process in "pq":
+        for message in (Echo(tensor=tensor), Listed(tensors=[tensor])):
+            with pytest.raises(TypeError, match="storage was freed"):
+                Pair(process).ask(message)
+    with pytest.raises(TypeError, match="storage was freed"):
+        Pair("q").ask(Loose(value=tensor))
+    with pytest.raises(TypeError, match="storage was freed"):
+        stored.dumps(tensor)
+    assert "storage was freed" in as_lists(tensor)
+    finder = ChangeFinder()
+    finder.look({"weights": tensor})
+    assert list(finder.unfollowed) == ["weights"]
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")

@@ -33,6 +33,7 @@ from zactor.table import Table, current_rows, table_by_keys, value_in
 from zactor.values.classes import made
 from zactor.values.secret import BLANK, is_secret
 from zactor.values.shapes import is_array_type, is_row, is_tensor
+from zactor.values.tensors import lacks_memory
 
 Result = TypeVar("Result")
 
@@ -181,8 +182,10 @@ def is_frozen(kind: type) -> bool:
 
 
 def is_dense_array(value: Any) -> bool:
-    """Return whether a value is a tensor, or an array whose bytes are its content."""
-    return is_tensor(value) or (is_array_type(type(value)) and not value.dtype.hasobject)
+    """Return whether a value is a tensor that can be read, or an array whose bytes are its content."""
+    if is_tensor(value):
+        return not lacks_memory(value)
+    return is_array_type(type(value)) and not value.dtype.hasobject
 
 
 def _form_of(array: Any) -> tuple[object, ...]:

@@ -180,6 +180,8 @@ def as_lists(array: Any) -> Any:
     """Return an array as nested lists, for JSON. Times become texts, and so does a tensor that has no such lists."""
     if not is_tensor(array):
         return (array.astype(str) if array.dtype.kind in "Mm" else array).tolist()
+    if tensors.lacks_memory(array):
+        return f"<a tensor of the shape {tuple(array.shape)} whose storage was freed>"
     try:
         return array.tolist()
     except RuntimeError:  # a log event may have any tensor, such as a sparse one

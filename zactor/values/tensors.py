@@ -46,6 +46,8 @@ def objection(tensor: Any) -> str:
         return "a tensor on the device meta has no values: give it some, as by load_state_dict(..., assign=True)"
     if tensor.is_nested:
         return "a nested tensor has no one shape: declare a list of tensors, and write list(tensor.unbind())"
+    if lacks_memory(tensor):
+        return "a tensor whose storage was freed or has shrunk has lost its values: send a .clone() from before"
     found = []
     is_parameter = isinstance(tensor, torch.nn.Parameter)
     if tensor.requires_grad or is_parameter:
@@ -64,6 +66,22 @@ def objection(tensor: Any) -> str:
         return ""
     reasons, calls = zip(*found, strict=True)
     return f"a tensor that {' and '.join(reasons)} would not come back: write tensor{''.join(calls)}"
+
+
+def lacks_memory(tensor: Any) -> bool:
+    """Return whether a tensor reaches beyond its storage, as after FSDP has freed that by `resize_(0)`.
+
+    torch does not check this. To read such a tensor gives other memory of the process, or ends the process.
+    """
+    try:
+        size = tensor.untyped_storage().nbytes()
+        if tensor.is_contiguous():
+            count = tensor.numel()
+        else:
+            count = 1 + sum((length - 1) * step for length, step in zip(tensor.shape, tensor.stride(), strict=True))
+        return bool(count and (tensor.storage_offset() + count) * tensor.itemsize > size)
+    except RuntimeError:  # a sparse or a nested tensor has no one storage with strides
+        return False
 
 
 def is_plain(value: Any) -> bool:
