@@ -57,7 +57,8 @@ def test_a_member_that_has_been_without_a_leader_for_long_says_why(group_of):
     group.run((SILENT_TIMEOUTS - 2) * TIMEOUT_S)
     assert group.warnings() == {}
     group.run(6 * TIMEOUT_S)
-    why = "it has no leader: no majority of kv/0, kv/1 has its log, or it was removed"
+    late = f"answers within election_timeout ({TIMEOUT_S * 1000:g}ms)"
+    why = f"it has no leader: no majority of kv/0, kv/1 has its log and {late}, or it was removed"
     assert (group.warnings(), group.ask(ME, raft.Status()).trouble) == ({"no_leader": why}, why)
     assert group.warnings("kv/1") == {"quorum_lost": "without kv/1 there is no quorum"}
 

@@ -96,7 +96,11 @@ class GroupHealth:
         missing = ", ".join(sorted(voters - self._parts.roster.nodes))
         if missing:
             return f"it has no leader, and the topology lacks the members {missing}; put them back, or recover a peer"
-        return f"it has no leader: no majority of {', '.join(sorted(voters))} has its log, or it was removed"
+        timeout = format_duration(self._member.election_timeout)
+        return (
+            f"it has no leader: no majority of {', '.join(sorted(voters))} has its log and answers within "
+            f"election_timeout ({timeout}), or it was removed"
+        )
 
     def warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Return the member's early warnings, while the actors `down` are down."""
