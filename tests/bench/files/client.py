@@ -58,17 +58,19 @@ class Cases:
 
     async def write(self, size_bytes: int) -> AsyncIterator[float]:
         """One stream of bytes into one file."""
+        used_before = await self._used()
         yield 0
         stat = await self._files.put(Source(size_bytes), f"{FOLDER}/written", size=size_bytes)
         yield stat.size
-        await self._remove(1, lambda _: "written")
+        await self._remove(1, lambda _: "written", used_before)
 
     async def read(self, size_bytes: int) -> AsyncIterator[float]:
         """One file, read from begin to end and checked."""
+        used_before = await self._used()
         await self._files.put(Source(size_bytes), f"{FOLDER}/read", size=size_bytes)
         yield 0
         yield await self._read("read", size_bytes)
-        await self._remove(1, lambda _: "read")
+        await self._remove(1, lambda _: "read", used_before)
 
     async def through(self, size_bytes: int) -> AsyncIterator[float]:
         """One stream of bytes into a file and out again."""
@@ -141,13 +143,16 @@ class Cases:
         sink.finish()
         return stat.size
 
-    async def _remove(self, count: int, name: Callable[[int], str]) -> None:
+    async def _used(self) -> int:
+        """Return the bytes on all servers. The rows of the mount leave their files there for the next round."""
+        return sum(server.used for server in (await self._files.space()).servers)
+
+    async def _remove(self, count: int, name: Callable[[int], str], used_before: int = 0) -> None:
         """Remove files, and wait until the servers have their room again: what they drop later, others would pay."""
         await self._batched(count, 1, lambda number: Remove(f"{FOLDER}/{name(number)}"))
         async with asyncio.timeout(EMPTY_S):
             while True:
-                space = await self._files.space()
-                if not any(server.used for server in space.servers):
+                if await self._used() <= used_before:
                     return
                 await asyncio.sleep(PAUSE_S)
 
