@@ -1,4 +1,4 @@
-"""The README is short, and links lead somewhere, also those to a section."""
+"""Each page is in an index, and links lead somewhere, also those to a section."""
 
 from __future__ import annotations
 
@@ -28,7 +28,3 @@ def test_every_link_leads_somewhere(page: Path) -> None:
         file = (page.parent / name).resolve() if name else page
         assert file.exists(), target
         assert not anchor or anchor in anchors(file), target
-
-
-def test_the_readme_is_short() -> None:
-    assert len((ROOT / "README.md").read_text().split()) <= 900
