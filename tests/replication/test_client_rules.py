@@ -117,7 +117,7 @@ def test_only_among_several_replicas_another_failure_becomes_unavailable(caller,
         caller.finish(request_of(SessionClient(caller, [Ref(name) for name in names], 0.2)))
 
     if (names, error) == ("ab", NOT_SENT):
-        assert str(end.value).startswith("no replica answers for all of them; the last said: ConnectionLost: it is")
+        assert str(end.value).startswith("no replica can answer for the group; the last said: ConnectionLost: it is")
         assert end.value.__cause__ is error
     else:
         assert end.value is error

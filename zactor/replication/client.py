@@ -417,7 +417,7 @@ class SessionClient:
         """Return the failure for the user, when `error` has ended the last attempt."""
         if not self._route.is_of_many or isinstance(error, Unavailable):
             return error
-        end = Unavailable(f"no replica answers for all of them; the last said: {type(error).__name__}: {error}")
+        end = Unavailable(f"no replica can answer for the group; the last said: {type(error).__name__}: {error}")
         end.__cause__ = error
         return end
 

@@ -106,8 +106,9 @@ class FilesClient:
     Args:
         door: The actor, or an `AsyncClient`.
         metadata: The metadata server, or all of its replicas.
-        level: How recent names must be: `linearizable`, `bounded`, `session` or `eventual`. The last three work
-            without a leader, and do not pin a file that is read.
+        level: How recent names must be: `linearizable`, `bounded`, `session` or `eventual`. The last three do
+            not pin a file that is read. `session` and `eventual` work without a leader, and `bounded` does so for
+            at most `bound_s`.
         bound_s: The age that names may have at the level `bounded`, in seconds.
 
     Raises:

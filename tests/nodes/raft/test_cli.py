@@ -198,7 +198,7 @@ def test_without_a_majority_a_put_says_so(group: Launched) -> None:
 
     said = run(group, "kv", "put", "b", "B", "--timeout", "2s", code=1)
 
-    assert "no replica answers for all of them" in said
+    assert "no replica can answer for the group" in said
     assert run(group, "kv", "get", "a", "--read", "eventual").strip() == "A"
     assert "nobody leads" in zactor("raft", "status", folder=group.folder, code=1).stderr
 
