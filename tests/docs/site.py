@@ -126,7 +126,7 @@ def _contents(pages: list[Path]) -> dict[Path, str]:
 
     # The first page may point into a book, as to its tutorial. Such a page keeps its position in that book.
     shared = [page for page in _targets(DOCS / "index.md") if not any(book.parent in page.parents for book in BOOKS)]
-    first = table([DOCS / "index.md", *BOOKS]) + table(shared, "For both books")
+    first = table([DOCS / "index.md", *BOOKS]) + table(shared, "General reference")
     contents = {book: table([page for page in _targets(book) if _belongs_to(page, book)]) for book in BOOKS}
     contents[DOCS / "api.md"] = table(_targets(DOCS / "api.md"))
     contents[SOURCE] = table([page for page in left if page.is_relative_to(SOURCE.parent) and page != SOURCE])
