@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any, TypeVar, overload
+from typing import Any, TypeVar, cast, overload
 
 import msgspec
 
@@ -232,7 +232,7 @@ class Simulated(Stage):
             self._backend.nemesis.bring_back()
 
     # --- scripts
-    def hold(self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]]) -> None:
+    def hold(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
         """Hold the messages from `source` to `target` that arrive from now on, until `release` or `heal`.
 
             simulated.hold("peer/1", "peer/0", Vote)
@@ -257,7 +257,7 @@ class Simulated(Stage):
         self._holding.hold(selection)
         self._story.mark(self.now_ns, "script", f"hold each {selection}")
 
-    def release(self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]]) -> None:
+    def release(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
         """Stop holding these messages: they arrive when time passes. The arguments are those of `hold`.
 
         The last call that means a message decides. So you can hold all messages, and then release one path.
@@ -267,12 +267,12 @@ class Simulated(Stage):
         if self._holding is not None:
             self._holding.release(selection)
 
-    def held(self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]]) -> list[HeldMessage]:
+    def held(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> list[HeldMessage]:
         """Return the messages that wait now, oldest first. No time passes. The arguments are those of `hold`."""
         return [held_message(letter) for letter in self._waiting_letters(self._selection(source, target, kinds))]
 
     def deliver(
-        self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]], within: TimeSpan = WITHIN_S
+        self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]], within: TimeSpan = WITHIN_S
     ) -> HeldMessage:
         """Deliver the next held message, and return it. The arguments are those of `hold`.
 
@@ -295,7 +295,7 @@ class Simulated(Stage):
         return message
 
     def lose(
-        self, source: Any = "*", target: Any = "*", *kinds: type[Message[Any]], within: TimeSpan = WITHIN_S
+        self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]], within: TimeSpan = WITHIN_S
     ) -> list[HeldMessage]:
         """Lose the next held message. The arguments are those of `deliver`.
 
@@ -323,12 +323,14 @@ class Simulated(Stage):
         return lost
 
     @overload
-    def until_timer(self, node: Any, kind: type[M], within: TimeSpan = PATIENCE_S) -> M: ...
+    def until_timer(self, node: Any, kind: Callable[..., M], within: TimeSpan = PATIENCE_S) -> M: ...
 
     @overload
     def until_timer(self, node: Any, kind: None = None, within: TimeSpan = PATIENCE_S) -> Any: ...
 
-    def until_timer(self, node: Any, kind: type[Message[Any]] | None = None, within: TimeSpan = PATIENCE_S) -> Any:
+    def until_timer(
+        self, node: Any, kind: Callable[..., Message[Any]] | None = None, within: TimeSpan = PATIENCE_S
+    ) -> Any:
         """Let time pass until an actor has handled its next timer of `after` or `every`, and return that message.
 
             simulated.until_timer("peer/0", ElectionTimeout)
@@ -348,9 +350,10 @@ class Simulated(Stage):
         if self.is_sharded(name):
             raise ValueError(f"{name} has keys or copies, so its timers cannot be awaited: use until(condition)")
         fired: list[tuple[str, Any]] = []
+        wanted = cast("type[Message[Any]] | None", kind)
 
         def note(actor: str, message: Any) -> None:
-            if means(name, actor) and (kind is None or isinstance(message, kind)):
+            if means(name, actor) and (wanted is None or isinstance(message, wanted)):
                 fired.append((actor, message))
 
         before = self._story.on_timer
@@ -377,8 +380,11 @@ class Simulated(Stage):
             self._holding.attach(self.sim.processes[name])
         return probe
 
-    def _selection(self, source: Any, target: Any, kinds: tuple[type[Message[Any]], ...]) -> MessageSelection:
-        """Check the arguments of `hold`. Raises TypeError and ValueError."""
+    def _selection(self, source: Any, target: Any, kinds: tuple[Any, ...]) -> MessageSelection:
+        """Check the arguments of `hold`. Raises TypeError and ValueError.
+
+        The calls declare `kinds` as callables, since a type checker takes the message of a `@method` for a function.
+        """
         for kind in kinds:
             if not (isinstance(kind, type) and issubclass(kind, Message)):
                 raise TypeError(f"expected a source, a target, and then classes of messages; found {kind!r}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, cast
 
 import msgspec
 
@@ -172,12 +172,13 @@ class Probe:
         return f"Probe({self.name!r})"
 
     # --- receiving
-    def expect(self, kind: type[M], within: TimeSpan = WITHIN_S) -> M:
+    def expect(self, kind: Callable[..., M], within: TimeSpan = WITHIN_S) -> M:
         """Let time pass until a message is there, and remove and return that message.
 
         Raises `AssertionError` if the message has another class than `kind`, or if none comes `within` seconds.
         """
         __tracebackhide__ = True
+        kind = cast("type[M]", kind)  # a type checker takes the message class of a `@method` for a function
         received = self._received()
         self._stage.until(lambda: bool(received), within, f"{self.name!r} was to get a {kind.__name__}")
         self._last = received.popleft()
