@@ -370,7 +370,9 @@ class Converter:
             text = f"expected {forms[0] if forms else mismatch[1]}"
         found = _part_at(plain, steps)
         is_explained = isinstance(found, dict) and text.endswith((".", "?"))  # by a sentence from the value's class
-        if not is_explained:
+        if got.startswith("invalid enum value") and not steps and (choices := _choices_of(annotation)):
+            text += f"; expected {' or '.join(map(word, choices))}"
+        elif not is_explained:
             text += f", found {BLANK if holds_secret(self.whole) else word(found)}"
         return WrongValueError((*path, *steps), text, got)
 
@@ -590,6 +592,17 @@ def problem_in(error: msgspec.ValidationError) -> tuple[FieldPath, str]:
         problem, name = about_field.groups()
         return (*path, name), "missing field" if problem == "missing required" else "unknown field"
     return path, text[:1].lower() + text[1:].replace("`", "")
+
+
+def _choices_of(annotation: Any) -> list[object]:
+    """Return the values that the literals and enums of a type allow, as people write them."""
+    choices: list[object] = []
+    for arm in arms_of(annotation):
+        if typing.get_origin(arm) is typing.Literal:
+            choices += typing.get_args(arm)
+        elif isinstance(arm, enum.EnumType):
+            choices += [member.value for member in arm.__members__.values()]
+    return choices
 
 
 def _part_at(plain: Any, path: FieldPath) -> Any:
