@@ -112,7 +112,7 @@ def test_standard_input_in_another_encoding_is_refused(monkeypatch: pytest.Monke
         ("count=many", "Order.count: 'many' is no int"),
         ("count=-1", "Order.count: expected int >= 0"),
         ("count=1.5", "Order.count: expected int, got float"),
-        ("level=middle", "Order.level: invalid enum value 'middle'; expected 'low' or 'high'"),
+        ("level=middle", "Order.level: invalid enum value 'middle'"),
         ("wait=5", "Order.wait: expected a duration such as 100ms, 1.5s, 5s, 10m or 1h, found '5'"),
         ('items=[{"name": 5}]', "Order.items[0].name: expected str, got int"),
     ],

@@ -40,6 +40,7 @@ class Everything(Actor):
     all_limits: list[Limits] = []  # noqa: RUF012
     by_number: dict[int, str] = {}  # noqa: RUF012
     level: Level = Level.LOW
+    mode: Literal["fast", "safe"] | None = None
     port: Annotated[int, msgspec.Meta(ge=1, le=65_535)] = 1
     strange: complex = 0j
 
@@ -106,6 +107,7 @@ def test_a_setting_becomes_what_its_annotation_says(name: str, written: object, 
         ("all_limits", [{"size": 1}, {"size": "x"}], "settings.all_limits[1].size: expected a size"),
         ("all_limits", [{"size": 1}, 5], "settings.all_limits[1]: expected object, found 5"),
         ("level", "lwo", "settings.level: invalid enum value 'lwo'; expected 'low' or 'high'"),
+        ("mode", "slow", "settings.mode: invalid enum value 'slow'; expected 'fast' or 'safe'"),
         ("port", 0, "settings.port: expected int >= 1, found 0"),
         ("strange", 5, "settings.strange: "),
         ("conut", 5, "settings.conut: Everything has no setting 'conut'. Did you mean 'count'?"),

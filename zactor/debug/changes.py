@@ -272,7 +272,7 @@ class ChangeFinder:
                 raise _NotFollowed(f"it has more than {ARRAY_BYTES_MAX >> 20} MiB")
             return live.copy() if kind is bytearray else ArrayCopy(live)
         if reader_of(kind) is None:
-            raise _NotFollowed(f"a {kind.__name__} cannot be copied")
+            raise _NotFollowed(f"its type {kind.__name__} cannot be copied")
         if (place := self._claim(live, path)) != path:
             self._aliased.add(place)
             return AliasMark(live, place, self._live_at)
