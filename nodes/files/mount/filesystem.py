@@ -458,6 +458,8 @@ class MountedFiles:
         for file in self.all_open():
             if file.change is not None and file.has_name:
                 self.remote.say(f"{file.node} was still open, and its changes are not stored")
+            elif file.has_name and any(each.node.page_writers for each in file.descriptors):
+                self.remote.say(f"{file.node} was still open, and changes to a mapping since its last msync are lost")
             await file.close()
 
     async def store_now(self, file: OpenFile, caller: Descriptor | None = None) -> None:
@@ -713,7 +715,8 @@ class MountedFiles:
                     each.has_only_emptied = False
         except OSError as error:
             async with descriptor.file.lock:
-                self._lose_pages(descriptor.file, writers, error)
+                if not descriptor.is_broken:  # else the first of many pages in flight has done that
+                    self._lose_pages(descriptor.file, writers, error)
             raise
 
     def _lose_pages(self, file: OpenFile, writers: list[Descriptor], error: OSError) -> None:

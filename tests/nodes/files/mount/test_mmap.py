@@ -138,6 +138,29 @@ async def test_a_loss_that_msync_has_reported_does_not_fail_the_next_attempt(m):
 
 
 @with_mounts
+async def test_the_loss_of_many_pages_in_flight_is_printed_once(m):
+    await m.files.put(b"old", "/f")
+    mapping = await Mapping(m.a, m.said).map()
+    m.a.files.nodes[mapping.node].pages.changes += 1
+
+    numbers = await asyncio.gather(*(errno_of(mapping.write_back(b"new")) for _ in range(3)))
+
+    assert (numbers, len(m.said)) == ([errno.ESTALE] * 3, 1)
+
+
+@pytest.mark.parametrize("flags", [os.O_RDONLY, os.O_RDWR])
+@with_mounts
+async def test_a_mount_that_ends_names_the_files_whose_pages_the_kernel_may_still_have(m, flags):
+    await m.files.put(b"old", "/f")
+    mount = m.mount()
+    await Mapping(mount, m.said).map(flags=flags)
+
+    await mount.close()
+
+    assert ["/f was still open" in text for text in m.said] == [True] * (flags == os.O_RDWR)
+
+
+@with_mounts
 async def test_only_the_latest_losses_are_remembered(m, monkeypatch):
     monkeypatch.setattr(filesystem, "LOSSES_MAX", 1)
     for name in (b"f", b"g"):
