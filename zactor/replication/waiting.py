@@ -30,8 +30,9 @@ class AnswerWaiter:
         """
         if hasattr(answer, "cell"):
             return None if is_there(answer) else self._in_actor(answer)
-        if hasattr(answer, "get_loop") and not is_there(answer):
-            return self._in_loop(answer)
+        future: Any = answer
+        if hasattr(future, "get_loop") and not future.done():
+            return self._in_loop(future)
         return None
 
     def give_up(self, answer: Awaitable[Any]) -> None:

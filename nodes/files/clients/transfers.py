@@ -13,7 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import suppress
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, TypeVar
+
+import msgspec
 
 from zactor.errors import AskTimeout, Failure
 from zactor.message import Message, Ref
@@ -34,7 +36,7 @@ QUIET_SHARE = 0.4
 PROBE_EVERY_NS = 2 * 10**9
 
 
-class Transfer(NamedTuple):
+class Transfer(msgspec.Struct, frozen=True):
     """The bytes that a request moves: `size` bytes of `chunk`, by these servers. The first one gets the request."""
 
     servers: Sequence[Ref[Any]]
@@ -42,7 +44,7 @@ class Transfer(NamedTuple):
     size: int
 
 
-class _Answered(NamedTuple):
+class _Answered(msgspec.Struct, frozen=True):
     """The last answer of a server to a request of `size` bytes."""
 
     at_ns: int = 0
@@ -142,9 +144,10 @@ class WatchedAnswer(Generic[A]):
         while self._failure is None and (news := watch.waiter.until_tick(self._answer)) is not None:
             try:
                 yield from news.__await__()
-                if not is_there(self._answer):
-                    yield from watch.look(self).__await__()
-                    self._judge()
+                if is_there(self._answer):
+                    break
+                yield from watch.look(self).__await__()
+                self._judge()
             except BaseException:  # the task was cancelled
                 self.cancel()
                 raise

@@ -133,6 +133,12 @@ class Draft:
             self.kept_size = size
             self.base_size = min(self.base_size, size)
 
+    def whole(self, size: int) -> IO[bytes]:
+        """Return the local file from its start, as the source of a put. The draft must hold all its `size` bytes."""
+        os.ftruncate(self._descriptor, size)  # zeros at the end may be held without having been written
+        self._file.seek(0)
+        return self._file
+
     def note_store(self, size: int) -> None:
         """Note that the dirty bytes are stored, in a version of `size` bytes."""
         self.outdated_size += self.dirty.size

@@ -469,9 +469,9 @@ class OpenFile:
         fields = (Guard(), self.stat.id, None, self._settings_to_store, expected, self.place)
         if draft is None:
             return self._send(b"", 0, StoreFile(*fields))
-        source = DirtyBytes(draft)
         if draft.dirty.size == self.size:
-            return self._send(source, self.size, StoreFile(*fields))
+            return self._send(draft.whole(self.size), self.size, StoreFile(*fields))
+        source = DirtyBytes(draft)
         change = SpliceFile(*fields, kept_size=draft.kept_size, size=self.size, spans=tuple(source.spans))
         return self._send(source, draft.dirty.size, change)
 
