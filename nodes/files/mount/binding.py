@@ -223,9 +223,7 @@ class FuseCalls:
         would wait for ever, so it comes afterwards.
         """
         writer = self._files.descriptors[handle]
-        if (
-            writer.node.descriptors == writer.file.descriptors
-        ):  # as usual, the node and the version have only each other
+        if writer.node.descriptors == writer.file.descriptors:  # the usual case: one node, and one version
             return
         nodes = {each.node: None for each in writer.file.descriptors if each.may_read}  # after a lock or a rename
         nodes.pop(writer.node, None)

@@ -361,6 +361,7 @@ class MountedFiles:
     def hold_open(self, file: OpenFile, thread: int) -> None:
         """Keep a version open for a retrying thread, in place of what was held before."""
         descriptor = Descriptor(file.node, file, thread, os.O_RDONLY)
+        descriptor.follows_locks = True
         self._attach(descriptor)
         if thread not in self._retries:  # the lookup has taken longer than `RETRY_S`
             self.expect_retry(thread)

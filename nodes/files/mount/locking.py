@@ -247,7 +247,7 @@ class MountLocks:
         files = self._files
         stat = seen.found.stat
         files.answers.learn(seen, 0.0)  # 0.0: it may drop kept answers, but confirms none
-        descriptor.has_had_lock = True
+        descriptor.follows_locks = True
         descriptor.is_displaced = False
         if stat is None:
             return []

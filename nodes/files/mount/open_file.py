@@ -73,7 +73,7 @@ class Descriptor:
         self.has_changes = False  # it has made, cut or written the file since the last store
         self.has_only_emptied = False  # by `O_TRUNC`; it has neither written nor cut the file since
         self.lacks_lock = False  # its last request for a lock waits, or has failed
-        self.has_had_lock = False
+        self.follows_locks = False  # it has had a lock, or only holds a version for an `open`
         self.is_displaced = False  # it has lost its version to a mapping, and gets ESTALE until its next lock
         self.has_late_pages = False  # the kernel has sent pages of a mapping since its last `close` or `fsync`
         self.is_synchronous = False  # its last write had `O_SYNC` or `O_DSYNC`
@@ -90,7 +90,7 @@ class Descriptor:
     @property
     def may_be_displaced(self) -> bool:
         """Whether it has no changes, and is likely to take a lock before it reads again, as those of databases are."""
-        return self.file.change is None and (self.has_had_lock or self.may_write)
+        return self.file.change is None and (self.follows_locks or self.may_write)
 
     def raise_error(self) -> None:
         """Raise the error by which the descriptor has lost changes, if there is one."""

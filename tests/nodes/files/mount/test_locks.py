@@ -115,6 +115,20 @@ async def test_a_holder_reads_its_mapping_and_those_who_lock_next_get_an_error_u
 
 
 @with_mounts
+async def test_a_version_that_is_held_for_another_open_does_not_fail_a_mapping(m):
+    await m.files.put(b"old", "/f")
+    locker = await m.a.open("/f", os.O_RDONLY, thread=10)
+    m.a.files.expect_retry(20)
+    node = (await m.a.walk("/f", 20)).node
+    await m.files.put(b"newer", "/f")
+    await m.a.lock(locker, "shared", *RANGE, thread=10)
+
+    assert await m.a.files.read_for_cache(locker, 0, 9) == b"newer"
+
+    assert await m.a.read(await m.a.files.open(node, os.O_RDONLY, 20), 0, 9) == b"newer"
+
+
+@with_mounts
 async def test_a_mapping_takes_no_version_from_a_descriptor_that_has_written_it(m):
     await m.files.put(b"old", "/f")
     locker, writer = [await m.a.open("/f", os.O_RDWR, thread=thread) for thread in (10, 20)]
