@@ -600,8 +600,8 @@ def _choices_of(annotation: Any) -> list[object]:
     for arm in arms_of(annotation):
         if typing.get_origin(arm) is typing.Literal:
             choices += typing.get_args(arm)
-        elif isinstance(arm, enum.EnumType):
-            choices += [member.value for member in arm.__members__.values()]
+        elif isinstance(arm, type) and issubclass(arm, enum.Enum):
+            choices += [member.value for member in arm]
     return choices
 
 
