@@ -49,7 +49,7 @@ from zactor.recording.file import (
     Sink,
 )
 from zactor.recording.handlers import Code, handlers_of, without_secrets
-from zactor.recording.machines import shapes_of
+from zactor.recording.machines import machine_of, shapes_of
 from zactor.recording.pieces import gaps, keep_pieces
 from zactor.recording.rows import (
     RUN_MIN,
@@ -630,8 +630,7 @@ class Recorder:
 
     def _note_machine(self, cell: Cell) -> bool:
         """Note the state machine of a peer of Raft or Paxos, for the head. Return whether the head lacks it."""
-        find = getattr(cell.kind, "_machine_of_member_parts", None)  # of `RaftPeer` and `PaxosMember`
-        machine = None if find is None else find(cell.given)
+        machine = machine_of(cell.kind, cell.given)
         if machine is None or cell.name in self._machines.get(machine, ()):
             return False
         self._machines.setdefault(machine, set()).add(cell.name)

@@ -20,13 +20,18 @@ from typing import Any, Literal
 import msgspec
 
 from zactor.actor import Actor
-from zactor.debug.shown import own_message, text_of
+from zactor.debug.commands import COMMAND_FORMS, NO_MACHINE
+from zactor.debug.formatting import Contents
+from zactor.debug.shown import TEXT_LENGTH_MAX, own_message, text_of
 from zactor.errors import AskTimeout, ConnectionLost, UserError
 from zactor.kernel.addresses import place_in
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, mails_of, sender_name
 from zactor.kernel.formats.wire import decode_frame, unbundled
 from zactor.kernel.scheduler import Kernel
-from zactor.message import SEQUENCE_BITS, format_id
+from zactor.message import SEQUENCE_BITS, Message, encode, format_id
+from zactor.recording.handlers import Code, handlers_of
+from zactor.recording.machines import machine_of, shapes_of
+from zactor.recording.scan import RecordingFacts
 from zactor.sim import runner
 from zactor.sim.failure import FailurePlace
 from zactor.sim.runner import SeedPlan, SeedResult
@@ -148,6 +153,7 @@ class _Witness:
 
     def __init__(self, result: SeedResult) -> None:
         self.found = Examination()
+        self.texts = _Texts()
         self._wrong_ns = result.wrong_ns
         self._evidence = {(end.client, end.at_ns) for end in result.evidence}
         self._world: ProcessWorld | None = None  # the process that had the last input
@@ -285,6 +291,7 @@ class _InputTap:
             self._witness.add(self._world, ActorInput(actor=cell.name, sort="start", text="its start"))
         elif kind == "boot" and cell not in self._wrapped:
             self._wrapped.add(cell)
+            self._witness.texts.note_actor(cell)
             functions = {handler.function: self._watched(cell, handler.function) for handler in cell.handlers.values()}
             cell.handlers = {
                 message: msgspec.structs.replace(handler, function=functions[handler.function])
@@ -306,7 +313,7 @@ class _InputTap:
         return ActorInput(
             actor=cell.name,
             sort="timer" if is_timer else "message",
-            text=_text(own_message(cell, mail.message)),
+            text=self._witness.texts.of_message(own_message(cell, mail.message), cell.name),
             sender=sender_name(mail) or "",
             id=mail.id,
             attempt_of=0 if cell.sharding is None else mail.cause,
@@ -321,8 +328,11 @@ class _InputTap:
         given = ActorInput(actor=cell.name, sort="result", text="a sync" if wait is None else "an await")
         if wait is not None and wait.target is not None and wait.message is not None:
             given.sort = "answer"
-            given.text = _text(value) if error is None else f"{type(error).__name__}({str(error)!r})"
-            given.asked = _text(wait.message)
+            if error is None:
+                given.text = self._witness.texts.of_answer(value, wait.message, wait.target.name)
+            else:
+                given.text = f"{type(error).__name__}({str(error)!r})"
+            given.asked = self._witness.texts.of_message(wait.message, wait.target.name)
             given.sender = wait.target.name
             given.id = wait.id
             if not isinstance(error, AskTimeout | ConnectionLost):  # else an answer may have left, but has not come
@@ -344,6 +354,35 @@ class _InputTap:
         pass
 
     taken = output = operation = received = dropped = withdrawn = returned = flush = mail
+
+
+class _Texts:
+    """Describes messages and answers. The encoded commands of a state machine are shown decoded, as in a trace."""
+
+    def __init__(self) -> None:
+        self._contents = Contents()
+
+    def note_actor(self, cell: Cell) -> None:
+        """Learn the types of an actor's state machine, if the actor has one."""
+        machine = machine_of(cell.kind, cell.given)
+        if machine is not None:
+            code = Code([cell.name], handlers_of(cell.kind))
+            self._contents.add(RecordingFacts(code=[code], machines=[([cell.name], shapes_of(machine))]))
+
+    def of_message(self, message: Message[Any], target: str) -> str:
+        """Return the text of a message to `target`."""
+        if not self._has_commands(message, target):
+            return _text(message)
+        return self._contents.text(message.wire, encode(message), [target])[:TEXT_LENGTH_MAX]
+
+    def of_answer(self, value: object, message: Message[Any], target: str) -> str:
+        """Return the text of the answer that `target` has given to a message."""
+        if not self._has_commands(message, target):
+            return _text(value)
+        return self._contents.answer(message.wire, encode(value), [target], is_error=False)[:TEXT_LENGTH_MAX]
+
+    def _has_commands(self, message: Message[Any], target: str) -> bool:
+        return message.wire in COMMAND_FORMS and self._contents.machine_of([target]) is not NO_MACHINE
 
 
 def _text(value: object) -> str:
