@@ -338,15 +338,15 @@ class Owner:
 @pytest.mark.parametrize(
     ("value", "because"),
     [
-        (threading.Lock(), "a lock cannot be copied"),
-        (itertools.count(), "a count cannot be copied"),
-        (random.Random(1), "a Random cannot be copied"),
-        (Owner(), "a Owner cannot be copied"),
-        (Placeholder("a connection"), "a Placeholder cannot be copied"),
-        (np.array([[], 1], object), "a ndarray cannot be copied"),
+        (threading.Lock(), "its type lock cannot be copied"),
+        (itertools.count(), "its type count cannot be copied"),
+        (random.Random(1), "its type Random cannot be copied"),
+        (Owner(), "its type Owner cannot be copied"),
+        (Placeholder("a connection"), "its type Placeholder cannot be copied"),
+        (np.array([[], 1], object), "its type ndarray cannot be copied"),
         (np.zeros((8 << 20) + 1, np.uint8), "it has more than 8 MiB"),
         (range(100_001), "its attribute has more than 100,000 values"),
-        (lambda: 0, "one <<lambda>> is not told from another"),
+        (lambda: 0, "a replay does not look inside <<lambda>>"),
         ({Room("a")}, "it has objects that can change as its keys or members"),
     ],
 )

@@ -179,6 +179,14 @@ def test_one_message_is_shown_with_all_its_parts(till, replay):
     assert "no message 9.9.9 is among the" in replay(till, "--changes", "--message", "9.9.9", code=2).err
 
 
+def test_a_message_has_its_answer_though_the_handler_gave_it_after_an_await(till, replay):
+    lines = replay(till, "--changes", "--message", till.first).out.splitlines()
+    inputs = map(json.loads, replay(till, "--changes", "--message", till.first, "--json").out.splitlines())
+
+    assert [line for line in lines if line.startswith("  answer")] == ["  answer   1"]
+    assert [each["answer"] for each in inputs][:2] == ["1", None]
+
+
 @pytest.mark.parametrize("expression", ["self.accounts['ada'] < old.accounts['ada']", "self.total < old.total"])
 def test_stop_when_names_the_input_its_changes_its_handler_and_the_trace(till, replay, expression):
     lines = replay(till, "--stop-when", expression).out.splitlines()

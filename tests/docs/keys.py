@@ -286,7 +286,7 @@ WORDS = {
 FAULT_EFFECTS = {
     "kill": "Ends the process, as `kill -9` does. With `writing`: during its next sync.",
     "power": "Cuts the power: what was not synced is lost or torn.",
-    "blink": "Cuts the power of all processes at once.",
+    "blink": "Cuts the power of all the named nodes at the same instant.",
     "pause": "Stops the process and continues it, as SIGSTOP and SIGCONT do.",
     "busy": "Blocks the loop of the process, as a long handler does.",
     "stop": "Ends the process, which stays away: for this time, or until the clients went on without it.",

@@ -146,6 +146,15 @@ def test_help_finds_a_topic_as_people_write_it(topic, title):
     assert headings(found(topic))[0] == title
 
 
+def test_a_word_of_the_glossary_leads_to_the_guides():
+    text = found("invariant")
+
+    assert headings(text) == ["Invariant (glossary)", "invariant in the guides"]
+    assert "| extending | An invariant |" in text
+    assert "| glossary |" not in text
+    assert "in the guides" not in found("answer later")
+
+
 def test_the_api_follows_the_guides():
     assert headings(found("in_thread"))[-1] == "Actor.in_thread"
     assert "ask in the API" in headings(found("ask"))

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.costly
 
 SIMULATED = (page_of("first-simulation"), page_of("first-diagnosis"))
 
-INCIDENTAL_NUMBER = re.compile(r"(?<![0-9])[0-9]++(?! (parcels|ok|seeds|faults and))[0-9a-f:.]*|\b[0-9a-f]{8}\b")
+INCIDENTAL_NUMBER = re.compile(r"(?<![0-9])(?<!faults to )[0-9]++(?! (parcels|ok|seeds))[0-9a-f:.]*|\b[0-9a-f]{8}\b")
 """A number that any change of the simulator may move. The counts on which the text relies must stay as they are."""
 
 

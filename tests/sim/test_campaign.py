@@ -59,7 +59,7 @@ def test_ctrl_c_ends_a_campaign_even_if_an_actor_catches_it(tmp_path: Path, caps
 
 def test_ctrl_c_keeps_the_smallest_failure_so_far(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupt(text: str) -> None:
-        if " 1 faults" in text:
+        if " 1 fault," in text:
             raise KeyboardInterrupt
 
     monkeypatch.setattr(failures, "show_progress", interrupt)

@@ -281,3 +281,13 @@ def test_without_the_fixture_a_failure_has_the_story_as_a_note() -> None:
         failing()
 
     assert "store  <- Put(value=1, durable=True) from @test" in failure.value.__notes__[0]
+
+
+def test_the_story_tells_the_result_of_a_disk_operation_from_an_answer(simulated: Simulated) -> None:
+    store = simulated.add("store", Store)
+    simulated.ask(store, Get())
+
+    lines = [" ".join(line.split()[1:]) for line in simulated.story().splitlines()]
+
+    assert "store gets the result of Read: b''" in lines
+    assert "@test gets 0" in lines

@@ -146,6 +146,14 @@ class Plug(Actor):
         return 0
 
 
+class Clogged(Actor):
+    """Takes no message after its first one."""
+
+    @on
+    async def pour(self, message: Pour | Drain) -> None:
+        await self.sleep(1000)
+
+
 class Siren(Actor):
     """Gets a Ctrl-C in its thousandth message, and ignores it."""
 
@@ -242,6 +250,19 @@ class Filler(Workload):
                 if litres > self.most:
                     self.bad_answer(f"{litres} litres")
             await self.sleep(0.05)
+
+
+class Quitter(Workload):
+    """Sends a message at once and another after 0.4 s, and then ends the run by a complaint."""
+
+    tank: Ref[Pour | Drain]
+
+    async def run(self) -> None:
+        self.tell(self.tank, Pour(litres=1))
+        await self.sleep(0.4)
+        self.tell(self.tank, Drain())
+        await self.sleep(0.1)
+        self.bad_answer("this takes too long")
 
 
 class OakFiller(Filler):

@@ -14,6 +14,7 @@ from zactor.cli.campaigns import changes
 from zactor.cli.change_texts import InputTexts
 from zactor.cli.main import run as zactor
 from zactor.debug.changes import Change
+from zactor.debug.snapshots import MISSING
 from zactor.debug.watch import WatchedInput
 
 pytestmark = pytest.mark.costly
@@ -37,7 +38,7 @@ def sim(tmp_path, monkeypatch, capsys):
 
 def blocks(printed):
     """Return the lines with changes by actor, without their times."""
-    found = re.findall(r"^  the last changes of (\S+):\n((?:    .*\n)+)", printed, re.MULTILINE)
+    found = re.findall(r"^  selected changes of (\S+) \(\d+ of \d+\):\n((?:    .*\n)+)", printed, re.MULTILINE)
     return {actor: [line.partition(" s  ")[2] for line in lines.splitlines()] for actor, lines in found}
 
 
@@ -48,7 +49,8 @@ def test_the_last_changes_end_with_the_input_that_broke_the_invariant(sim, capsy
     assert list(found) == ["tank/0", "tank/1", "tank/2"]
     assert re.fullmatch(r"restart  -  pings: \d+ -> 0; is_rusty: False -> True", found["tank/0"][0])
     assert re.fullmatch(r"Fill\(order=.*\) from @client-\d  \S+  litres: 0 -> 41", found["tank/0"][-1])
-    assert len(found["tank/1"]) == 1  # of all its heartbeats
+    assert len(found["tank/1"]) == 1
+    assert re.search(r"tank/1 \(1 of \d\d\):", said.out)  # of all its heartbeats
     at = re.search(r"  at (\S+ s) in tank/0", said.out)[1]
     assert f"    {at}  Fill(" in said.out
     assert blocks(sim(BUNDLE).out) == found
@@ -71,7 +73,7 @@ def test_an_item_that_the_sentence_names_is_shown_though_others_changed_later(si
 
 
 def test_a_rare_change_is_shown_before_routine_ones_and_a_deadline_is_not(tmp_path):
-    last = changes._LastChanges(set())
+    last = changes._LastChanges("")
     for number, name in enumerate(["role", *"abcd" * 2, "until_ns", "a"]):
         each = WatchedInput("message", "", 0, 0, ids=(1,))
         last.add(changes.ChangedBy(0, number, each, [Change((name,), 0, 1)]))
@@ -81,18 +83,52 @@ def test_a_rare_change_is_shown_before_routine_ones_and_a_deadline_is_not(tmp_pa
     assert [line.rpartition("  ")[2].partition(":")[0] for line in lines] == ["role", "b", "c", "a"]
 
 
+def selected(tmp_path, sentence, inputs):
+    """Return the changes that are shown of these inputs, without that of the last input, which is always shown."""
+    last = changes._LastChanges(sentence)
+    for number, change in enumerate([*inputs, Change(("log", 999), MISSING, "last")]):
+        last.add(changes.ChangedBy(0, number, WatchedInput("message", "", 0, 0, ids=(1,)), [change]))
+    return [line.rpartition("  ")[2] for line in last.lines(InputTexts(tmp_path), has_latest=True)][:-1]
+
+
+@pytest.mark.parametrize(
+    ("sentence", "indices"),
+    [
+        ("the log has 2 entries for b-7", [0, 3]),
+        ("ticket 260 came twice", [4]),
+        ("the logs differ at index 2", [2]),
+        ("log[1] differs", [1]),
+        ("5 is too many, since nothing was added", []),
+    ],
+)
+def test_the_values_of_the_sentence_are_shown_but_a_small_number_only_as_a_position(tmp_path, sentence, indices):
+    values = ["b-7", "b-70", "c-1", ("b-7", 1), 260, 2, 5]
+
+    found = selected(tmp_path, sentence, [Change(("log", at), MISSING, each) for at, each in enumerate(values)])
+
+    assert found == [f"log[{at}]: nothing -> {values[at]!r}" for at in indices]
+
+
+def test_a_rare_word_of_the_sentence_is_not_crowded_out_by_a_common_one(tmp_path):
+    inputs = [Change(("log", f"t{number}"), MISSING, "aborted") for number in range(8)]
+
+    found = selected(tmp_path, "t0 was aborted", inputs)
+
+    assert [line[5:7] for line in found] == ["t0", "t5", "t6", "t7"]
+
+
 def test_only_the_first_failure_and_some_actors_are_replayed(sim, monkeypatch):
     monkeypatch.setattr(changes, "ACTORS_MAX", 1)
     said = sim("tanks.yaml", "--seeds", "1..2", **RUSTY)
 
-    assert said.out.count("the last changes of") == 1
+    assert said.out.count("selected changes of") == 1
     assert "  and 2 further actors\n" in said.out
     assert said.err.count("--changes\n") == 2
 
 
 @pytest.mark.parametrize("flags", [["--json"], ["--record", "off"]])
 def test_no_changes_are_printed_into_json_or_without_recordings(sim, flags):
-    assert "the last changes" not in sim("tanks.yaml", "--seed", "1", *flags, client="Pourer").out
+    assert "changes of" not in sim("tanks.yaml", "--seed", "1", *flags, client="Pourer").out
 
 
 def test_a_story_has_the_changes_below_their_messages(sim):

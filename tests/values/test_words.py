@@ -21,6 +21,7 @@ import pytest
 
 from zactor.actor import Actor, on
 from zactor.cli.message_args import build_message
+from zactor.context import Later
 from zactor.debug.replay import Replay
 from zactor.errors import UserError
 from zactor.live.logs import Lines
@@ -357,6 +358,11 @@ def test_a_type_that_can_never_be_sent_is_refused_when_its_handler_is_made() -> 
         actor_of(complex)
     with pytest.raises(TypeError, match=r"the answer to Told is a complex, which no message can hold"):
         actor_of(tuple[complex, ...], has_field=False)
+
+
+def test_the_error_for_a_later_in_a_message_has_a_fix_that_fits_a_later() -> None:
+    with pytest.raises(TypeError, match=r"Told\.value is a Later, which no message can hold: keep it in a dict"):
+        actor_of(list[Later[int]])
 
 
 def test_a_word_for_any_is_json_or_else_text() -> None:

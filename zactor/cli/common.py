@@ -186,6 +186,9 @@ def given_file(file: Path, overrides: Sequence[str] = (), http_port: int | None 
 
     if file == DEFAULT_FILE and not file.exists():
         raise UserError(f"there is no {DEFAULT_FILE} in this folder; say which file is meant")
+    if file.parts[:1] == ("configs",) and not Path("configs").exists():
+        fix = f"write zactor's examples into it with: {command_name()} new configs --examples"
+        raise UserError(f"{file}: there is no folder configs here; {fix}")
     present = present_path(file)
     if present != file:
         say(notice_of_move(file))

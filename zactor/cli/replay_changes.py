@@ -13,7 +13,7 @@ from zactor.cli.change_texts import InputTexts, change_texts, message_text
 from zactor.cli.common import FAILED, OK, say
 from zactor.debug.attributes import StopCondition, parse_path, shown_path
 from zactor.debug.changes import Change
-from zactor.debug.shown import place_at, place_of_function
+from zactor.debug.shown import place_at, place_of_function, recorded_text
 from zactor.debug.snapshot_texts import value_text
 from zactor.debug.snapshots import MISSING
 from zactor.debug.watch import ChangeWatch, WatchedInput
@@ -75,6 +75,7 @@ class ChangeReport:
         texts = change_texts(changes, CHANGES_MAX, LENGTH_MAX) or ["none"]
         fields = self._fields(each, [])
         rows = [("changes", texts[0]), *(("", text) for text in texts[1:]), ("failed", each.failure)]
+        rows.append(("answer", "" if each.failure else fields["answer"]))
         rows += [("handler", fields["handler"]), *(("resumes", place) for place in fields["resumes"])]
         rows.append(("trace", fields["trace"]))
         lines = [self._texts.heading(each, LENGTH_MAX), *(f"  {name:8} {text}" for name, text in rows if text)]
@@ -93,6 +94,7 @@ class ChangeReport:
             "changes": [_change_fields(change) for change in changes[:CHANGES_MAX]],
             "change_count": sum(1 + change.more for change in changes),
             "failure": each.failure or None,
+            "answer": None if each.answer is None else recorded_text(each.answer, type(each.message).answer),
             "handler": place_of_function(each.function) or None,
             "resumes": [place_at(code, line) for code, line in each.resumes],
             "trace": number and self._trace.replace("{}", number, 1),

@@ -235,7 +235,7 @@ class ChangeFinder:
             if mark.text == BLANK:
                 self._note_unfollowed(path, "no recording has a secret")
             elif type(live) not in (Later, ElidedBytes):  # the texts of these two tell one from another
-                self._note_unfollowed(path, f"one {mark.text} is not told from another")
+                self._note_unfollowed(path, f"a replay does not look inside {mark.text}")
             return mark
         try:
             return self._copy_parts(live, path)

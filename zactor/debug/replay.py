@@ -515,7 +515,7 @@ class Replay(IdleTap):
             @functools.wraps(handler.function)
             def before(actor: Actor, *values: Any) -> Any:
                 if self._watched is not None:
-                    self._watched.handling(handler)
+                    self._watched.handling(handler, self._story.answers)
                 if may_stop and self._stop_at in (0, *(mail.id for mail in mails_of(self._kernel.current))):
                     if self._debugger is None:
                         raise Stopped

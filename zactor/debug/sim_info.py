@@ -52,6 +52,8 @@ class TrialNote(msgspec.Struct):
     trace: str = ""
     bounds: dict[str, int] = {}
     """The tiny values that internal bounds had in the run. A replay needs the same values."""
+    in_flight: dict[str, list[int]] = {}
+    """For each process that ran when the simulation ended: the ids of the messages that were on their way to it."""
 
     def true_ns(self, process: str, reading_ns: int) -> int:
         """Return the true time at which the monotonic clock of a process showed a reading."""

@@ -102,6 +102,7 @@ class Traces:
 
     def __init__(self, recordings: list[Path], *, is_running: bool = False, trial: TrialNote | None = None) -> None:
         self.trial = trial
+        self._in_flight = {} if trial is None else {name: set(ids) for name, ids in trial.in_flight.items()}
         self.times = RecordedTimes(recordings)
         self._is_running = is_running
         self.problems: list[str] = []
@@ -275,6 +276,8 @@ class Traces:
                     hop.remark = "it waited long in a mailbox, and was not followed further"
                 elif self._is_running and is_newest:
                     hop.remark = "not handled so far: it has reached the mailbox"
+                elif is_newest and file.head[HEAD_PROCESS] in self._in_flight:
+                    hop.remark = "in the mailbox when the run ended"
                 else:
                     hop.lost = hop.lost or "it was still waiting when the recording ended"
             self._settle(file, hops, clock)
@@ -351,6 +354,8 @@ class Traces:
             hop.remark = f"not known: {process} has no recording of that time any more"
         elif self._is_running and self.times.restarted_ns(process) <= (hop.sent_ns or 0):
             hop.remark = "not seen to arrive so far"
+        elif hop.id in self._in_flight.get(process, ()):
+            hop.remark = "in flight when the run ended"
         else:
             hop.lost = "it was not seen to arrive"
 

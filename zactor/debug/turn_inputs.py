@@ -10,6 +10,7 @@ state, and each value that it is about to read back would seem lost.
 from __future__ import annotations
 
 import pdb
+from collections.abc import Mapping, Sequence
 from operator import attrgetter
 from types import CodeType
 from typing import Any
@@ -20,6 +21,7 @@ from zactor.debug.outcome import Failures, Stopped
 from zactor.debug.shown import is_users, own_handler, own_message
 from zactor.debug.watch import ChangeWatch, InputSort, WatchedInput
 from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Task, Wait, mails_of, sender_name
+from zactor.recording.extract import RecordedOutput
 
 _id_of = attrgetter("id")
 
@@ -90,11 +92,13 @@ class TurnInputs:
         if sender_name(mail) == self.cell.name:
             self._timer_ids.add(mail.id)
 
-    def handling(self, handler: Handler) -> None:
-        """Note that a handler is about to get the kernel's current mail."""
+    def handling(self, handler: Handler, answers: Mapping[int, Sequence[RecordedOutput]]) -> None:
+        """Note that a handler is about to get the kernel's current mail. `answers` are the recorded ones, by id."""
         mail = self.cell.kernel.current
         is_timer = mail.id in self._timer_ids
-        self._begin("timer" if is_timer else "message", own_handler(self.cell, mail.message, handler).function, mail)
+        function = own_handler(self.cell, mail.message, handler).function
+        own = answers[mail.id] if mail.id in answers and not handler.batch else ()
+        self._begin("timer" if is_timer else "message", function, mail, answer=own[0] if own else None)
 
     def resuming(self, wait: Wait | None) -> None:
         """Note that the actor is about to get the result for `wait`; without one, the end of a sync."""

@@ -17,6 +17,7 @@ from zactor.debug.changes import Change, ChangeFinder
 from zactor.debug.outcome import Stopped
 from zactor.debug.snapshot_texts import path_text
 from zactor.debug.snapshots import ValuePath
+from zactor.recording.extract import RecordedOutput
 
 InputSort: TypeAlias = Literal[
     "message", "timer", "result", "cancel", "start", "restart", "checkpoint", "on_turn_end", "on_synced", "stop"
@@ -48,6 +49,8 @@ class WatchedInput(msgspec.Struct, gc=False):
     """For a result: the lines at which the user's coroutines have waited, from the handler inwards."""
     is_of_timer: bool = False
     """For a result: whether `message` is a timer."""
+    answer: RecordedOutput | None = None
+    """For a message: its recorded answer, which the actor may have given during a later input."""
     failure: str = ""
     began: int = 0
     """The number of the input with which the handler began. The first input has number 1."""

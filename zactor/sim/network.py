@@ -169,6 +169,24 @@ class Network:
                 self.shape(source, target, way)
         return way
 
+    def in_flight(self) -> dict[str, list[bytes]]:
+        """Return for each running process the frames that have left for it, and that are neither taken nor lost."""
+        running = [world for world in self._sim.processes.values() if world.up]
+        events = [(event, values) for _, _, event, values in self._sim.heap]
+        events += [each for world in running for each in world.missed or ()]  # a paused process has not taken these
+        arrivals = [(event, values[1]) for event, values in events if values[1:]]
+        bottlenecks = dict.fromkeys(each for way in self._ways.values() for each in way.bottlenecks)
+        arrivals += [(queued.direction.take, queued.frame) for each in bottlenecks for queued in each.waiting()]
+        arrivals += [
+            (held.direction.take, held.frame) for way in self._ways.values() for held in way.held if held.frame
+        ]
+        takers: dict[object, str] = {world.take: world.process for world in running}
+        found: dict[str, list[bytes]] = {world.process: [] for world in running}
+        for event, frame in arrivals:
+            if event in takers:
+                found[takers[event]].append(frame)
+        return found
+
     # --- operations of kernels
     def send(self, world: ProcessWorld, to: str, lane: int, frame: bytes, blobs: list[bytes]) -> bool:
         """Plan the arrival of a frame at `to`. A frame to a process that is down is lost, and still gives True.

@@ -66,6 +66,10 @@ class Bottleneck:
         if not self._is_sending:
             self._begin_turn()
 
+    def waiting(self) -> list[QueuedFrame]:
+        """Return the frames that have not passed yet."""
+        return [queued for queue in self._queues.values() for queued in queue]
+
     def drop(self, direction: Direction) -> None:
         """Lose the waiting frames of a connection that has ended."""
         for key in [key for key in self._queues if key[0] is direction]:

@@ -235,11 +235,12 @@ def run(
     tally: Tally | None = None,
     limit_s: float | None = None,
     adversary: Adversary | None = None,
+    ended: Callable[[Simulation], None] | None = None,
 ) -> SeedResult:
     """Simulate a topology under a plan, and return the verdict. `listen` gets each log event.
 
     The run's messages and latencies are added to `tally`. A run that has no verdict after `limit_s` simulated seconds
-    is given up as "unknown".
+    is given up as "unknown". `ended` gets the simulation as the run has left it.
     """
     topology = as_drawn(topology, plan.replicas, plan.sharding)
     whole = _Run(topology, plan, listen, booted, limit_s, adversary)  # kinds are imported before the guard
@@ -247,7 +248,7 @@ def run(
     gc.disable()  # a cycle with a Later would be freed at another moment in each run
     try:
         with tiny(plan.bounds), guarded(now_ns=whole.now_ns, seed=streams_of(plan.seed, plan.short_run)) as escapes:
-            return whole.run(escapes, tally)
+            return whole.run(escapes, tally, ended)
     finally:
         whole.close()
         del whole  # collected at once
@@ -331,7 +332,7 @@ class _Run:
         self._sim.close()
 
     # --- the course of a run
-    def run(self, escapes: list[str], tally: Tally | None) -> SeedResult:
+    def run(self, escapes: list[str], tally: Tally | None, ended: Callable[[Simulation], None] | None) -> SeedResult:
         self._escapes = escapes
         try:
             self._course()
@@ -342,6 +343,8 @@ class _Run:
             raise self._bug
         if tally is not None:
             tally.add_run(self._sim, self._seen.history.operations())
+        if ended is not None:
+            ended(self._sim)
         return self._result(over)
 
     def _course(self) -> None:

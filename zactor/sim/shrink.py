@@ -103,7 +103,7 @@ class _Shrinker:
         self._tried.add(key)
         before = self.best.result
         found = run(self._topology, plan, limit_s=before.simulated_s)
-        is_same = _is_same_failure(found, before)
+        is_same = is_same_failure(found, before)
         is_small = found.events <= self._first.events and found.operations <= self._first.operations
         is_accepted = is_same and is_small and found.simulated_s <= before.simulated_s
         runs = self.best.runs + 1
@@ -192,7 +192,7 @@ class _Shrinker:
                     too_few = middle
 
 
-def _is_same_failure(first: SeedResult, second: SeedResult) -> bool:
+def is_same_failure(first: SeedResult, second: SeedResult) -> bool:
     """Return whether two runs break the same rule. All exceptions share one rule, so their sorts must agree, too.
 
     Else a fault that is moved into a client's set-up would replace the exception of a node by that of the client, and

@@ -114,11 +114,12 @@ class StageStory:
         now_ns = cell.kernel.world.now_ns()
         if not cell.recorded or cell.durable is not None:
             return count  # a durable actor waits for nothing: these are its states, syncs and acknowledgements
-        for _, value, error in islice(cell.inputs or (), count):
+        for wait, value, error in islice(cell.inputs or (), count):
+            what = "" if wait is None or wait.operation is None else f"the result of {type(wait.operation).__name__}: "
             if error is not None:  # as text: it would keep frames alive
                 self.add(now_ns, cell.name, f"gets {type(error).__name__}: {error}")
             elif value is not None:
-                self.add(now_ns, cell.name, f"gets {shown(value)}")
+                self.add(now_ns, cell.name, f"gets {what}{shown(value)}")
         return count
 
     def input(self, cell: Cell, kind: str, *values: Any) -> None:

@@ -364,9 +364,10 @@ class _Texts:
 
     def note_actor(self, cell: Cell) -> None:
         """Learn the types of an actor's state machine, if the actor has one."""
-        machine = machine_of(cell.kind, cell.given)
+        kind: type = cell.kind
+        machine = machine_of(kind, cell.given)
         if machine is not None:
-            code = Code([cell.name], handlers_of(cell.kind))
+            code = Code([cell.name], handlers_of(kind))
             self._contents.add(RecordingFacts(code=[code], machines=[([cell.name], shapes_of(machine))]))
 
     def of_message(self, message: Message[Any], target: str) -> str:

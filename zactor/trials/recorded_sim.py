@@ -19,6 +19,7 @@ from zactor.clocks.hlc import from_wall
 from zactor.debug.crashes import Reports
 from zactor.debug.sim_info import FILE, TRUE_NS, Hit, SimProcessInfo, TrialNote
 from zactor.home.folders import command_name, make_folder
+from zactor.kernel.formats.wire import decode_frame, unfolded
 from zactor.kernel.scheduler import Kernel
 from zactor.launchers.processes import file_stem
 from zactor.live.logs import Lines
@@ -28,7 +29,7 @@ from zactor.sim import runner
 from zactor.sim.heap import WALL_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.tally import Tally
-from zactor.sim.world import Log, ProcessWorld
+from zactor.sim.world import Log, ProcessWorld, Simulation
 from zactor.topology.model import Instance, Topology
 from zactor.values.words import encode
 
@@ -49,19 +50,24 @@ def run_recorded(
     listen: Callable[[Log], None] | None = None,
     *,
     tally: Tally | None = None,
+    folder_for: Callable[[SeedResult], Path] | None = None,
 ) -> SeedResult:
     """Simulate a plan, write its log, recordings and crash reports into `folder`, and return the result.
 
     Each incarnation of each process is recorded, even with `record: off`.
 
     The new `folder` replaces an old folder as a whole. `listen` and `tally` are as in `runner.run`. Raises `DiskFull`.
+    `folder_for` chooses the folder by the result: `folder` itself, or another one beside it.
     """
     make_folder(folder.parent)
     with tempfile.TemporaryDirectory(prefix=f"{folder.name}.", dir=folder.parent) as part:
-        result = _run_into(Path(part) / folder.name, topology, plan, listen, tally)
+        written = Path(part) / folder.name
+        result = _run_into(written, topology, plan, listen, tally)
+        if folder_for is not None:
+            folder = folder_for(result)
         shutil.rmtree(folder, ignore_errors=True)
         with contextlib.suppress(OSError):  # another process has written the same run first
-            (Path(part) / folder.name).rename(folder)
+            written.rename(folder)
     with contextlib.suppress(OSError):  # on a full disk, `zactor why` writes the reports later
         Reports(folder, command_name()).write_all()
     return result
@@ -73,6 +79,7 @@ def _run_into(
     folder.mkdir(mode=0o700)
     recordings: dict[str, MemoryRecording] = {}
     boots: list[_Boot] = []
+    in_flight: dict[str, list[int]] = {}
 
     def begin(kernel: Kernel, instances: Sequence[Instance]) -> None:
         assert isinstance(kernel.world, ProcessWorld)
@@ -90,17 +97,23 @@ def _run_into(
         if listen is not None:
             listen(log)
 
-    result = runner.run(topology, plan, write_down, begin, tally=tally)
+    def end(sim: Simulation) -> None:
+        for process, frames in sim.network.in_flight().items():
+            in_flight[process] = [letter.id for frame in frames for letter in unfolded(decode_frame(frame).letters)]
+
+    result = runner.run(topology, plan, write_down, begin, tally=tally, ended=end)
     lines.close()
     for name, memory in recordings.items():
         memory.write(folder / name)
     if boots:
         drawn = runner.as_drawn(topology, plan.replicas, plan.sharding)
-        (folder / FILE).write_bytes(encode(_trial_note(drawn, plan, result, boots)))
+        (folder / FILE).write_bytes(encode(_trial_note(drawn, plan, result, boots, in_flight)))
     return result
 
 
-def _trial_note(topology: Topology, plan: SeedPlan, result: SeedResult, boots: list[_Boot]) -> TrialNote:
+def _trial_note(
+    topology: Topology, plan: SeedPlan, result: SeedResult, boots: list[_Boot], in_flight: dict[str, list[int]]
+) -> TrialNote:
     """Return the facts that only the simulator knows: the faults, the downtimes, and the drifts of the clocks."""
     sim = boots[0].world.sim
     end_ns = sim.now_ns + 1
@@ -127,4 +140,5 @@ def _trial_note(topology: Topology, plan: SeedPlan, result: SeedResult, boots: l
         wrong_ns=sim.wrong_ns,
         trace=result.trace,
         bounds=plan.bounds,
+        in_flight=in_flight,
     )

@@ -88,6 +88,7 @@ _WAYS = {
     ("pyarrow", "Table"): _AS_ARROW,
     ("pyarrow", "RecordBatch"): _AS_ARROW,
     ("PIL", "Image"): "declare a numpy.ndarray, and send numpy.asarray(image), which PIL.Image.fromarray reads",
+    ("zactor", "Later"): "keep it in a dict of a plain actor, and send its key: see `zactor help answer later`",
 }
 """How to send the objects of well-known classes, by package and name."""
 

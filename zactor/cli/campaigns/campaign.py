@@ -75,6 +75,8 @@ class Campaign:
         """Write the bundle, the file that repeats a failed seed. Shrink and record the failure as the flags ask."""
         path = keep(self._topology, plan, result, self.bundles)
         say(f"seed {result.seed}: run it again with: {command_name()} sim {shown(path)}")
+        to_shrink = "" if self._smaller else "--shrink to make the run small, and "
+        say(f"seed {result.seed}: add {to_shrink}--story --changes to see what led to the failure")
         if plan.bounds and not self._smaller:
             say(f"seed {result.seed}: the run had tiny bounds; --shrink finds those that the failure needs")
         is_recorded = self._record == "full"

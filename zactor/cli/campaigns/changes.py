@@ -16,7 +16,7 @@ from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import NamedTuple
 
-from zactor.cli.change_texts import InputTexts, attribute_of, change_texts
+from zactor.cli.change_texts import LINE_LENGTH_MAX, InputTexts, attribute_of, change_texts
 from zactor.cli.commands.replay import watch_replay
 from zactor.cli.commands.runs import recordings_of
 from zactor.cli.common import OK, say, shown
@@ -25,6 +25,7 @@ from zactor.cli.sim_log import printing_log
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.debug.changes import Change
+from zactor.debug.snapshot_texts import value_text
 from zactor.debug.snapshots import Field
 from zactor.debug.watch import ChangeWatch, WatchedInput
 from zactor.errors import UserError
@@ -52,16 +53,19 @@ LAST_LINES = 4
 """So many of the inputs that were the last to change an attribute are shown of each actor: those of the rarest."""
 
 NAMED_LINES = 4
-"""So many further inputs are shown because they changed an item whose key the invariant's sentence has."""
+"""So many further inputs are shown because the invariant's sentence names a key or a value of their changes."""
 
 RARE = 12
-"""An item that changes more often is routine, and its key is in the sentence only by chance."""
+"""A key or a value in more changes of one attribute is routine, and is in the sentence only by chance."""
 
 ROUNDING_NS = 10
 """The true time of an input is computed from a clock that drifts, and may be too late by so much."""
 
 _WORD = re.compile(r"[@\w](?:[\w./:@-]*\w)?")
 _TUPLE = re.compile(r"\([^()]*,[^()]*\)")  # its numbers are parts of a value, and no keys
+_SMALL_NUMBER = re.compile(r"[0-9]{1,2}")  # in a sentence it mostly counts something, as in "has 2 parcels"
+_POSITION = re.compile(r"(?:\b(?:index|slot|entry|decree|key) |\w\[)([0-9]+)\b")
+_SHOWN_VALUE = re.compile(r"'([^']*)'|(?<![\w.])([0-9]+(?:\.[0-9]+)?)")  # a text or a number, and no name of a field
 
 
 class ChangedBy(NamedTuple):
@@ -112,20 +116,19 @@ def is_of_invariant(topology: Topology, result: SeedResult) -> bool:
 
 
 def print_last_changes(result: SeedResult, folder: Path) -> None:
-    """Print the last changes of the actors before the invariant of a recorded run broke.
+    """Print some changes of the actors before the invariant of a recorded run broke.
 
     First comes the actor after whose input it broke, and then those that its sentence names.
     """
     words = _WORD.findall(result.because)
-    keys = set(_WORD.findall(_TUPLE.sub("", result.because)))
     actors = _actors_in(folder)
     first = [*([] if result.place is None else [result.place.replay, result.place.actor]), *words]
     ordered = list(dict.fromkeys([*(name for name in first if name in actors), *actors]))
     for actor in ordered[:ACTORS_MAX]:
-        last = _LastChanges(keys)
+        last = _LastChanges(result.because)
         _follow(folder, actor, result.wrong_ns, last.add)
         if lines := last.lines(InputTexts(folder), has_latest=actor == ordered[0]):
-            sys.stdout.write(f"  the last changes of {one_line(actor)}:\n")
+            sys.stdout.write(f"  selected changes of {one_line(actor)} ({len(lines)} of {last.count:,}):\n")
             sys.stdout.writelines(f"    {line}\n" for line in lines)
     if len(ordered) > ACTORS_MAX:
         sys.stdout.write(f"  and {counted(len(ordered) - ACTORS_MAX, 'further actor')}\n")
@@ -141,16 +144,23 @@ def say_changes_command(result: SeedResult, folder: Path) -> None:
 
 
 class _LastChanges:
-    """Chooses a few inputs of one actor. The very last ones would often be heartbeats, which change only a deadline."""
+    """Chooses a few of the `count` inputs that have changed one actor, for the sentence of a broken invariant.
 
-    def __init__(self, words: set[str]) -> None:
-        self._words = words
+    The very last inputs would often be heartbeats, which change only a deadline.
+    """
+
+    def __init__(self, sentence: str) -> None:
+        words = _WORD.findall(_TUPLE.sub("", sentence))
+        self._values = {word for word in words if not _SMALL_NUMBER.fullmatch(word)}
+        self._keys = self._values | set(_POSITION.findall(sentence))
+        self.count = 0
         self._by_attribute: dict[str, ChangedBy] = {}
         self._counts: Counter[str] = Counter()  # of the changes of each attribute
-        self._by_item: defaultdict[tuple[str, str], list[ChangedBy]] = defaultdict(list)
+        self._by_word: defaultdict[tuple[str, str], list[ChangedBy]] = defaultdict(list)  # by attribute and word
         self._restart: list[ChangedBy] = []
 
     def add(self, changed: ChangedBy) -> None:
+        self.count += 1
         if changed.each.sort == "restart":
             self._restart = [changed]
         for change in changed.changes:
@@ -158,26 +168,32 @@ class _LastChanges:
             if changed.each.ids:  # the first start sets each attribute, which says nothing
                 self._by_attribute[attribute] = changed
                 self._counts[attribute] += 1
-            for key in self._words.intersection(_keys_in(change)):
-                if len(self._by_item[attribute, key]) <= RARE:
-                    self._by_item[attribute, key].append(changed)
+            for word in () if changed.each.sort == "start" else sorted(self._words_in(change)):
+                if len(self._by_word[attribute, word]) <= RARE:
+                    self._by_word[attribute, word].append(changed)
+
+    def _words_in(self, change: Change) -> set[str]:
+        """Return the words of the sentence that are a key of a change, or a part of its old or new value."""
+        return self._keys.intersection(_keys_in(change)) | self._values.intersection(_values_in(change))
 
     def lines(self, texts: InputTexts, *, has_latest: bool) -> list[str]:
-        """Return the last restart, the last change of some attributes, and the last ones of the items with a word.
+        """Return the last restart, the last change of some attributes, and the last changes that the sentence names.
 
-        An attribute that changes seldom, as a role does, says more than one that changes with each request.
+        An attribute that changes seldom, as a role does, says more than one that changes with each request. Likewise,
+        a word that few changes have, such as the id of an order, says more than a word such as "committed".
         """
         names = [name for name in self._counts if not name.endswith("_ns")] or list(self._counts)
         rarest = [self._by_attribute[name] for name in sorted(names, key=self._counts.__getitem__)]
         latest = sorted(self._by_attribute.values(), key=attrgetter("number"))[-1:] if has_latest else []
         last = {each.number: each for each in (*latest, *rarest)}
-        named = {each.number: each for own in self._by_item.values() if len(own) <= RARE for each in own}
+        rare = sorted((own for own in self._by_word.values() if len(own) <= RARE), key=len)
+        named = {each.number: each for own in rare for each in reversed(own)}
         chosen = {each.number: each for each in self._restart}
         chosen |= {number: last[number] for number in list(last)[:LAST_LINES]}
-        chosen |= {number: named[number] for number in sorted(named)[-NAMED_LINES:]}
+        chosen |= {number: named[number] for number in list(named)[:NAMED_LINES]}
         lines = []
         for _, changed in sorted(chosen.items()):
-            named_first = sorted(changed.changes, key=lambda change: self._words.isdisjoint(_keys_in(change)))
+            named_first = sorted(changed.changes, key=lambda change: not self._words_in(change))
             lines.append(texts.line(changed.each, named_first))
         return lines
 
@@ -188,6 +204,12 @@ def _keys_in(change: Change) -> Iterator[str]:
             yield from map(str, range(step.start, step.stop or step.start))
         elif type(step) is not Field:
             yield str(step)
+
+
+def _values_in(change: Change) -> Iterator[str]:
+    """Yield the texts and numbers that the line of a change shows of its old and its new value."""
+    for value in (change.old, change.new):
+        yield from (text or number for text, number in _SHOWN_VALUE.findall(value_text(value, LINE_LENGTH_MAX)))
 
 
 # --- in a story

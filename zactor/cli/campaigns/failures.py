@@ -27,15 +27,19 @@ from zactor.sim import runner
 from zactor.sim.bundle import Bundle
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import SeedPlan, SeedResult
-from zactor.sim.shrink import Shrunk, shrink
+from zactor.sim.shrink import Shrunk, is_same_failure, shrink
 from zactor.topology.model import Topology
 from zactor.trials.causes import examine, located
 from zactor.trials.recorded_sim import run_recorded
 from zactor.trials.story import story_of
+from zactor.values.phrases import counted
 from zactor.version import VERSION
 
 FAILURES = ("violation", "stuck")
 """The verdicts for which a bundle is written."""
+
+AGAIN = "-again"
+"""The end of the name of the folder for a bundle's run in which the bundle's failure has not happened."""
 
 
 def bundles_of(topology: Topology, folder: Path | None) -> Path:
@@ -98,7 +102,7 @@ def shrunk(
     def note(found: Shrunk) -> None:
         nonlocal best
         best = found
-        size = f"{len(found.plan.faults)} faults, {found.result.simulated_s:.1f} s"
+        size = f"{counted(len(found.plan.faults), 'fault')}, {found.result.simulated_s:.1f} s"
         show_progress(f"shrinking seed {result.seed}: {size} after {found.runs} runs")
 
     try:
@@ -112,11 +116,13 @@ def shrunk(
 
 def print_shrunk(plan: SeedPlan, result: SeedResult, found: Shrunk) -> None:
     """Print how a failure has shrunk, its remaining faults, and its reason."""
-    faults = f"{len(plan.faults)} to {len(found.plan.faults)} faults"
-    clients = f"{len(plan.clients)} to {len(found.plan.clients)} clients"
-    operations = f"{result.operations} to {found.result.operations} operations"
-    seconds = f"{result.simulated_s:.1f} to {found.result.simulated_s:.1f} s"
-    sys.stdout.write(f"  shrunk from {faults} and from {clients} in {found.runs} runs:\n")
+    gains = []
+    if len(found.plan.faults) < len(plan.faults):
+        gains.append(f"from {counted(len(plan.faults), 'planned fault')} to {len(found.plan.faults)}")
+    if len(found.plan.clients) < len(plan.clients):
+        gains.append(f"from {counted(len(plan.clients), 'client')} to {len(found.plan.clients)}")
+    outcome = f"shrunk {' and '.join(gains)}" if gains else "no fault and no client could be removed"
+    sys.stdout.write(f"  {outcome} in {counted(found.runs, 'run')}:\n")
     for fault in found.plan.faults:
         sys.stdout.write(f"    {fault}\n")
     for bound, value in found.plan.bounds.items():
@@ -124,7 +130,9 @@ def print_shrunk(plan: SeedPlan, result: SeedResult, found: Shrunk) -> None:
     for client, at_ns in found.plan.joins_ns.items():
         if client in found.plan.clients:
             sys.stdout.write(f"    {min(at_ns, found.plan.for_ns) / SECOND_NS:.3f} s @client-{client} joins\n")
-    sys.stdout.write(f"  the run went from {operations} and from {seconds}\n{reason_of(found.result)}\n")
+    now = f"{counted(found.result.operations, 'operation')} in {found.result.simulated_s:.1f} s"
+    before = f"{result.operations:,} in {result.simulated_s:.1f} s"
+    sys.stdout.write(f"  the run now has {now}, and had {before}\n{reason_of(found.result)}\n")
 
 
 def run_again(
@@ -142,23 +150,35 @@ def run_again(
     """Simulate the failure in a bundle again, print the result, and return the exit code.
 
     With `smaller`, the bundle's file is replaced by a shrunk failure, and the story is that of the shrunk failure.
-    With `changes`, the story has the changes of attributes.
+    With `changes`, the story has the changes of attributes. The recordings of the failure are replaced only by those
+    of a run that fails in the same way, or that is shrunk.
     """
     if path == STANDARD:
         path = bundles_of(topology, folder) / f"{name_of(bundle.result.seed)}.json"
     kept = bundles_of(topology, folder) / path.stem
     plan = bundle.plan
+
+    def folder_for(its_result: SeedResult) -> Path:
+        return kept if is_same_failure(its_result, bundle.result) else kept.with_name(kept.name + AGAIN)
+
     if changes and as_json:
         print_log_with_changes(topology, plan, as_json=True)
     with printing_log(as_json=True) if story and as_json and not changes else nullcontext() as listen:
-        result = runner.run(topology, plan, listen) if record == "off" else run_recorded(topology, plan, kept, listen)
+        if record == "off":
+            result = runner.run(topology, plan, listen)
+        else:
+            result = run_recorded(topology, plan, kept, listen, folder_for=folder_for)
+    if result.verdict == "idle":  # a bundle has only to try its failure, and a shrunk run is always short
+        result = msgspec.structs.replace(result, verdict="ok", because="")
     result = located(topology, plan, result)
+    recorded = folder_for(result)
     is_shrinking = smaller and result.verdict in FAILURES
     if story and not as_json and not is_shrinking:
         _print_story(topology, plan, result, changes=changes)
     print_result(result, as_json=as_json)
     if result.trace != bundle.result.trace:
         say(f"the trace differs from that of {shown(path)}: the code, its settings or a model have changed since then")
+    say(_recurrence_text(result, bundle, path))
     if is_shrinking:
 
         def save(smallest: SeedPlan, its_result: SeedResult) -> None:
@@ -171,12 +191,28 @@ def run_again(
             print_shrunk(plan, result, found)
         result = found.result
         if record != "off":
+            recorded = kept
             run_recorded(topology, found.plan, kept)
     if record != "off":
-        show_recorded(topology, result, kept, has_last_changes=not as_json)
+        if recorded != kept and kept.is_dir():
+            say(f"the recordings of the saved failure stay in {shown(kept)}")
+        show_recorded(topology, result, recorded, has_last_changes=not as_json)
     if result.verdict in FAILURES:
         return VIOLATION
     return OK if result.verdict == "ok" else FAILED
+
+
+def _recurrence_text(result: SeedResult, bundle: Bundle, path: Path) -> str:
+    """Return whether the failure of a bundle has happened again in a run with this result, as a sentence."""
+    failure = f"the failure in {shown(path)}"
+    if is_same_failure(result, bundle.result):
+        return f"{failure} still happens"
+    if result.verdict in FAILURES:
+        before, *_ = reason_of(bundle.result).strip().splitlines()
+        return f"the run still fails, but in another way; {failure} was: {before}"
+    if result.verdict == "ok":
+        return f"{failure} no longer happens; other timing could hide it, so run more seeds, too"
+    return f"it is not known whether {failure} still happens"
 
 
 def _print_story(topology: Topology, plan: SeedPlan, result: SeedResult, *, changes: bool) -> None:

@@ -15,7 +15,7 @@ from zactor.sim.search.novelty import Novelty
 from zactor.sim.tally import DigitHistogram, Tally
 from zactor.trials.coverage import CodeCoverage
 from zactor.units import format_duration
-from zactor.values.phrases import counted
+from zactor.values.phrases import counted, plural
 from zactor.values.text import one_line
 
 
@@ -23,7 +23,9 @@ def line_of(result: SeedResult) -> str:
     """Format the result of a seed: one line, and further lines with the reason and the place of a failure."""
     head = f"seed {result.seed:<4} {result.verdict:<9} {result.trace[:8]}  {result.events:>6} events"
     kinds = len(runner.classes(result.acted))
-    head += f"  {result.operations:>5} operations  {sum(result.faults.values()):>3} faults, {kinds} classes acted"
+    faults = sum(result.faults.values())
+    head += f"  {result.operations:>5} {plural(result.operations, 'operation')}"
+    head += f"  {faults:>3} {plural(faults, 'fault')}, {counted(kinds, 'class', 'classes')} acted"
     if result.short_run:
         head += f", in short run {result.short_run}"
     elif result.short_runs:

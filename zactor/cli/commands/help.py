@@ -211,7 +211,7 @@ def _by_name(word: str, known: dict[str, str]) -> str:
     sections = titled(slug(word), _sections(known)) or titled(slug(word).removesuffix("s"), _sections(known))
     page = next((each for each in (slug(word), f"{slug(word)}s") if each in known), "")
     if not exact and not others:
-        return "" if page else sections
+        return "" if page else sections + _beyond_glossary(word, sections, known)
     parts = []
     if sections and not (exact and word[0].isupper()):
         parts.append(sections)
@@ -231,6 +231,14 @@ def _by_name(word: str, known: dict[str, str]) -> str:
     elif having:
         parts.append(f"These pages contain the word: {', '.join(having)}.")
     return "\n\n".join(parts)
+
+
+def _beyond_glossary(word: str, sections: str, known: dict[str, str]) -> str:
+    """Return the sections of guides about a word, if `sections` begin with its short entry in the glossary; else ""."""
+    if not sections.partition("\n")[0].endswith("(glossary)"):
+        return ""
+    rows = _guides_about(word, {name: text for name, text in known.items() if name != "glossary"})
+    return f"\n## {word} in the guides\n\n{_table(rows)}" if rows else ""
 
 
 def _guides_about(word: str, known: dict[str, str]) -> list[str]:
