@@ -241,7 +241,7 @@ class FileServer(Actor):
             return
         self._space.check(size)
         await self._space.written(self._store.segments.store(chunk, message.content, message.crc))
-        self._store.repaired(chunk)
+        self._store.stored(chunk)
         self._tend()
 
     @on(interleave=True)
@@ -260,7 +260,7 @@ class FileServer(Actor):
             await self._space.written(fetch(self, self._store, message))
         finally:
             del self._copying[chunk]
-        self._store.repaired(chunk)
+        self._store.stored(chunk)
         self.log.info("chunk_copied", chunk=f"{chunk:016x}", bytes=message.size)
         self._tend()
 

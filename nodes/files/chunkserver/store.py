@@ -109,8 +109,16 @@ class ChunkStore:
         if (location.size, location.crc) != (size, crc):
             raise BadFrame(f"{self.name(chunk)} is there, with another content")
         await self.durable()
-        self.location(chunk)  # raises if the chunk was still being written, and the disk was full
-        self.repaired(chunk)  # the first request may have been a heal, and have been cancelled before its last sync
+        self.stored(chunk)  # the first request may have been a heal, and have been cancelled before its last sync
+
+    def stored(self, chunk: int) -> None:
+        """Note that a new copy of a chunk is durable, so that an earlier damage of the chunk is repaired.
+
+        A chunk is in the index before its sync ends. Meanwhile a reader may have found the new copy damaged, or its
+        write may have met a full disk. Then this raises `MissingChunk`, and the request must not be acknowledged.
+        """
+        self.location(chunk)
+        self._forget_damage(chunk)
 
     async def _piece(self, chunk: int, location: ChunkLocation, offset: int, size: int) -> Piece:
         if location.segment:
@@ -161,7 +169,7 @@ class ChunkStore:
                 return True
         return False
 
-    def repaired(self, chunk: int) -> None:
+    def _forget_damage(self, chunk: int) -> None:
         """Forget that a chunk was damaged, since the chunk has a good copy here now, or is no longer needed."""
         self.damaged.pop(chunk, None)
         self._records.pop(chunk, None)
@@ -179,7 +187,7 @@ class ChunkStore:
         """Delete a chunk, whether sealed or partial. A damaged chunk is forgotten, but its file in `aside` stays."""
         location = self.holdings.get(chunk)
         is_damaged = chunk in self.damaged
-        self.repaired(chunk)
+        self._forget_damage(chunk)
         while (file := self.files.take_out(chunk)) is not None:
             await self._disk.remove(file)
         if is_damaged or (location is not None and location.segment):

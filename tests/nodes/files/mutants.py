@@ -173,8 +173,8 @@ MUTANTS = (
         "a chunk that is being healed is not called damaged any more",
         SERVER,
         "        try:\n            await self._space.written(fetch(self, self._store, message))\n"
-        "        finally:\n            del self._copying[chunk]\n        self._store.repaired(chunk)\n",
-        "        self._store.repaired(chunk)\n"
+        "        finally:\n            del self._copying[chunk]\n        self._store.stored(chunk)\n",
+        "        self._store.damaged.pop(chunk, None)\n"
         "        try:\n            await self._space.written(fetch(self, self._store, message))\n"
         "        finally:\n            del self._copying[chunk]\n",
     ),

@@ -86,6 +86,23 @@ def test_a_heal_that_finds_the_disk_full_leaves_the_last_copy_where_it_is() -> N
     assert stage.read(A, len(SMALL), chunk) == SMALL
 
 
+@pytest.mark.parametrize("way", ["copied", "stored"])
+def test_a_chunk_that_is_found_damaged_during_its_sync_is_not_acknowledged_and_stays_damaged(way) -> None:
+    stage = WatchedStage(2)
+    (chunk,) = stage.fill(SMALL, name=B)
+    storing = stage.begin(A, stage.copying(SMALL, B, chunk=chunk) if way == "copied" else stage.small(SMALL, chunk))
+    while stage.server(A).sealed(chunk) is None:
+        stage.run(10e-6)
+    stage.misread = lambda _read, found: bytes(len(found))
+
+    with pytest.raises(Corrupt):
+        stage.read(A, 1, chunk)
+
+    with pytest.raises(MissingChunk, match="it is damaged"):
+        stage.virtual.result(storing)
+    assert stage.survey(A).damaged == (chunk,)
+
+
 @pytest.mark.parametrize("end", ["copied", "stored", "dropped"])
 def test_a_damaged_record_leaves_the_disk_once_its_chunk_is_healed_or_dropped(end) -> None:
     stage = WatchedStage()
