@@ -8,10 +8,12 @@ from msgspec.structs import replace
 from nodes.raft import messages as raft
 from tests.replication.played import ME, TIMEOUT_S, played_groups
 from zactor.errors import DiskFull, Refused
+from zactor.plugins.registry import machine
 from zactor.replication import bootstrap
 from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Superseded
-from zactor.replication.messages import Recover
+from zactor.replication.messages import Recover, Unavailable, Watch
+from zactor.replication.origin import FORMER_TOKEN_MAX
 from zactor.replication.regrouping import FollowNodes
 from zactor.storage.setbacks import SETBACK, Setback
 
@@ -260,6 +262,26 @@ def test_a_member_that_is_behind_has_nothing_to_warn_of_and_a_leader_settles_its
     assert (votes_for(group, 2), group.warnings()) == (True, {})
 
 
+def test_a_member_that_is_only_behind_says_that_it_has_no_leader(group, monkeypatch):
+    monkeypatch.setattr("zactor.replication.health.SILENT_TIMEOUTS", 1)
+    group.show(replace(group.form(), progress=(1, 2)), None)
+    group.start_again()
+
+    group.run(3 * TIMEOUT_S)
+
+    assert (votes_for(group, 2), [*group.warnings()]) == (False, ["no_leader"])
+
+
+def test_an_old_client_that_watches_a_restored_member_waits_for_the_floor(group_of):
+    group = group_of(machine("kv.store"))
+    group.show(*[PeerIdentity(FORMER_TOKEN_MAX + number, {}) for number in (1, 2)])
+    group.until(lambda: group.me.has_group)
+    group.start_again(Setback("restored", 5_000))
+
+    with pytest.raises(Unavailable, match="has not received what was asked for"):
+        group.ask(ME, Watch(body=b"", at_least=1, wait_ns=1, origin=None))
+
+
 def test_a_member_without_peers_says_that_its_folder_is_older_and_goes_on_when_it_is_recovered(group_of):
     group = group_of(count=1)
     group.lead()
@@ -325,6 +347,9 @@ def test_a_recovery_waits_for_another_write_of_the_identity_and_is_not_undone_by
     group.form()
     group.do("stall_disk", ME, for_s=0.1)
     group.tell(ME, FollowNodes(nodes=FOUNDERS))
+    group.run(0.017)
+    group.tell(ME, FollowNodes(nodes=FOUNDERS))  # if this one waited, too, it would look next after the recovery does
+    group.run(0.01)
 
     group.ask(ME, Recover())
     group.start_again()

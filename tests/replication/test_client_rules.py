@@ -269,6 +269,19 @@ def test_a_place_that_is_found_late_is_the_start_of_a_term_that_has_begun_since(
     assert caller.asked[-1].message == FindTermStart(within_ns=1_980_000_000, origin=7)
 
 
+@pytest.mark.parametrize("has_given_up", [False, True])
+def test_a_mark_that_asks_again_goes_to_the_leader_that_another_request_has_found(caller, client, has_given_up):
+    caller.answer(NOBODY, NOBODY, NOBODY, NotLeader("c leads", "c"), b"", b"9", None)
+    mark = Mark(client, b"", int)
+    if has_given_up:
+        with pytest.raises(Unavailable):
+            caller.finish(mark.wait(RetryBudget(caller, 0.0)))
+    caller.finish(client.query(b""))
+
+    assert caller.finish(mark.place()) == (7, 9)
+    assert [each.target for each in caller.asked[4:]] == [*"ccc"]
+
+
 def test_without_a_leader_a_held_change_fails_unsent_and_the_mark_asks_again_later(caller, client):
     caller.rule = lambda _ask: NOBODY
     mark = Mark(client, b"", int)

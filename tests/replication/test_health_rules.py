@@ -63,7 +63,7 @@ def test_a_member_that_has_been_without_a_leader_for_long_says_why(group_of):
     assert group.warnings("kv/1") == {"quorum_lost": "without kv/1 there is no quorum"}
 
     group.kernel(ME).following.change(ME, "peers", ["db"])
-    group.run(0.1)
+    group.run(0.8)
     assert "the topology lacks the members kv/1; put them back" in group.me.status()
     assert group.warnings() == {"quorum_lost": "without kv/1 there is no quorum"}
 
@@ -91,6 +91,10 @@ def test_a_leader_warns_of_a_peer_that_answers_and_stays_behind_but_not_of_a_sil
     group.change(b"1", wait_s=3.5)
 
     assert group.warnings() == {"member_behind": "kv/1 has the log up to entry 1 of 3"}
+    group.kernel(ME).times_handlers = True  # as for metrics
+    assert group.inspect(ME)["actors"][0]["lags"] == {"kv/1": 2, "kv/2": 2, "kv/3": 0, "kv/4": 0}
+    group.say(3, raft.Heartbeat(term=9, commit_index=0, round=1))
+    assert group.inspect(ME)["actors"][0]["lags"] == {}
 
 
 # --- disks
@@ -124,6 +128,18 @@ def test_a_follower_with_a_slow_disk_runs_for_leader_in_time_and_then_waits_for_
     assert len(group.played[0].all(raft.RequestVote)) == 1
     group.run(1.5)
     assert len(group.played[0].all(raft.RequestVote)) == 1
+
+
+def test_a_voter_whose_vote_was_slow_gives_the_other_voters_twice_that_time(group_of):
+    group = group_of()
+    group.form()
+    group.do("stall_disk", ME, for_s=1.0)
+    group.say(1, raft.RequestVote(term=9, last_index=9, last_term=8))
+
+    group.run(2.9)
+    assert (len(group.played[0].all(raft.Vote)), group.played[0].all(raft.RequestVote)) == (1, [])
+    group.run(0.4)
+    assert group.played[0].all(raft.RequestVote)
 
 
 def test_a_leader_tells_its_peers_of_its_full_disk_and_hands_over_when_the_retry_fails(group_of, monkeypatch):
@@ -357,6 +373,21 @@ def test_a_digest_is_too_slow_at_the_start_twice_in_a_row_or_for_a_whole_timeout
     said = [each["because"] for each in group.logged("digest_too_slow")]
     assert [each.partition(",")[0] for each in said] == ([f"Mine.digest took {took}"] if took else [])
     assert [*group.warnings().values()] == said
+    assert (group.ask(ME, raft.Status()).digest == 0) == bool(took)
+
+
+def test_snapshots_that_nobody_asked_for_pause_their_digests_for_400_times_the_cost(group_of, monkeypatch):
+    calls = []
+    monkeypatch.setattr(ClusterClock, "raw_ns", lambda _clock: len(calls) * 10 * MS)
+    group = group_of(tally(digest=lambda self: calls.append(self) or 1), count=1, snapshot_bytes=1)
+    group.lead()
+    group.run(5.0)
+    before = len(calls)
+
+    for wait_s, digests in ((3.8, 1), (0.4, 1), (0.1, 2)):
+        snapshots = len(group.logged("snapshot_taken"))
+        group.change(b"1".rjust(1_000), wait_s=wait_s)
+        assert (len(group.logged("snapshot_taken")) > snapshots, len(calls) - before) == (True, digests)
 
 
 def with_lock(self) -> None:

@@ -20,7 +20,9 @@ from zactor.plugins.registry import machine
 from zactor.replication import EndSession, LogFiles, NotLeader, OpenSession, OtherGroup, Query, Renew, Submit, Watch
 from zactor.replication.batches import decode_batch
 from zactor.replication.comparing import DigestReport, StateDigest
+from zactor.replication.digests import PERIOD_NS_MIN
 from zactor.replication.identity import PeerIdentity
+from zactor.replication.judging import EachLineage
 from zactor.replication.lineage import Superseded
 from zactor.replication.messages import (
     FindTermStart,
@@ -75,6 +77,9 @@ def test_a_member_without_a_group_refuses_clients_and_operators_and_ignores_peer
         with pytest.raises(Refused, match="no group yet"):
             virtual.ask(PEER, message)
     assert virtual.ask(PEER, GiveUpState()) is None
+    assert virtual.actor(PEER).read_barrier(1) is False
+    with pytest.raises(NotLeader, match="no group yet"):
+        virtual.actor(PEER).ask_leader()
     virtual.kernel(PEER).times_handlers = True  # as for metrics
     assert virtual.inspect(PEER)["actors"][0]["lags"] == {}
 
@@ -96,6 +101,8 @@ def test_a_member_that_does_not_serve_names_the_leader_as_far_as_it_knows(show_o
     show.stage.until(lambda: show.peer.core.leadership is not None)
     assert refusals(show) == {("kv/0 was just elected, and does not know yet what is committed", PEER)}
     assert not show.peer.has_stopped_serving()
+    show.peer.may_accept = NODES[1:].__contains__  # like a proposer of Paxos, which is no renamed acceptor
+    assert show.peer.not_leader().detail == PEER
 
 
 @pytest.mark.parametrize(("sender", "named"), [("old/2", "kv/2"), ("proposer/2", "proposer/2")])
@@ -158,6 +165,17 @@ def test_a_member_watches_the_peers_of_a_changed_topology_and_no_others(faulty_s
     show.stage.run(0.5)
 
     assert sorted(peer.ended) == ["kv/1", "kv/3"]
+
+
+def test_a_changed_topology_gives_a_member_no_other_judge(show_of) -> None:
+    peer = show_of().formed().peer
+    judges = EachLineage(object)
+    judge = judges.of(peer)
+
+    peer.peers = (*peer.peers, Ref("earlier/0"))
+    peer.link_changed(None)
+
+    assert judges.of(peer) is judge
 
 
 def test_a_member_that_starts_behind_votes_only_for_the_most_advanced_peer(faulty_show_of) -> None:
@@ -414,8 +432,10 @@ def test_a_leader_that_differs_from_most_peers_repairs_nobody(show_of) -> None:
         show.ask(PrepareRepair(node="kv/2"))
 
 
-def test_a_digest_of_each_period_travels_on_some_replies_to_heartbeats(show_of) -> None:
-    show = show_of().following(b"a", b"b", b"c", step_ns=2 * S)
+def test_only_the_own_digest_of_each_period_travels_on_some_replies_to_heartbeats(show_of) -> None:
+    show = show_of().following(b"a", b"b", b"c", step_ns=PERIOD_NS_MIN)
+    show.hears(show.first, replace(HEARTBEAT, digests=(DigestReport("kv/2", 1),)))
+    show.first.heard.clear()
 
     for _ in range(5):
         show.stage.run(0.2)

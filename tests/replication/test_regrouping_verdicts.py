@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from nodes.raft import RaftPeer
 from nodes.raft import messages as raft
+from tests.nodes.paxos.peers import Peers
 from tests.nodes.raft.ledger import Ledger
 from tests.replication import puppets
 from tests.replication.puppets import NODES, PEER
@@ -48,6 +49,15 @@ def test_a_refusal_names_the_peers_that_cannot_vote(show_of) -> None:
     )
     show.peer.regrouping.on_down("kv/1")
     assert show.peer.regrouping.may_go(["kv/7"], []) == YES, "a node without a vote costs no quorum"
+
+
+def test_a_refusal_says_that_the_acceptors_that_stay_are_too_few_for_fixed_quorums(virtual) -> None:
+    leader = Peers(virtual, machine="kv.store", phase1=3, phase2=1).leader()
+    virtual.run(0.1)
+
+    assert virtual.ask(leader, MayGo(going=("kv/1",))) == ResizeVerdict(
+        "no", "without kv/1 no majority of kv/0, kv/2 is alive: they are too few for the quorums"
+    )
 
 
 def test_up_waits_for_a_learner_and_is_told_how_far_it_has_come(show_of) -> None:

@@ -102,6 +102,17 @@ def test_a_full_queue_refuses_only_new_submits_and_takes_them_later(monkeypatch:
     assert leader.answers[1:] == [(b"1",), (b"1",), (b"2",)]
 
 
+@pytest.mark.parametrize(("beyond", "waiting"), [(-1, 2), (0, 2), (1, 1)])
+def test_a_queue_is_full_only_beyond_its_bound(monkeypatch: pytest.MonkeyPatch, beyond: int, waiting: int) -> None:
+    monkeypatch.setattr(replica, "WAITING_SIZE_MAX", 50)
+    leader = Leader()
+    leader.requests.put_back([PendingChange(bytes(50 + beyond), leader.later())])
+
+    leader.submit(1)
+
+    assert leader.requests.waiting == waiting
+
+
 def test_changes_that_were_put_back_stay_ahead_of_later_ones() -> None:
     leader = Leader()
     leader.submit(1, b"first")
@@ -155,13 +166,14 @@ def test_a_session_ends_one_lease_after_its_last_sign_of_life(sign_of_life: str)
         leader.submit(2)
 
 
-def test_a_pause_of_the_leader_is_no_silence_of_its_clients() -> None:
+@pytest.mark.parametrize(("late_ns", "beats"), [(BEAT_NS, 6), (BEAT_NS + 1, 7), (10 * LEASE_NS, 7)])
+def test_a_pause_of_the_leader_for_over_a_beat_is_no_silence_of_its_clients(late_ns: int, beats: int) -> None:
     leader = Leader()
 
-    leader.time_ns = 10 * LEASE_NS
+    leader.time_ns = BEAT_NS + late_ns
     leader.requests.beat()
 
-    assert leader.beats_until_the_end() == 7
+    assert leader.beats_until_the_end() == beats
 
 
 def test_a_follower_ends_no_session() -> None:

@@ -7,7 +7,8 @@ from nodes.kv import operations as op
 from nodes.paxos import PaxosPeer
 from nodes.raft import RaftPeer
 from zactor import Actor, Message, Replicated, on
-from zactor.replication import OpenSession
+from zactor.replication import LetGo, OpenSession
+from zactor.replication.regrouping import LEAVING_NS
 
 pytestmark = pytest.mark.parametrize("kind", [RaftPeer, PaxosPeer])
 
@@ -50,6 +51,15 @@ def test_an_idle_peer_is_never_woken(virtual, kind):
     assert inputs_within(virtual, 100.0) == 0
     assert peer.is_serving
     assert peer.early_warnings(frozenset()) == {}
+
+
+def test_a_peer_that_was_to_go_and_has_stayed_forgets_that_and_rests_again(virtual, kind):
+    peer = rested(virtual, kind)
+    assert virtual.ask("kv", LetGo(going=("kv",))).word == "no"
+
+    virtual.run(LEAVING_NS / 1e9 + 5.0)
+
+    assert (peer.regrouping.leaving, inputs_within(virtual, 100.0)) == (set(), 0)
 
 
 def test_a_silent_session_ends_and_the_peer_rests_again(virtual, kind):

@@ -228,6 +228,7 @@ def test_a_log_is_set_aside_on_request_only_if_another_peer_leads_its_group(memb
 @pytest.mark.parametrize("other", [None, peer((0, 0)), PeerIdentity(9, {})], ids=["away", "empty log", "newcomer"])
 def test_a_recovery_stores_its_lineage_first_and_votes_for_nobody_until_it_is_done(member: Member, other) -> None:
     founding = member.start()
+    run(founding.inquire())
     member.heard = {"b": peer((1, 1))}
 
     async def stand_alone() -> None:
@@ -235,6 +236,8 @@ def test_a_recovery_stores_its_lineage_first_and_votes_for_nobody_until_it_is_do
         await founding.remember_followed(("a", "b", "c"))
         with pytest.raises(Refused, match="is being recovered"):
             await founding.recover(stand_alone)
+        with pytest.raises(Unavailable, match="is asking its peers"):
+            await founding.start_over("it differs")
 
     with pytest.raises(Refused, match="stop b to give it up"):
         run(founding.recover(stand_alone))

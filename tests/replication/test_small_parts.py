@@ -13,7 +13,7 @@ from zactor.errors import Corrupt
 from zactor.message import encode
 from zactor.replication import fingerprints, inflight
 from zactor.replication.batches import BEHIND_NS_MIN, BULK_SIZE, CommandBatch, decode_batch, encode_batch
-from zactor.replication.comparing import Comparison, Difference, DigestReport, StateDigest
+from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
 from zactor.replication.diskpace import STALLED_NS, DiskPace
 from zactor.replication.doubts import doubt_of
 from zactor.replication.election_log import LOUD_ATTEMPTS, ElectionLog
@@ -121,6 +121,18 @@ def test_peers_that_correct_their_digest_of_the_same_entry_change_the_verdict():
     assert verdict(comparison, 1, 10, "a", "a", "a") is None
 
 
+def test_a_minority_that_agrees_ends_no_difference_however_long_the_others_are_silent():
+    comparison = Comparison("me", 1)
+    verdict(comparison, 1, 10, "a", *"bbbb")
+    comparison.add(StateDigest(2, 20, 0))
+
+    for nodes, differs in ((["p0"], True), (["p0", "p1"], False)):
+        comparison.hear([DigestReport(node, 1, (StateDigest(2, 20, 0),)) for node in nodes])
+        for now_ns in (0, TIE_NS):
+            comparison.judge(["p0", "p1", "p2", "p3"], now_ns)
+        assert (comparison.difference is not None) == differs
+
+
 # --- disks and folders
 def test_a_wait_for_the_disk_is_usual_during_a_save_and_shortly_after_unless_others_are_faster():
     pace = DiskPace()
@@ -195,16 +207,22 @@ def test_a_fingerprint_looks_into_objects_at_any_place_and_never_at_their_addres
     class Items(list):
         pass
 
+    class Bag:
+        def __init__(self, item: object) -> None:
+            self.item = item
+
+        def __reduce__(self) -> tuple[object, ...]:
+            return Bag, (), None, (each for each in [self.item])
+
     def marks(number: int) -> list[int | None]:
         inner = machine(number=number)
         shared = [number]
         holders = [{inner: 0}, {0: inner}, {inner}, frozenset([inner]), [inner], (inner,), deque([inner])]
-        return [
-            fingerprint(machine(held=each)) for each in (*holders, OrderedDict(a=inner), Items([inner]), [shared] * 2)
-        ]
+        holders += [OrderedDict(a=inner), Items([inner]), Bag(inner), [shared] * 2]
+        return [fingerprint(machine(held=each)) for each in holders]
 
     assert marks(1) == marks(1)
-    assert len({*marks(1), *marks(2)} - {None}) == 20
+    assert len({*marks(1), *marks(2)} - {None}) == 22
     shared = [1]
     assert fingerprint(machine(held=[shared, shared])) == fingerprint(machine(held=[[1], [1]]))
 
@@ -220,7 +238,16 @@ def test_a_fingerprint_passes_over_code_and_circles():
 
 
 @pytest.mark.parametrize(
-    "value_of", [bytes, lambda size: [bytes(size)], lambda size: [[]] * (size // 512)], ids=["text", "texts", "objects"]
+    "value_of",
+    [
+        bytes,
+        lambda size: [bytes(size)],
+        lambda size: [[]] * (size // 512),
+        lambda size: [1] * (size // 44),
+        lambda size: set(range(size // 44)),
+        lambda size: dict.fromkeys(range(size // 88), 1),
+    ],
+    ids=["text", "texts", "objects", "list of numbers", "set of numbers", "dict of numbers"],
 )
 def test_a_machine_that_is_too_large_has_no_fingerprint(monkeypatch, value_of):
     monkeypatch.setattr(fingerprints, "WALKED_SIZE_MAX", 20_000)

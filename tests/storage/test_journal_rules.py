@@ -11,6 +11,7 @@ from zactor.storage.journal import (
     HEADER,
     OURS,
     SIGNED,
+    DamagedRecord,
     Hole,
     Journal,
     JournalScan,
@@ -62,6 +63,18 @@ def test_a_journal_goes_on_behind_a_hole_before_its_known_end():
     size = HEADER.size + len(OURS + b"one")
 
     assert run(Journal(disk, FILE).salvage(journal.size)) == [Hole(0, size), b"two", b"three"]
+
+
+def test_a_recovery_reads_no_more_of_a_damaged_end_than_a_torn_write_may_have(monkeypatch):
+    monkeypatch.setattr("zactor.storage.journal.READ_SIZE", 50)
+    monkeypatch.setattr("zactor.storage.journal.TORN_SIZE_MAX", 100)
+    disk = StepDisk()
+    disk.write(FILE, 0, b"?" * 5_000)
+
+    with pytest.raises(DamagedRecord):
+        run(Journal(disk, FILE).recover())
+
+    assert disk.done < 10
 
 
 @pytest.mark.parametrize(("spare", "signed"), [(0, [True, False, False]), (-1, [False, False, True])])

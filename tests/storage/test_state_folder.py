@@ -5,8 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from zactor import Actor, method
 from zactor.errors import UserError
-from zactor.storage.setbacks import Setback, parse_setback
+from zactor.storage.setbacks import Setback, clear_setback, marking, parse_setback, read_setback
 from zactor.storage.statefolder import (
     PLAIN_FORMAT,
     STATE_FORMAT,
@@ -17,6 +18,7 @@ from zactor.storage.statefolder import (
     noting,
     parse_note,
 )
+from zactor.testing.faults import Simulated
 from zactor.world import DiskOperation, Read, Write
 
 NOTE = StateNote(STATE_FORMAT, "node", "@kind", "cluster")
@@ -82,3 +84,30 @@ def test_a_damaged_setback_counts_as_an_older_folder():
     contents = (b"", b'{"cause": "lost", "wall_ns": 5}', b'{"cause": "lo', b'{"cause": "\xff", "wall_ns": 5}')
 
     assert list(map(parse_setback, contents)) == [None, Setback("lost", 5), Setback("older", 0), Setback("older", 0)]
+
+
+class Keeper(Actor):
+    @method
+    def add_child(self) -> str:
+        return self.spawn(Keeper, "child").name
+
+    @method
+    async def take(self, *, of_parent: bool) -> Setback | None:
+        setback = await read_setback(self, of_parent=of_parent)
+        await clear_setback(self, of_parent=of_parent)
+        return setback
+
+
+@pytest.mark.parametrize("is_child", [False, True])
+def test_a_child_reads_and_clears_the_setback_of_its_node_only_on_request(is_child):
+    setback = Setback("older", 7)
+    with Simulated(1) as stage:
+        stage.add("node", Keeper)
+        child = stage.ask("node", Keeper.add_child())
+        for operation in marking("node", setback):
+            stage.sim.machines["node"].do(operation)
+
+        assert stage.ask(child, Keeper.take(of_parent=False)) is None
+        taken = [stage.ask(child if is_child else "node", Keeper.take(of_parent=True)) for _ in range(2)]
+
+    assert taken == [setback, None]

@@ -7,8 +7,10 @@ import errno
 import gzip
 import io
 import lzma
+import sys
 import tarfile
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from crc32c import crc32c
@@ -112,6 +114,24 @@ def test_a_cut_or_damaged_archive_is_refused_with_its_place(monkeypatch, archive
         read(archive)
 
 
+def with_damaged_map() -> bytes:
+    """Return a sparse member of GNU tar whose header announces a block with more of its map. That block is text."""
+    header = bytearray(member("sparse", kind=tarfile.GNUTYPE_SPARSE))
+    header[482] = 1
+    header[148:154] = b"%06o" % (int(header[148:154], 8) + 1)
+    return bytes(header) + b"x" * BLOCK
+
+
+@pytest.mark.parametrize(
+    "damaged",
+    [with_damaged_map(), pax(b"11 size=-5\n") + FILE, pax(b"14 size=-1000\n") + member("odd", kind=b"Z")],
+    ids=["map", "negative size", "leads backwards"],
+)
+def test_headers_that_only_tarfile_understands_neither_end_the_archive_nor_repeat_it(damaged):
+    with pytest.raises(DamagedArchive):
+        read(FILE + damaged + END)
+
+
 def test_the_headers_of_one_member_are_bounded(monkeypatch):
     monkeypatch.setattr("zactor.storage.tar_reader.HEADERS_SIZE_MAX", 3 * BLOCK)
 
@@ -154,3 +174,22 @@ def test_xz_streams_may_be_padded_and_followed_by_other_bytes_but_not_by_a_cut_s
         assert read(compressed + tail) == FOUND
     with pytest.raises(DamagedArchive, match="it ends within its compressed data"):
         read(compressed + b"\xfd7z")
+
+
+@pytest.mark.parametrize(("problem", "error"), [("Unknown frame descriptor", ""), ("", "RuntimeError")])
+def test_of_the_errors_of_zstd_only_that_for_padding_is_no_damage(monkeypatch, problem, error):
+    class Frames(io.BytesIO):
+        """The file of `compression.zstd`, which Python has from 3.14 on, before bytes that are no frame."""
+
+        def read1(self, size: int = -1) -> bytes:
+            if plain := super().read1(size):
+                return plain
+            raise RuntimeError(problem)
+
+    monkeypatch.setitem(sys.modules, "compression.zstd", SimpleNamespace(open=lambda _stream: Frames(FILE + END)))
+
+    if error:
+        with pytest.raises(DamagedArchive, match=f"^{error}$"):
+            read(b"\x28\xb5\x2f\xfd")
+    else:
+        assert read(b"\x28\xb5\x2f\xfd") == FOUND
