@@ -352,6 +352,7 @@ def test_a_recovery_waits_for_another_write_of_the_identity_and_is_not_undone_by
     group.run(0.01)
 
     group.ask(ME, Recover())
+    group.run(0.05)
     group.start_again()
 
     assert (len(group.here().lineage), group.here().followed) == (1, (ME,))
