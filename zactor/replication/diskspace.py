@@ -36,7 +36,7 @@ class DiskSpace:
         for peer in self._parts.roster.others:
             member.tell(peer, Full())
         # A leader waits for its second failure: by then it knows which other disks are full.
-        if is_still_full and member.has_group and member.core.leadership is not None:
+        if is_still_full and member.core.leadership is not None:
             member.let_another_lead()
 
     def on_peer_full(self, node: str) -> None:

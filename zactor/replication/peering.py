@@ -45,7 +45,7 @@ def objection(member: Member[Core], candidate: str) -> VoterReason | None:
     if member.saving.is_full:
         return DISK_IS_FULL  # the answer could not be saved, and the member would refuse the present leader meanwhile
     founding = member._member_parts.founding
-    if founding.doubt and not founding.may_help(candidate):
+    if founding.doubt and not founding.may_help(candidate):  # an overridden `may_help` is asked only in a doubt
         return IS_IN_DOUBT
     return None
 

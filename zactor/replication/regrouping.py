@@ -80,10 +80,9 @@ class Regrouping(Generic[A]):
     def welcome(self, coming: Sequence[str]) -> ResizeVerdict:
         """Add these nodes. The verdict is yes when the nodes count in quorums."""
         self.leaving.difference_update(coming)
-        if not self._actor.has_group:
-            return self._undecided() or ResizeVerdict("pass")
-        self._welcomed |= self.eligible.intersection(coming) - self.members
-        self.look()
+        if self._actor.has_group:
+            self._welcomed |= self.eligible.intersection(coming) - self.members
+            self.look()
         if (verdict := self._undecided()) is not None:
             return verdict
         alike = filter(self._is_alike, coming)
@@ -205,7 +204,7 @@ class Regrouping(Generic[A]):
         carried_out = (eligible & (followed | members)) | dropped
         if carried_out != followed and self._is_settled:
             self.follow_nodes(carried_out)
-        if actor.is_serving and actor.core.leadership is not None:
+        if actor.is_serving:
             self._change(self.awaited - members, dropped)
 
     def warnings(self) -> dict[str, str]:

@@ -116,7 +116,7 @@ def _content(archive: tarfile.TarFile, info: tarfile.TarInfo) -> Iterator[bytes]
     left = info.size
     while left and content is not None:
         piece = content.read(READ_SIZE)
-        if not piece:
+        if not piece:  # `tarfile` notices a cut, but takes a negative size from a pax header
             raise DamagedArchive(f"it ends within {info.name}")
         left -= len(piece)
         yield piece
