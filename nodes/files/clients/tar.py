@@ -281,6 +281,11 @@ def _time_of(info: tarfile.TarInfo) -> int | None:
     return time_ns if abs(time_ns) < 1 << 63 else None
 
 
+def _removal_of(path: str) -> tuple[Remove, MakeFolder]:
+    """Return the changes that remove a name and keep its folder. An implied folder would go with its last entry."""
+    return Remove(path), MakeFolder(path.rpartition("/")[0] or "/", parents=True, is_implied=True)
+
+
 class _ArchiveRestorer:
     """Restores one archive: a thread parses it, and this class stores its members."""
 
@@ -410,12 +415,9 @@ class _ArchiveRestorer:
         """
         await self._ensure_folder(path.rpartition("/")[0])
         if path in self._links or self._old_kinds.get(path) == "link":
-            folder = path.rpartition("/")[0] or "/"
-            # An implied folder disappears with its last entry, so the folder is made again.
-            await self._change(Remove(path), MakeFolder(folder, parents=True, is_implied=True))
+            await self._change(*_removal_of(path))
             self._links.discard(path)
             self._old_kinds.pop(path, None)
-            self._forget_below(path)
         self._times.pop(path, None)
 
     async def _ensure_folder(self, folder: str) -> None:
@@ -428,13 +430,6 @@ class _ArchiveRestorer:
         except NotFound:
             await self._files.mkdir(folder, parents=True)
         self._folders.add(folder)
-
-    def _forget_below(self, path: str) -> None:
-        """Forget a replaced path as a folder, and all that is known below it, so that it is checked again."""
-        below = f"{path}/"
-        self._folders = {folder for folder in self._folders if not f"{folder}/".startswith(below)}
-        self._old_kinds = {name: kind for name, kind in self._old_kinds.items() if not name.startswith(below)}
-        self._links = {name for name in self._links if not name.startswith(below)}
 
     async def _make(self, path: str, info: tarfile.TarInfo) -> None:
         """Restore a member without content: a folder, a symbolic link, or a hard link."""
@@ -472,9 +467,7 @@ class _ArchiveRestorer:
     async def _add_name(self, source: str, path: str, *, is_link: bool) -> None:
         await self._ensure_folder(path.rpartition("/")[0])
         await self._files.hard_link(source, path, replace=True)
-        if path in self._links or path in self._old_kinds:
-            self._old_kinds.pop(path, None)
-            self._forget_below(path)
+        self._old_kinds.pop(path, None)
         self._times.pop(path, None)
         if is_link:
             self._links.add(path)
@@ -506,9 +499,8 @@ class _ArchiveRestorer:
             await link(self._files, path, target, replaces_file=True)
         except IsAFolder:
             await self._await_puts()  # a put in flight may go into that folder
-            await self._change(Remove(path), MakeLink(path, target))
-        if path in self._folders:
-            self._forget_below(path)
+            await self._change(*_removal_of(path), MakeLink(path, target))
+        self._folders.discard(path)  # only an empty folder is replaced, so nothing is known below it
         self._times.pop(path, None)  # the time of the replaced name would be set on the link's target
         self._links.add(path)
         self._report.links += 1

@@ -22,6 +22,7 @@ from nodes.files.clients import cli_transfers, localfiles, tar, trees
 from nodes.files.clients.cli_transfers import CopyOptions
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.localfiles import BAR_STEP_BYTES, no_parts_after_signals, part_of, progress_bar, whole_file
+from nodes.files.clients.splicing_user import TrialSplice
 from nodes.files.clients.tar_checks import ContentCheck
 from nodes.files.messages import (
     READ_SIZE,
@@ -34,7 +35,7 @@ from nodes.files.messages import (
     WriteChunk,
 )
 from tests.nodes.files.differential import MemoryFiles, fill_local, local_tree
-from tests.nodes.files.timed import BYTES, TimedCluster, changes_in, timed
+from tests.nodes.files.timed import BYTES, TimedCluster, changes_in, elapsed_s, timed
 from zactor.errors import UserError
 
 
@@ -78,9 +79,28 @@ async def test_a_save_reads_a_few_small_files_ahead_pins_large_ones_and_writes_a
     await tar.save(cluster.files, "/", sink, shown.append)
 
     assert (cluster.most_at_once[ReadChunk], [each.path for each in cluster.sent(op.Pin)]) == (3, ["/g"])
-    assert (len(shown), shown[-1]) == (3, sink.tell())
+    assert (len(shown), shown[-1], len(cluster.sent(ReadChunk))) == (3, sink.tell(), 6)
     with tarfile.open(fileobj=io.BytesIO(sink.getvalue())) as archive:
         assert (archive.getmember("e").pax_headers, archive.getmember("link").size) == (archive.pax_headers, 0)
+        assert archive.getmember("e").offset_data - archive.getmember("e").offset == tarfile.BLOCKSIZE
+
+
+@timed
+async def test_a_save_whose_sink_fails_ends_the_reads_that_it_has_begun(monkeypatch):
+    monkeypatch.setattr(tar, "PIECE_SIZE", 1)
+    cluster = TimedCluster()
+    for name in "ac":
+        await cluster.files.mkdir(f"/{name}")
+    await cluster.files.put(b"1", "/b")
+    cluster.slow({ReadChunk: 4.0})
+    sink = io.BytesIO()
+    sink.close()
+
+    with pytest.raises(ValueError, match="closed file"):
+        await tar.save(cluster.files, "/", sink)
+    await asyncio.sleep(0.01)
+
+    assert asyncio.all_tasks() == {asyncio.current_task()}
 
 
 @timed
@@ -139,6 +159,25 @@ def test_a_restore_reports_a_refused_file_in_the_words_of_the_refusal(files: Mem
     assert restore(files, "/", member("d", content=b"1")).problems == [f"d: {refused.value}"]
 
 
+def test_a_link_replaces_an_empty_folder_that_is_the_last_entry_of_an_implied_one(files: MemoryFiles) -> None:
+    files.create("/implied/first", parents=True)
+    files.mkdir("/implied/empty")
+    files.remove("/implied/first")
+
+    report = restore(files, "/", member("implied/empty", tarfile.SYMTYPE, linkname="x"))
+
+    assert (report.problems, files.tree()) == ([], {"/implied": None, "/implied/empty": "x"})
+
+
+def test_a_source_that_fails_without_a_text_is_named_by_its_error(files: MemoryFiles) -> None:
+    class Failing:
+        def read(self, _size: int) -> bytes:
+            raise MemoryError
+
+    with pytest.raises(UserError, match=r"not all of one: MemoryError$"):
+        files.run(lambda client: tar.restore(client, Failing(), "/"))
+
+
 def test_a_folder_that_replaces_a_link_has_nothing_of_what_was_behind_the_link(files: MemoryFiles) -> None:
     files.fill({"/real/sub/old": "nowhere", "/link": "real"})
 
@@ -171,25 +210,31 @@ def test_a_file_is_stored_before_a_later_member_replaces_the_link_on_its_way(fil
     assert (report.problems, [path for path in files.tree() if path.endswith("/a")]) == ([], ["/to/real/a"])
 
 
+LATER = member("later", tarfile.SYMTYPE, linkname="/too")
+
+
 @pytest.mark.parametrize(
-    "members",
+    ("members", "words"),
     [
-        [member("out/new", content=b"1")],
-        [member("out/deep/new", tarfile.DIRTYPE)],
-        [member("out/old", tarfile.SYMTYPE, linkname="nowhere")],
-        [member("up/too/new", content=b"1")],
-        [member("new", tarfile.LNKTYPE, linkname="out/old")],
-        [member("later", tarfile.SYMTYPE, linkname="/too"), member("here/later/new", content=b"1")],
-        [member("here/later", tarfile.SYMTYPE, linkname="/too"), member("later/new", content=b"1")],
-        [member("later", tarfile.SYMTYPE, linkname="/too"), member("dangling/new", content=b"1")],
+        ([member("out/new", content=b"1")], "to /too,"),
+        ([member("out/deep/new", tarfile.DIRTYPE)], "to /too/deep,"),
+        ([member("out/old", tarfile.SYMTYPE, linkname="nowhere")], "to /too,"),
+        ([member("up/too/new", content=b"1")], "to /too,"),
+        ([member("up/new", content=b"1")], "to /,"),
+        ([member("new", tarfile.LNKTYPE, linkname="out/old")], "to /too,"),
+        ([LATER, member("here/later/new", content=b"1")], "to /too,"),
+        ([member("later", tarfile.DIRTYPE), LATER, member("here/later/new", content=b"1")], "to /too,"),
+        ([member("here/later", tarfile.SYMTYPE, linkname="/too"), member("later/new", content=b"1")], "/to/later of"),
+        ([LATER, member("dangling/new", content=b"1")], "to /too,"),
     ],
 )
-def test_a_link_that_was_there_leads_no_member_out_of_the_folder(files: MemoryFiles, members: list[Any]) -> None:
+def test_a_link_that_was_there_leads_no_member_out_of_the_folder(files, members, words):
     files.fill({"/too/old": b"old", "/to/out": "/too", "/to/up": "..", "/to/here": ".", "/to/dangling": "later"})
 
     (problem,) = restore(files, "/to", *members).problems
 
     assert "leads through" in problem
+    assert words in problem
     assert {path: what for path, what in files.tree().items() if path.endswith(("old", "new"))} == {"/too/old": b"old"}
 
 
@@ -275,6 +320,19 @@ async def test_only_resume_skips_a_file_and_never_one_that_has_grown(tmp_path, r
     assert (put.skipped, got.skipped, local_tree(tmp_path)) == (skipped, skipped, {"/same": b"1", "/grown": b"12"})
 
 
+@timed
+async def test_resume_pins_only_a_file_of_which_it_must_read_bytes(tmp_path):
+    cluster = TimedCluster()
+    fill_local(tmp_path, {"/plain": b"abc", "/spliced": b"aBc"})
+    await cluster.files.put(b"abc", "/plain")
+    await TrialSplice(3, 3, [(1, b"B")]).store(cluster.files, await cluster.files.put(b"abc", "/spliced"))
+    cluster.asked.clear()
+
+    report = await trees.put_tree(cluster.files, tmp_path, "/", resume=True)
+
+    assert (report.skipped, [each.path for each in cluster.sent(op.Pin)]) == (2, ["/spliced"])
+
+
 def test_what_cannot_be_copied_is_in_the_report_and_replaces_nothing(files: MemoryFiles, tmp_path: Path) -> None:
     files.fill({"/file": b"1", "/folder": None})
     os.mkfifo(tmp_path / "pipe")
@@ -295,17 +353,26 @@ def test_what_cannot_be_copied_is_in_the_report_and_replaces_nothing(files: Memo
 def test_a_get_waits_for_the_reader_of_a_pipe_and_not_for_a_socket(files, tmp_path, monkeypatch):
     monkeypatch.setattr(trees, "PIPE_POLL_S", 0.001)
     monkeypatch.chdir(tmp_path)
-    files.fill({"/file": b"1"})
+    files.fill({"/file": b"1", "/empty": b""})
     os.mkfifo("pipe")
 
     async def work(client: Any) -> bytes:
-        get = asyncio.create_task(trees.get_tree(client, "/file", Path("pipe"), resume=True))
-        await asyncio.sleep(0.02)
-        with open(os.open("pipe", os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
-            assert (await get).problems == []
+        get = asyncio.create_task(trees.get_file(client, "/file", Path("pipe")))
+        await asyncio.sleep(0)
+        with open(os.open("pipe", os.O_RDWR | os.O_NONBLOCK), "rb") as pipe:
+            await get
+            for path in ("/file", "/empty"):
+                assert (await trees.get_tree(client, path, Path("pipe"), resume=True)).files == 1
             return pipe.read()
 
-    assert files.run(work) == b"1"
+    def forbid(*_arguments: Any) -> int:
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    assert files.run(work) == b"11"
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", forbid)
+        with pytest.raises(PermissionError):
+            files.run(lambda client: asyncio.wait_for(trees.get_file(client, "/file", Path("pipe")), 1))
     with socket.socket(socket.AF_UNIX) as own:
         own.bind("socket")
         with pytest.raises(OSError, match="socket"):
@@ -356,14 +423,31 @@ def test_put_keeps_the_mode_of_a_file_and_not_that_of_a_pipe(files, tmp_path):
     assert [(files.read(each), files.stat(each).mode) for each in ("/file", "/pipe")] == [(b"1", 0o751), (b"2", 0o644)]
 
 
-@pytest.mark.parametrize(("content", "code"), [(BYTES[:70_000], 0), (BYTES[1:80_000], 2)], ids=["same", "other"])
-def test_put_fails_for_a_file_that_is_written_meanwhile_only_if_its_bytes_differ(files, tmp_path, content, code):
+@pytest.mark.parametrize(
+    ("source", "size", "shift", "code"),
+    [
+        ("file", SMALL_SIZE_MAX + 1, 0, 0),
+        ("file", SMALL_SIZE_MAX + 1, 1, 2),
+        ("file", SMALL_SIZE_MAX, 1, 0),
+        ("-", SMALL_SIZE_MAX + 1, 1, 0),
+    ],
+)
+def test_put_fails_for_a_large_named_file_that_gets_other_bytes_meanwhile(
+    files, tmp_path, monkeypatch, source, size, shift, code
+):
+    monkeypatch.chdir(tmp_path)
     local = tmp_path / "file"
-    local.write_bytes(BYTES[:70_000])
+    local.write_bytes(BYTES[:size])
     os.utime(local, (1, 1))
-    files.cluster.after = lambda _server, message: isinstance(message, WriteChunk) and local.write_bytes(content)
 
-    assert files.run(lambda client: cli_transfers.put(client, [str(local)], "/file", CopyOptions())) == code
+    def write(_server: str, message: Any) -> None:
+        if isinstance(message, WriteChunk | StoreSmall):
+            local.write_bytes(BYTES[shift : shift + size])
+
+    files.cluster.after = write
+    with local.open() as standard_input:
+        monkeypatch.setattr("sys.stdin", standard_input)
+        assert files.run(lambda client: cli_transfers.put(client, [source], "/file", CopyOptions())) == code
 
 
 def test_get_goes_on_with_a_part_and_needs_a_folder_behind_a_slash(files, tmp_path):
@@ -446,6 +530,23 @@ def test_a_signal_removes_the_parts_that_no_resume_needs_and_an_ignored_signal_s
             handlers[signal.SIGTERM](signal.SIGTERM, None)
             assert (list(tmp_path.iterdir()), raised) == ([part_of(tmp_path / "b")], [signal.SIGTERM])
             raise EOFError
+
+
+def test_another_thread_than_the_main_one_leaves_the_signals_alone() -> None:
+    def handler_within() -> object:
+        with no_parts_after_signals():
+            return signal.getsignal(signal.SIGTERM)
+
+    assert asyncio.run(asyncio.to_thread(handler_within)) == signal.getsignal(signal.SIGTERM)
+
+
+@timed
+async def test_a_piece_wakes_its_consumer_at_once():
+    queue = localfiles.ThreadQueue(b"")
+    asyncio.get_running_loop().call_later(0.125, queue.send, b"1")
+    asyncio.get_running_loop().call_later(0.25, queue.end)
+
+    assert [(piece, elapsed_s()) async for piece in queue.pieces()] == [(b"1", 0.125)]
 
 
 def test_a_bar_is_drawn_after_each_step_and_at_the_end_unless_it_is_quiet(monkeypatch: pytest.MonkeyPatch) -> None:
