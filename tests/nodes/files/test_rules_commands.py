@@ -40,6 +40,7 @@ def run(files, tmp_path, monkeypatch):
     ("line", "code", "effect", "words"),
     [
         ("get /d /ld /f e", 1, "/e/f=f", "/d is a folder; add -r to fetch"),
+        ("get /f z/n", 2, "", "z/n: No such file"),
         ("get -r /d/s n/", 0, "/n/ /n/y=y", ""),
         ("get -r /ld /no e", 0, "/e/ld>d /e/no>-", ""),
         ("copy /d /ld /f /e", 1, "/e/f=f", "/ld is a folder; add -r to copy"),

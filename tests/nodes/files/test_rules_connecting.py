@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import Iterator
 from io import BytesIO
 from pathlib import Path
@@ -12,16 +13,17 @@ import pytest
 
 from nodes.files import operations as op
 from nodes.files.clients import connect, fsspec_fs
-from nodes.files.clients.connect import KIND, AsyncFiles, Files
+from nodes.files.clients.connect import KIND, AsyncFiles, Files, GatheringClient
 from nodes.files.clients.metadata import RENEW_S
+from nodes.files.messages import SMALL_SIZE_MAX
 from tests.nodes.files.mount.mounts import SharingCluster
-from tests.nodes.files.timed import changes_in, timed
+from tests.nodes.files.timed import TimedCluster, changes_in, timed
 from tests.replication.callers import AskSoon
 from zactor.clients import blocking
 from zactor.errors import Failure, Refused, UserError
 from zactor.home.folders import Home
 from zactor.message import Ref
-from zactor.replication.messages import EndSession, Query, Renew
+from zactor.replication.messages import EndSession, Query, Renew, Submit
 from zactor.topology.model import Instance
 
 TWO = {"a/0": KIND, "a/1": KIND, "b": KIND, "own": "./own.py:Metadata"}
@@ -206,6 +208,27 @@ def test_a_blocking_call_does_what_the_same_call_of_the_async_client_does(disk, 
     assert len(disk.sent(EndSession)) == 1
 
 
+@timed
+async def test_only_a_small_append_outlives_its_caller_and_its_end_is_never_logged(caplog):
+    cluster = TimedCluster()
+    cluster.slow({Submit: 1.0})
+    files = GatheringClient(cluster, Ref("metadata"))
+
+    for path, size in (("/small", SMALL_SIZE_MAX), ("/large", SMALL_SIZE_MAX + 1), ("/no/folder", 1)):
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(files.append(bytes(size), path), 0.5)
+    await asyncio.sleep(9)
+    assert [each.name async for each in files.list("/")] == ["small"]
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(files.append(b"1", "/unfinished"), 0.5)
+    for task in asyncio.all_tasks() - {asyncio.current_task()}:
+        task.cancel()  # as at the end of a program
+    await asyncio.sleep(1)
+    gc.collect(1)
+
+    assert caplog.messages == []
+
+
 def test_a_listing_is_fetched_in_batches_as_it_is_read(disk, monkeypatch):
     monkeypatch.setattr(connect, "LIST_AT_ONCE", 2)
     with Files() as files:
@@ -213,6 +236,7 @@ def test_a_listing_is_fetched_in_batches_as_it_is_read(disk, monkeypatch):
             files.mkdir(f"/{name}")
         walk = files.walk("/")
         assert next(walk)[0] == "/"
+        files.create("/Late")  # the first batch has the listing of the root already
         files.create("/c/late")
 
         assert [path for path, _ in walk] == ["/a", "/b", "/c", "/c/late", "/d"]

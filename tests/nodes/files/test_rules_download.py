@@ -122,6 +122,7 @@ def test_a_layout_has_no_empty_range_at_the_ends_of_chunks(start: int, end: int,
     layout = FileLayout(op.Content(op.Stat("a", 1, "file", 15, 0, 0), chunks))
 
     assert [(each.chunk, each.offset, each.size) for each in layout.between(start, end)] == parts
+    assert list(FileLayout(op.Content(op.Stat("a", 1, "file", 0, 0, 0), ())).between(start, end)) == []
 
 
 # --- bad copies
@@ -323,6 +324,18 @@ async def test_a_check_counts_no_link_and_reads_the_blocks_only_to_verify(verify
     (report,) = [each async for each in fsck.check(cluster.files, "/", verify=verify)]
 
     assert (report.files, report.chunks, report.copies, len(report.problems)) == (1, 1, 1, problems)
+
+
+@pytest.mark.parametrize(("verify", "kind", "at_once"), [(False, ReadChecksums, 2), (True, ReadChunk, 1)])
+@timed
+async def test_a_check_asks_for_several_chunks_at_once_but_reads_only_one(verify, kind, at_once, monkeypatch):
+    monkeypatch.setattr(fsck, "AT_ONCE", 2)
+    cluster = TimedCluster()
+    await cluster.files.put(BYTES[: 3 * CHUNK], "/a")
+
+    (report,) = [each async for each in fsck.check(cluster.files, "/", verify=verify)]
+
+    assert (report.chunks, report.problems, cluster.most_at_once[kind]) == (3, [], at_once)
 
 
 @timed

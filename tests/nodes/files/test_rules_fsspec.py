@@ -13,11 +13,14 @@ from typing import Any
 
 import pytest
 
+from nodes.files import operations as op
 from nodes.files.clients.fsspec_pairs import may_match_below
 from nodes.files.clients.os_errors import as_os_error
-from nodes.files.messages import NotFound
+from nodes.files.messages import NoRoom, NotFound, StoreSmall
 from tests.nodes.files.differential import MemoryFiles, Tree, as_fsspec, fill_local, local_tree
+from tests.nodes.files.timed import changes_in
 from zactor.errors import Refused
+from zactor.replication.messages import Query
 
 TREE: Tree = {"/f": b"f", "/d": None, "/d/x": b"x", "/d/s": None, "/d/s/y": b"y", "/e": None, "/ld": "d", "/no": "-"}
 DEEP = {"recursive": True}
@@ -74,6 +77,8 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
         ("copy", ("/[d]", "/n"), {"maxdepth": 2, **DEEP}, "/n/ /n/x=x"),
         ("copy", ("/d/**", "/e"), {}, "/e/s/ /e/s/y=y /e/x=x"),
         ("copy", ("/e/**", "/n"), DEEP, "/n/"),
+        ("copy", ("/d/**", "/"), DEEP, "/s/ /s/y=y /x=x"),
+        ("copy", ("/f/x", "/n"), {}, "ENOTDIR"),
         ("copy", ("/d/*/*", "/e"), {}, "/e/y=y"),
         ("copy", ("/d/**/[xy]", "/e"), {}, "/e/s/ /e/s/y=y /e/x=x"),
         ("copy", ("/[d]/*", "/e"), DEEP, "/e/s/ /e/s/y=y /e/x=x"),
@@ -92,6 +97,9 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
         ("copy", (["/z", "/f"], "/e"), {"on_error": "ignore", **DEEP}, "/e/f=f"),
         ("cp_file", ("/d", "/n"), {}, "/n/"),
         ("mv", ("/f", "/f"), {}, ""),
+        ("mv", ("/d", "/d"), {}, ""),
+        ("mv", ("/z", "/z"), {}, "ENOENT"),
+        ("mv", ("/f/", "/e"), {"maxdepth": 1}, "-/f /e/f=f"),
         ("mv", ("/f", "/e"), {}, "-/f /e/f=f"),
         ("mv", ("/f", "/n/"), {}, "-/f /n/ /n/f=f"),
         ("mv", ("/f", ["/n"]), {}, "-/f /n=f"),
@@ -107,6 +115,8 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
         ("rm_file", ("/e",), {}, "EISDIR"),
         ("rmdir", ("/f",), {}, "ENOTDIR"),
         ("mkdir", ("/n/m", False), {}, "ENOENT"),
+        ("mkdir", ("/n/m",), {}, "/n/ /n/m/"),
+        ("makedirs", ("/", True), {}, ""),
         ("makedirs", ("/e",), {}, "EEXIST"),
         ("touch", ("/n", False), {}, "/n="),
         ("touch", ("/f", False), {}, "the time "),
@@ -117,6 +127,55 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
 )
 def test_a_call_changes_exactly_what_it_names(files, fs, verb, arguments, options, effect):
     assert effect_of(lambda: getattr(fs, verb)(*arguments, **options), files.tree) == effect
+
+
+@pytest.mark.parametrize(
+    ("links", "call", "effect"),
+    [
+        ({"/a": "ld"}, lambda fs: fs.rm(["/a/x", "/ld"]), "-/d/x -/ld /a>ld"),
+        ({"/e/l": "/d"}, lambda fs: fs.copy("/e/**", "/n", **DEEP), "/e/l>/d /n/ /n/l>/d"),
+    ],
+)
+def test_a_link_that_one_call_meets_twice_does_not_mislead_it(files, fs, links, call, effect):
+    files.fill(links)
+
+    assert effect_of(lambda: call(fs), files.tree) == effect
+
+
+@pytest.mark.parametrize(
+    ("call", "trigger", "changes", "effect"),
+    [
+        (
+            lambda fs: fs.rm(["/f", "/no"]),
+            op.Remove("/no"),
+            [op.Remove("/f"), op.MakeFolder("/f"), op.Create("/f/new")],
+            "ENOTEMPTY -/no /f/ /f/new=",
+        ),
+        (
+            lambda fs: fs.mv(["/d/s"], ["/n"], **DEEP),
+            op.Rename("/d/s/y", "/n/y"),
+            [op.Remove("/d/s"), op.Create("/d/s")],
+            "-/d/s/y /d/s= /n/ /n/y=y",
+        ),
+    ],
+)
+def test_a_call_removes_nothing_of_another_kind_that_has_taken_a_name_meanwhile(
+    files, fs, call, trigger, changes, effect
+):
+    files.cluster.after = lambda _server, message: trigger in changes_in(message) and files.cluster.own(*changes)
+
+    assert effect_of(lambda: call(fs), files.tree) == effect
+
+
+def test_a_source_that_cannot_be_examined_is_not_skipped_as_a_missing_one(files: MemoryFiles, fs: Any) -> None:
+    def refuse_once(_server: str, message: Any) -> None:
+        if isinstance(message, Query) and b"/d/x" in message.body:
+            files.cluster.before = lambda _server, _message: None
+            raise Refused("not now")
+
+    files.cluster.before = refuse_once
+    with pytest.raises(OSError, match="not now"):
+        fs.copy(["/d/x"], "/e", on_error="ignore")
 
 
 def write_and_copy_a_folder_that_was_removed(fs: Any) -> None:
@@ -137,6 +196,7 @@ def write_and_copy_a_folder_that_was_removed(fs: Any) -> None:
         (lambda fs: [fs.rm("/e", recursive=True), fs.pipe_file("/e/n", b"new")], "/e/n=new"),
         (lambda fs: [fs.rm("/e", recursive=True), fs.put("file", "/e")], "/e=local"),
         (lambda fs: [fs.put("file", "/n"), fs.rm("/z*")], "ENOENT"),
+        (lambda fs: fs.rm("/no"), "-/no"),
         (write_and_copy_a_folder_that_was_removed, "-/d/x -/d/s -/d/s/y /f=new /n/"),
     ],
 )
@@ -173,21 +233,27 @@ def test_put_and_get_find_their_targets_as_copy_does(files, fs, tmp_path, verb):
         for source, target in (("f", "e"), ("f", "n"), ("[a]/*/", "e"), ("[a]/1", "o")):
             getattr(fs, verb)(f"{here}/{source}", f"{there}/{target}", recursive=True)
         getattr(fs, verb)([f"{here}/f"], [f"{there}/m"])
+        getattr(fs, verb)(f"{'file://' if here else 'zactor://memory'}{here}/[a]/2", f"{there}/d", recursive=True)
 
     def tree() -> Tree:
         found = files.tree() if verb == "put" else local_tree(tmp_path)
         return {path: what for path, what in found.items() if path not in odd}
 
-    assert effect_of(calls, tree) == "/e/2/ /e/2/3=3 /e/f=f /m=f /n=f /o=1"
+    assert effect_of(calls, tree) == "/d/2/ /d/2/3=3 /e/2/ /e/2/3=3 /e/f=f /m=f /n=f /o=1"
 
 
-def test_a_pipe_is_written_in_place_and_is_not_put_with_its_folder(files: MemoryFiles, fs: Any, tmp_path: Path) -> None:
+def test_a_pipe_is_written_in_place_and_is_put_only_by_its_own_name(files, fs, tmp_path):
     os.mkfifo(tmp_path / "pipe")
     with open(os.open(tmp_path / "pipe", os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
         fs.get_file("/f", tmp_path / "pipe")
         assert pipe.read() == b"f"
 
     assert effect_of(lambda: fs.put(str(tmp_path), "/n", recursive=True), files.tree) == "EINVAL"
+    reading, writing = os.pipe()
+    os.write(writing, b"piped")
+    os.close(writing)
+    assert effect_of(lambda: fs.put(f"/dev/fd/{reading}", "/n"), files.tree) == "/n=piped"
+    os.close(reading)
 
 
 def test_a_move_to_another_topology_replaces_a_link_and_not_the_file_behind_it(files: MemoryFiles) -> None:
@@ -200,6 +266,21 @@ def test_a_move_to_another_topology_replaces_a_link_and_not_the_file_behind_it(f
             "zactor://memory/d",
             "zactor://other/d",
         ]
+
+
+def test_a_move_to_another_topology_keeps_the_root_and_after_a_failure_the_old_target(files: MemoryFiles) -> None:
+    def refuse(_server: str, message: Any) -> None:
+        if isinstance(message, StoreSmall):
+            raise NoRoom("full")
+
+    with closing(MemoryFiles("other")) as other, as_fsspec(files, other) as fs:
+        fs.mv("/", "zactor://other/", recursive=True)
+        assert (files.tree(), other.tree()) == ({}, TREE)
+        files.put(b"new", "/f")
+        other.cluster.before = refuse
+
+        assert effect_of(lambda: fs.mv("/f", "zactor://other/f"), other.tree) == "ENOSPC"
+        assert files.tree() == {"/f": b"new"}
 
 
 def test_names_and_bytes_are_read_as_fsspec_specifies(files: MemoryFiles, fs: Any) -> None:
@@ -216,6 +297,7 @@ def test_names_and_bytes_are_read_as_fsspec_specifies(files: MemoryFiles, fs: An
     assert (fs.glob("/e/[a]"), fs.glob("/e/[a]", detail=True)["/e/[a]"]["size"]) == (["/e/[a]"], 4)
     assert [fs.cat_file("/e/file", *ends) for ends in ((1, None), (None, -1), (3, 1))] == [b"123", b"012", b""]
     assert (sink.getvalue(), fs.get_mapper("/d").__getitem__("z", b"default")) == (b"f", b"default")
+    assert [fs.glob(each) for each in ("/f", "/no", "/z")] == [["/f"], [], []]
     assert may_match_below("/a**/c", "/ab/b/c")
     assert may_match_below("/[a]/b", "/[a]")
 
@@ -254,17 +336,31 @@ def test_a_large_file_is_sent_while_it_is_written_and_its_close_reports_a_refusa
     assert effect_of(write, files.tree) == effect
 
 
-def test_a_writer_may_seek_and_a_discarded_file_is_not_committed(fs: Any) -> None:
+def test_a_writer_may_seek_and_a_discarded_file_is_not_committed(fs: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nodes.files.clients.fsspec_file.PIECE_SIZE", 4)
     with fs.transaction:
         with fs.open("/f", "wb") as kept, fs.open("/n", "wb") as discarded:
-            for position, content in ((0, b"abc"), (1, b"B"), (4, b"e")):
+            for position, content in ((0, b"abcde"), (1, b"B"), (6, b"g")):
                 assert kept.seekable()
                 kept.seek(position)
                 kept.write(content)
             discarded.discard()
         assert not kept.seekable()
 
-    assert (fs.cat("/f"), fs.exists("/n")) == (b"aBc\0e", False)
+    assert (fs.cat("/f"), fs.exists("/n")) == (b"aBcde\0g", False)
+
+
+def test_a_folder_is_made_at_once_and_only_a_transaction_makes_it_again(files: MemoryFiles, fs: Any) -> None:
+    with fs.transaction:
+        fs.makedirs("/n", exist_ok=True)
+        assert fs.isdir("/n")
+    with fs.open("/n/a", "wb") as file:
+        file.write(b"a")
+    file.commit()  # a second time
+    assert fs.cat("/n/a") == b"a"
+
+    with pytest.raises(FileNotFoundError), fs.open("/e/a", "wb"):
+        files.remove("/e")
 
 
 @pytest.mark.parametrize(("failure", "text"), [(NotFound("why"), "why"), (Refused("why"), "Refused: why")])

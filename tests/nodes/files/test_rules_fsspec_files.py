@@ -62,6 +62,8 @@ def test_a_url_has_the_name_of_its_topology_however_that_was_given(disk, topolog
     assert fsspec.url_to_fs("zactor:///a", topology="other")[0].fsid == "zactor_other"
     assert fsspec.url_to_fs("d/a", protocol="zactor")[0].fsid == "zactor_"
     assert [each.path for each in fsspec.open_files(["zactor://disk/d/a", "zactor://disk/d/b"])] == ["/d/a", "/d/b"]
+    assert ZactorFileSystem._strip_protocol(["zactor://disk/a/", "b"]) == ["/a", "/b"]  # as fsspec calls them
+    assert [ZactorFileSystem._parent(each) for each in ("/a/b", "/a", "/")] == ["/a", "/", "/"]
 
 
 @pytest.mark.parametrize("is_own", [False, True])
@@ -123,6 +125,14 @@ def test_a_put_and_a_get_tell_their_size_and_their_progress(fs, tmp_path, in_tra
     assert (tmp_path / "e").is_dir()
 
 
+def test_a_copy_to_another_topology_has_the_extended_attributes(fs):
+    fs.files.set_xattrs("/f", {b"user.a": b"1"})
+
+    fs.copy("/f", "zactor://other/n")
+
+    assert ZactorFileSystem("other").files.stat("/n").xattrs == ((b"user.a", b"1"),)
+
+
 def test_a_walk_tells_the_callers_handler_of_a_missing_folder(fs):
     errors = []
 
@@ -165,6 +175,7 @@ def test_a_reader_keeps_its_version_until_it_is_closed_or_collected(fs, disk):
 
     closed, forgotten = fs.open("/f", block_size=2), fs.open("/f")
     assert (fs.cat("/f"), closed.info()["size"], closed.blocksize) == (b"old", 3, 2)
+    assert (isinstance(closed, io.IOBase), pinned(), len(disk.sent(Pin))) == (True, 2, 2)
     fs.pipe_file("/f", b"other")
     closed.discard()
     assert (closed.seekable(), closed.seek(-2, io.SEEK_END), closed.read(9), pinned()) == (True, 1, b"ld", 2)
@@ -190,6 +201,7 @@ def test_a_file_that_is_discarded_or_never_closed_leaves_the_old_one_and_no_thre
         file.discard()
         assert not any(each.is_alive() for each in threads)
         assert (file.write(content), file.flush(force=True), file.commit()) == (len(content), None, None)
+        assert file.tell() == len(content)
     if end == "closed":
         file.close()
         assert file.closed

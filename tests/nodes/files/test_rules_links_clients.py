@@ -75,6 +75,16 @@ async def test_a_hard_link_takes_the_place_of_a_symbolic_link_and_is_none(m) -> 
 
 
 @with_mounts
+async def test_a_hard_link_in_the_place_of_an_old_symbolic_link_does_not_give_way_to_a_folder(m) -> None:
+    await m.files.symlink("/b", "x")
+    members = [("a", tarfile.REGTYPE, ""), ("b", tarfile.LNKTYPE, "a"), ("b", tarfile.DIRTYPE, "")]
+
+    report = await tar.restore(m.files, archive_of(*members), "/", hard_links=True)
+
+    assert ((await m.files.stat("/b")).links, len(report.problems)) == (2, 1)
+
+
+@with_mounts
 async def test_only_the_records_of_extended_attributes_become_such_also_for_the_root(m) -> None:
     await m.files.put(b"one", "/t/implied/a", parents=True, attributes={"type": b"x"})
 
@@ -108,6 +118,7 @@ async def test_trees_without_links_and_extended_attributes_need_no_upgrade(m) ->
     put = await trees.put_tree(older, m.folder / "local", "/put")
 
     assert (restored.problems, restored.warnings, copied.problems, put.problems) == ([], [], [], [])
+    assert [each.files async for each in fsck.check(older, "/")] == [2]
 
 
 @with_mounts

@@ -19,7 +19,7 @@ from zactor.errors import Refused
 TREE: Tree = {
     "/f": b"", "/g": b"", "/empty": None, "/d/x": b"", "/d/sub/y": b"", "/e/x": b"",
     "/to_f": "f", "/to_d": "/d", "/nowhere": "missing", "/loop": "loop", "/links/d": "/d", "/links/f": "./..//f",
-    "/old/d": None, "/old/x": None, "/full/d/z": b"",
+    "/old/d": None, "/old/x": None, "/full/d/z": b"", "/root": ".",
 }  # fmt: skip
 
 IN_ORDER = {"is_in_order": True}
@@ -110,6 +110,7 @@ def plan_in(files: MemoryFiles, verb: str, pairs: str, *, is_apart: bool = False
         ("copy", "/g>/to_f /loop>/to_f", {}, "AlreadyExists /g>/f"),
         ("copy", "/loop>/to_f /g>/to_f", {}, "AlreadyExists /loop>/to_f"),
         ("move", "/e>/to_d", {}, "/e>/d /e/x>/d/x"),
+        ("copy", "/e>/root", {}, "/e>/ /e/x>/x"),
         ("copy", "/e>/to_d", {"is_named": False}, "NotAFolder"),
         ("rename", "/e>/to_d", {}, "NotAFolder"),
         # Only an empty folder within a copy by fsspec gives way, and only to a link.
@@ -148,7 +149,11 @@ class PartlyHidden(LocalSide):
 
 @pytest.mark.parametrize(
     ("source", "target", "words"),
-    [("hidden", "new", "no access"), ("plain", "hidden", "no access"), ("plain", "link", "plain/x is none")],
+    [
+        ("hidden", "new", "no access"),
+        ("plain", "hidden", "no access"),
+        ("plain", "link", "/link/x is a link, and /plain/x is none"),
+    ],
 )
 @timed
 async def test_a_local_entry_that_cannot_be_examined_or_is_a_link_is_left_out(tmp_path, source, target, words):
@@ -156,7 +161,7 @@ async def test_a_local_entry_that_cannot_be_examined_or_is_a_link_is_left_out(tm
 
     _folder, error = await planned(PartlyHidden(), PartlyHidden(), "copy", f"{tmp_path / source}>{tmp_path / target}")
 
-    assert words in str(error)
+    assert words in str(error).replace(str(tmp_path.resolve()), "")
 
 
 @timed

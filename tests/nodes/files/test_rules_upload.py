@@ -118,9 +118,9 @@ async def test_the_next_chain_is_asked_for_when_half_of_a_chunk_is_sent(size):
     assert order == [0, 1, 2, "ask", 3, 4]
 
 
-@pytest.mark.parametrize("window", [1, 32])
+@pytest.mark.parametrize(("window", "end_s"), [(1, 2), (32, 3)])
 @timed
-async def test_a_slow_seal_stops_the_source_after_a_few_chunks(window, monkeypatch):
+async def test_a_slow_seal_stops_the_source_after_a_few_chunks(window, end_s, monkeypatch):
     monkeypatch.setattr(client, "WINDOW", window)
     cluster = TimedCluster()
     cluster.slow({SealChunk: 1.0})
@@ -131,6 +131,7 @@ async def test_a_slow_seal_stops_the_source_after_a_few_chunks(window, monkeypat
     assert len(cluster.sent(WriteChunk)) == 4 * (upload.SEALING_MAX + 1)
     await put
     assert [each.size for each in cluster.sent(SealChunk)] == [CHUNK] * 5
+    assert elapsed_s() == end_s
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
@@ -276,6 +277,18 @@ async def test_a_lost_chunk_is_written_again_under_a_new_version_while_the_chunk
     assert [index_of(each.chunk) for each in cluster.sent(SealChunk)].count(0) == 2
     assert shown == list(range(BLOCK_SIZE, 3 * CHUNK + 1, BLOCK_SIZE))
     assert await cluster.files.read("/a") == BYTES[: 3 * CHUNK]
+
+
+@timed
+async def test_the_chunks_behind_one_that_is_lost_at_its_seal_are_written_again_and_reserved_only_once():
+    cluster = TimedCluster()
+    cluster.before = once(SealChunk, lambda server, seal: cluster.servers[server].partials.pop(seal.chunk))
+
+    await cluster.files.put(BYTES[: 2 * CHUNK], "/a")
+
+    assert [block_of(each) for each in cluster.sent(WriteChunk)] == 2 * list(range(8))
+    assert [each.index for each in cluster.sent(op.Allocate)] == [1]
+    assert await cluster.files.read("/a") == BYTES[: 2 * CHUNK]
 
 
 @pytest.mark.parametrize(("silent_s", "versions"), [(7, [1] * 3), (NEVER_S, [1] * 12 + [2])])

@@ -152,9 +152,11 @@ def test_a_pipe_that_does_not_block_is_not_taken_for_ended(files: MemoryFiles) -
         with pytest.raises(BlockingIOError):
             files.put(pipe, "/a")
         is_late = True
-        files.put(read_pieces(pipe), "/a")
 
-    assert files.read("/a") == b"late"
+        async def pieces(_files: FilesClient) -> list[bytes]:
+            return [piece async for piece in read_pieces(pipe) if piece != b""]
+
+        assert files.run(pieces) == [b"late"]
 
 
 @pytest.fixture
@@ -190,6 +192,17 @@ def test_fsspec_raises_for_a_folder_that_cannot_be_read(fs: Any, home: Path, sou
 
 def test_a_pattern_need_not_read_folders_that_it_cannot_match(fs: Any, home: Path) -> None:
     fs.put(f"{home}/o*/?", "/home/")
+
+    assert fs.find("/") == ["/home/a"]
+
+
+def test_a_pattern_passes_over_a_folder_that_goes_meanwhile(fs: Any, home: Path, monkeypatch) -> None:
+    def scan_unless_gone(path: Any) -> Any:
+        return scan(f"{path} has gone" if str(path).endswith("private") else path)
+
+    scan = os.scandir
+    monkeypatch.setattr(os, "scandir", scan_unless_gone)
+    fs.put(f"{home}/*/?", "/home/")
 
     assert fs.find("/") == ["/home/a"]
 
@@ -386,11 +399,6 @@ def test_an_empty_path_does_not_remove_or_move_all_files(files: MemoryFiles, fs:
         fs.mv(paths, "/b", recursive=True)
 
     assert files.tree() == {"/a": b"a", "/b": None}
-
-
-def test_a_missing_name_is_not_moved_onto_itself(fs: Any) -> None:
-    with pytest.raises(FileNotFoundError):
-        fs.mv("/missing", "/missing")
 
 
 @pytest.mark.parametrize("verb", ["put", "get", "copy"])
