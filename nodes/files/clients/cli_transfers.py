@@ -234,7 +234,7 @@ def _single_file(plan: TransferPlan) -> TransferStep | None:
     """Return the only step of a plan whose source is a file, a pipe or a device. Return None for any other plan."""
     if not plan.steps:
         return None
-    first = plan.steps[0]
+    first = plan.steps[0]  # a folder that is named twice has steps only for the entries that have come meanwhile
     return first if first.level == 0 and first.found.kind in ("file", "other") else None
 
 

@@ -213,11 +213,8 @@ class Download:
         where = f"chunk {chunk.chunk:016x} from {request.server}"
         if len(piece.content) != request.size:
             raise Corrupt(f"{where}: {len(piece.content)} bytes at {request.offset}; expected {request.size}")
-        cached = self._state.checksums(chunk.chunk)
-        if cached is None:
-            cached = loaded  # other reads may have evicted the checksums while the piece was on its way
-        if cached is not None:
-            expected = cached[first_block : first_block + block_count(request.size)]
+        if loaded is not None:
+            expected = loaded[first_block : first_block + block_count(request.size)]
         else:  # the piece is a whole chunk, and brings all block checksums itself
             expected = piece.checksums
             if seal_crc(expected) != chunk.crc:

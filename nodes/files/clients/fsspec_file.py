@@ -98,11 +98,9 @@ class ZactorFile(AbstractBufferedFile):
             warnings.warn(text, RuntimeWarning, stacklevel=2)
 
     def close(self) -> None:
-        if self.closed:
+        if self.closed:  # also after `__del__`, when a collected text layer closes this file and must not block
             return
         try:
-            if self._is_discarded:
-                self.closed = True
             super().close()
         finally:
             if self._reader is not None:
@@ -161,7 +159,7 @@ class ZactorFile(AbstractBufferedFile):
 
     def seekable(self) -> bool:
         """Return whether `seek` can change the position. A written file can seek until its first bytes are sent."""
-        return not self.closed and (self.mode == "rb" or self._background_put is None)
+        return not self.closed and self._background_put is None
 
     def seek(self, loc: int, whence: int = 0) -> int:
         """Set the position. After the first seek, a written file stays on this computer until it is closed.
@@ -309,9 +307,8 @@ class CompressedFile:
         from fsspec.compression import compr
         from fsspec.core import get_compression
 
-        name = get_compression(path, compression)
         self._inner = inner
-        self._outer = inner if name is None else compr[name](inner, mode=inner.mode[0])
+        self._outer = compr[get_compression(path, compression)](inner, mode=inner.mode[0])  # None gives `inner`
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._outer, name)

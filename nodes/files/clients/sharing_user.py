@@ -197,6 +197,7 @@ def _records(content: bytes) -> Iterator[tuple[int, int, int]]:
     while start + RECORD_HEAD.size <= len(content):
         user, count, size = RECORD_HEAD.unpack_from(content, start)
         end = start + RECORD_HEAD.size + size
+        # The first test keeps a damaged size from building a huge record.
         if end > len(content) or content[start:end] != _record(user, count, size):
             return
         yield user, count, end

@@ -285,14 +285,14 @@ class Upload:
     async def _drain_requests(self, first_index: int) -> None:
         """Wait until no request for the chunks from `first_index` on is in flight. Discard the answers."""
         answers = self._answers_in_flight(first_index)
-        self._window = deque(frame for frame in self._window if frame.chunk.index < first_index)
+        self._window = deque()
         self._allocator.prefetched = None
         for answer in answers:
             await succeeds(answer)
 
     def _answers_in_flight(self, first_index: int) -> list[Awaitable[Any] | None]:
         """Return the pending answers for the chunks from `first_index` on: of an allocation, of frames, of seals."""
-        frames = [frame.answer for frame in self._window if frame.chunk.index >= first_index]
+        frames = [frame.answer for frame in self._window]  # a chunk is lost only when no earlier one has frames here
         seals = [chunk.sealing for chunk in self._unfinished if chunk.index >= first_index]
         return [self._allocator.prefetched, *frames, *seals]
 
