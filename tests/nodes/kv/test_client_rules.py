@@ -249,6 +249,41 @@ async def test_the_handle_of_a_cancelled_waiter_can_acquire_again(lease: HeldLea
     assert await second.acquire(wait_s=0)
 
 
+@with_lease
+async def test_a_release_that_fails_late_leaves_the_key_of_another_handle_alone(lease: HeldLease) -> None:
+    first, second = Lock(b"till", lease), Lock(b"till", lease)
+    await second.acquire()
+    await asyncio.gather(first.acquire(), second.release())  # so `first` has a key with a suffix
+    lease.client.door.loses_deletions = True
+    releasing = asyncio.create_task(first.release())
+    await turns()
+    lease.client.door.loses_deletions = False
+    assert not await first.acquire(wait_s=0)  # with the plain key, which it gives back
+    releasing.cancel()
+    await turns()
+    assert await second.acquire(wait_s=0)
+
+    await first.release()
+
+    assert (await lease.client.transaction((second.condition,))).succeeded
+
+
+@with_lease
+async def test_a_release_sends_no_second_deletion_while_the_waiter_is_leaving(lease: HeldLease) -> None:
+    first, second = Lock(b"till", lease), Lock(b"till", lease)
+    await first.acquire()
+    waiting = asyncio.create_task(second.acquire(wait_s=0))
+    await asyncio.sleep(0)
+    lease.client.door.loses_deletions = True
+    await turns()
+    lease.client.door.loses_deletions = False
+    revision = lease.client.door.store.revision
+
+    await second.release()
+
+    assert (lease.client.door.store.revision, waiting.cancel()) == (revision, True)
+
+
 def test_a_resource_with_a_full_disk_takes_only_the_token_that_it_has_stored(
     virtual: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -49,10 +49,12 @@ def test_json_has_each_field_of_an_item_and_base64_only_for_bytes_that_are_no_te
     terminal.put(b"a", lease=lease)
     numbers = {"created": created, "modified": modified, "version": 2, "lease": lease}
 
-    assert objects(terminal.run("get \udcff --json")) == [
-        {"key": "\\xff", "value": "word", **numbers, "key_base64": "/w=="}
-    ]
+    for command in ("get \udcff", "range \udcff", f"watch \udcff --start {modified} --count 1"):
+        assert objects(terminal.run(f"{command} --json")) == [
+            {"key": "\\xff", "value": "word", **numbers, "key_base64": "/w=="}
+        ]
     terminal.stage.run(1.5)
+    assert terminal.run(f"lease show {lease}") == Shown(f"lease {lease}, of 60 s, ends in 58.5 s\n  a\n  \\xff\n")
     (shown,) = objects(terminal.run(f"lease show {lease} --json"))
     assert round(shown.pop("left_ns") / 1e9, 1) == 58.5
     assert shown == {"lease": lease, "ttl_ns": 60 * 10**9, "keys": ["a", "\\xff"], "keys_base64": ["YQ==", "/w=="]}
@@ -95,6 +97,22 @@ def test_range_and_delete_take_the_same_keys_over_many_pages(
         assert terminal.run(f"delete {words}") == Shown("", 2, f"an empty {meant}; add --yes if that is meant")
     assert terminal.run("delete d") == Shown("1 deleted\n")
     assert list(terminal.values()) == [b"c", b"e"]
+    assert terminal.run("delete d") == Shown("0 deleted\n", 1)
+    assert terminal.run("delete '' --prefix --yes") == Shown("2 deleted\n")
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("put '' 1", "a key has at least one character"),
+        ("get a --read fresh", "--read takes linearizable, bounded, session, eventual, not 'fresh'"),
+        ("delete '' --prefix", "an empty prefix or range is all keys; add --yes if that is meant"),
+        ("elect chief me --follow", "--follow shows who leads; to lead, leave it out"),
+        ("load --for 1ms --reads 0.9 --swaps 0.2", "--reads 0.9 and --swaps 0.2 are more than 1 together"),
+    ],
+)
+def test_wrong_words_are_refused_before_any_request(terminal: Terminal, line: str, error: str) -> None:
+    assert (terminal.run(line), terminal.connection.asked) == (Shown("", 2, error), [])
 
 
 def test_a_transaction_shows_a_missing_key_and_a_watch_shows_deletions(terminal: Terminal) -> None:
@@ -104,8 +122,11 @@ def test_a_transaction_shows_a_missing_key_and_a_watch_shows_deletions(terminal:
     done = terminal.run("txn --then 'get c' --then 'get a' --then 'delete a c'")
     second = int(done.out.split()[2])
 
-    assert done.out.splitlines()[1:] == ["  not found", "  a  1", "  2 deleted"]
+    assert done == Shown(f"done, revision {second}\n  not found\n  a  1\n  2 deleted\n")
     assert terminal.run("watch a b --start 1 --count 2") == Shown(f"{first}  put  a  1\n{second}  delete  a\n")
+    failed = terminal.run("txn --if 'a version > 0' --then 'put c then' --else 'put c else'")
+    assert (failed.out.partition(",")[0], failed.code) == ("a condition failed", 1)
+    assert terminal.run("range") == Shown("c  else\n")
 
 
 def test_only_a_command_with_a_timeout_gives_up_while_the_store_is_silent(terminal: Terminal) -> None:
@@ -133,6 +154,7 @@ def test_elect_shows_the_leader_once_or_follows_it(terminal: Terminal) -> None:
     assert terminal.run("elect chief -f", ctrl_c_s=3) == Shown(
         f"\\xff  token {token}\nann  token {token}\nno leader\n", 130
     )
+    assert terminal.run("elect chief --json") == Shown('{"leader":null,"token":null}\n', 1)
 
 
 def test_all_leases_are_listed_over_many_pages(terminal: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,6 +163,7 @@ def test_all_leases_are_listed_over_many_pages(terminal: Terminal, monkeypatch: 
     monkeypatch.setattr(op, "GetLeases", lambda after: get_leases(after, 2))
 
     assert objects(terminal.run("lease ls --json")) == [{"lease": lease} for lease in leases]
+    assert terminal.run("lease ls").out.split() == list(map(str, leases))
 
 
 def test_status_shows_each_replica_and_says_why_no_leader_answers(
@@ -188,6 +211,21 @@ def test_a_store_is_saved_to_a_pipe_and_restored_from_one_above_its_revisions(te
 
     assert terminal.values() == {b"a": b"\xff"}
     assert terminal.do(lambda kv: kv.get(b"a")).created > 2**52
+
+
+def test_a_saved_file_replaces_the_values_of_a_store_only_with_merge(terminal: Terminal, tmp_path: Path) -> None:
+    file = tmp_path / "saved"
+    revision = terminal.put(b"a", b"saved")
+    assert terminal.run(f"save {file}") == Shown(f"1 keys of revision {revision}; 0 with leases left out\n")
+    terminal.put(b"a", b"later")
+    terminal.put(b"b", b"later")
+
+    refusal = "the store has 2 keys already; add --merge to put the file's keys over them"
+    assert (terminal.run(f"restore {file}"), terminal.values()[b"a"]) == (Shown("", 2, refusal), b"later")
+    assert terminal.run(f"restore {file} --merge") == Shown("1 keys\n")
+    assert terminal.values() == {b"a": b"saved", b"b": b"later"}
+    file.write_text("text")
+    assert terminal.run(f"restore {file}").error.startswith(f"{file}:1: this is no line")
 
 
 def test_a_leader_of_an_older_version_restores_with_a_warning(terminal: Terminal) -> None:

@@ -8,6 +8,7 @@ from nodes.paxos.ballots import Ballot
 from nodes.paxos.configs import ALPHA, encode_quorums
 from nodes.paxos.messages import NO_OP, AcceptSlots, BallotPreempted, PrepareSlots, PValue, Reconfigure
 from nodes.paxos.regrouping import BEHIND_MAX
+from nodes.paxos.workload import LEAST, PaxosOperator
 from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
 from tests.nodes.paxos.test_regrouping import choose, welcome
 from zactor.errors import Refused
@@ -139,3 +140,32 @@ def test_a_leader_that_finishes_a_change_serves_only_with_the_next_acceptors(vir
     virtual.until(lambda: leader.is_serving)
 
     assert (leader.core.quorums, leader.applied_index, leader.applied) == (new, ALPHA, 0)
+
+
+def test_a_leader_that_finishes_a_change_does_not_serve_when_a_recovery_declares_it_chosen(virtual: Stage) -> None:
+    leader, *peers = among_scripted(virtual)
+    new = leader.quorums_of([leader.core.identity, peers[0].identity])
+    for peer in peers:
+        peer.accepted = (PValue(1, Ballot(0, "kv/1"), encode_quorums(new)),)
+        peer.ignores = (AcceptSlots,)
+    virtual.until(lambda: leader.core.leadership is not None)
+
+    leader.core.choose_all()  # a scout may win while its recovery is being written down
+    virtual.run(BEAT_S)
+
+    assert (leader.applied_index > ALPHA, virtual.logged("serving")) == (True, [])
+
+
+@pytest.mark.parametrize(("waits", "count"), [(False, LEAST), (True, LEAST + 1)])
+def test_the_operator_of_trials_makes_each_change_and_leaves_three_acceptors(
+    virtual: Stage, waits: bool, count: int
+) -> None:
+    names = [f"kv/{number}" for number in range(LEAST + 1)]
+    for name in names:
+        virtual.add(name, "paxos.peer", peers=sorted(set(names) - {name}), machine="kv.store")
+    virtual.add("operator", PaxosOperator, peers=names, acceptors=names[:count], pause="100ms", waits=waits)
+
+    virtual.run(2.5)
+
+    assert {len(each["acceptors"].split()) for each in virtual.logged("acceptors_changed")} == {LEAST, count}
+    assert (bool(virtual.logged("handed_over")), bool(virtual.logged("snapshot_taken"))) == (waits, True)

@@ -98,6 +98,7 @@ class ScriptedPeer(Actor):
     lineage: tuple[int, ...]
     votes: bool = True
     answers: bool = True
+    answers_heartbeats: bool = True
     stores: int = EVERYTHING
 
     def __init__(self) -> None:
@@ -123,7 +124,7 @@ class ScriptedPeer(Actor):
     def _reply_to(self, message: RaftRpc) -> Message[None] | None:
         if isinstance(message, RequestVote) and self.votes:
             return Vote(term=message.term, is_granted=True, is_pre=message.is_pre)
-        if isinstance(message, Heartbeat):
+        if isinstance(message, Heartbeat) and self.answers_heartbeats:
             return HeartbeatReply(term=message.term, round=message.round)
         if isinstance(message, AppendEntries) and self.stores:
             return Appended(term=message.term, index=min(self.stores, message.previous_index + len(message.entries)))

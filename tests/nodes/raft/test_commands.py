@@ -224,6 +224,15 @@ def test_a_change_of_members_waits_for_its_turn_and_for_nothing_else(client, cal
     assert client.slept_s > 0
 
 
+@pytest.mark.parametrize(("peers", "listed"), [(None, []), ([A, C], [A, C])])
+def test_the_log_is_listed_for_the_named_peers(call, monkeypatch, peers, listed):
+    queries = []
+    monkeypatch.setattr("zactor.cli.log_listing.list_log", lambda _raft, query: queries.append(query) or 3)
+
+    assert call(cli.log, peers)[0] == 3
+    assert [list(query.peers) for query in queries] == [listed]
+
+
 def test_a_snapshot_is_asked_of_the_named_peer(client, call):
     client.answers = [7]
 

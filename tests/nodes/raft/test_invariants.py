@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from nodes.kv.invariants import leases_end
 from nodes.raft.core import HardState
 from nodes.raft.invariants import RaftIsSafe, agree
 from nodes.raft.members import Members
@@ -131,6 +132,26 @@ def test_one_entry_is_committed_at_an_index(virtual, terms, committed, verdict):
     assert group.shows(B, *map(entry, terms), committed=committed) == verdict
 
 
+def test_a_new_core_under_a_known_name_is_checked_from_its_first_entry(virtual):
+    group = Checked(virtual)
+    assert (group.shows(A, entry(1)), group.shows(B, entry(1))) == (None, None)
+
+    group.actors[B] = group.actors.pop(C)
+
+    assert group.shows(B, entry(1, b"other")).startswith("log matching")
+
+
+def test_entries_that_were_compacted_before_any_check_hide_no_earlier_commit(virtual):
+    group = Checked(virtual)
+    assert group.shows(A, entry(1), committed=1) is None
+    log = group.actors[A].core.log
+    log.append([entry(1)])
+    log.compact(2)
+    assert group.shows(A, after=2, committed=2) is None
+
+    assert "without entry 1 of term 1" in group.shows(B, term=2, leads=True)
+
+
 def test_peers_agree_when_one_leads_and_each_member_is_there_with_the_same_state(virtual):
     group = Checked(virtual)
     assert (agree({}), agree(group.actors)) == (
@@ -147,6 +168,7 @@ def test_peers_agree_when_one_leads_and_each_member_is_there_with_the_same_state
     assert (agree(group.actors), group.verdict()) == (f"{other} has applied 1 commands, {leader}, who leads, 2", None)
     virtual.run(0.05)
     assert (agree(group.actors), agree(without_last)) == (None, None)
+    assert leases_end(group.actors) is None  # a ledger is no store
 
     group.actors[other].hosted.items.append(b"astray")
     assert agree(group.actors) == f"{other} has applied 2 commands, {leader}, who leads, 2"

@@ -6,7 +6,7 @@ import pytest
 
 from nodes.raft.log import members_entry
 from nodes.raft.members import NOT_NOW, Members
-from nodes.raft.messages import AddPeer, AppendEntries, Heartbeat, Join, Joined, NotInvited, RemovePeer
+from nodes.raft.messages import AddPeer, AppendEntries, Heartbeat, Join, Joined, NotInvited, RemovePeer, TimeoutNow
 from tests.nodes.raft.disks import StepDisk, run
 from tests.nodes.raft.scripted import (
     EVERYTHING,
@@ -19,10 +19,12 @@ from tests.nodes.raft.scripted import (
     empty,
     files_of,
 )
+from zactor.actor import LinkChanged
 from zactor.errors import Refused
 from zactor.replication.identity import PeerMemory, new_identity, write_down
 from zactor.replication.messages import NotLeader
 from zactor.replication.resizing import LetGo, ResizeVerdict, Welcome
+from zactor.replication.saving import Full
 
 A, B, C, D, E = NODES
 WITH_LEARNER = Members((A, B, C), (D,))
@@ -123,6 +125,31 @@ def test_two_voters_leave_jointly_and_nobody_is_answered_before_the_second_step_
 
     assert settled.result() == THREE
     assert (group.ask(LetGo(going=(D, E))), group.status.last_index) == (ResizeVerdict("yes"), 3)
+
+
+def test_a_voter_that_left_the_topology_costs_no_entry_while_the_rest_is_no_quorum(virtual):
+    group = Scene(virtual).elected()
+    group.says(1, Full())
+    staying, gone = group.peer.peers
+    group.peer.peers = (staying,)
+    virtual.tell(A, LinkChanged(link="peers", targets=(staying,), added=(), removed=(gone,)))
+
+    group.ask(Welcome(coming=()))
+
+    assert (group.status.members, group.status.last_index) == (THREE, 1)
+
+
+def test_a_leader_that_is_to_go_hands_over_only_after_the_open_change(virtual):
+    group = Scene(virtual, Members(NODES[:4]), count=5).elected()
+    group[2].stores = group[3].stores = group[4].stores = 0
+    group.begin(AddPeer(node=E))
+
+    for is_settled in (False, True):
+        group.ask(LetGo(going=(A,)))
+        group.run()
+        assert bool(group.got(1, TimeoutNow)) == is_settled
+        group[2].stores = EVERYTHING
+        group.run(0.05)
 
 
 # --- learners
@@ -243,6 +270,14 @@ def test_a_peer_claims_the_name_of_its_folder_if_the_group_surely_has_another_fo
     # The second claim gets no answer, and no third one is sent meanwhile.
     assert group.got(1, Join) == ([Join(identity=identity)] * 2 if claims else [])
     assert group.logged("not_taken_in", "by", "because") == ([(B, "not yet")] if claims else [])
+
+
+def test_a_misnamed_peer_claims_nothing_while_it_knows_no_leader(virtual):
+    group = Scene(virtual, THREE, empty(1), identity=f"{A}~new").following()
+
+    group.run(2.0)
+
+    assert group.logged("not_taken_in") == []
 
 
 @pytest.mark.parametrize(("lineage", "is_founder"), [((), True), ((5,), False)])

@@ -94,6 +94,26 @@ def test_the_operator_of_trials_shrinks_a_group_of_three_and_no_smaller_one(stag
     assert min((len(each["voters"]) for each in stage.logged("members_changed")), default=count) == 2
 
 
+@pytest.mark.parametrize("waits", [False, True])
+def test_the_operator_of_trials_makes_each_change(stage: Simulated, waits: bool) -> None:
+    peers = Peers(stage)
+    stage.add("operator", RaftOperator, peers=peers.names, pause="50ms", waits=waits)
+    for event in ("transfer_begun", "snapshot_taken", "peer_promoted"):
+        stage.until(lambda event=event: bool(stage.logged(event)), within=10.0, what=event)
+
+    assert bool(stage.logged("handed_over")) == waits
+
+
+def test_the_operator_of_trials_goes_on_while_no_peer_has_a_group(stage: Simulated) -> None:
+    peers = Peers(stage, 2)
+    stage.kill("kv/1", stay=True)
+    stage.add("operator", RaftOperator, peers=peers.names[:1], pause="50ms")
+
+    stage.until(lambda: len(stage.logged("change_refused")) == 6, within=90.0)
+
+    assert stage.logged("handler_failed") == []
+
+
 def test_thesis_4_a_lost_disk_comes_back_as_a_learner_under_another_name(stage: Simulated) -> None:
     peers = Peers(stage)
     peers.do(b"x")

@@ -9,16 +9,21 @@ from nodes.raft.log import members_entry
 from nodes.raft.members import Members
 from nodes.raft.messages import (
     AppendEntries,
+    BulkEntries,
+    EntryType,
     Heartbeat,
     HeartbeatReply,
     LogEntry,
     RequestVote,
+    StandAlone,
     TimeoutNow,
     Vote,
 )
 from tests.nodes.raft.scripted import MACHINE, NODES, THREE, TOKEN, PreparedPeer, Scene, empty, folder, submit
+from zactor.message import encode
+from zactor.replication.batches import BULK_SIZE, CommandBatch
 from zactor.replication.identity import PeerMemory
-from zactor.replication.messages import OpenSession, Submit
+from zactor.replication.messages import OpenSession, Submit, Survived
 
 A, B, C, D, E = NODES
 
@@ -141,3 +146,26 @@ def test_a_peer_with_a_halted_machine_or_a_full_disk_answers_heartbeats_and_does
     group.run(0.05)
 
     assert (group.status.term, len(group.got(1, HeartbeatReply))) == (2 if trouble else 3, 1)
+
+
+def test_only_large_entries_take_the_bulk_lane(virtual):
+    group = Scene(virtual).elected()
+    submit(virtual, A, b"small")
+    assert group.got(2, BulkEntries) == []
+    group[2].stores = 0
+
+    submit(virtual, A, bytes(BULK_SIZE))
+    group[2].stores = 4
+    group.run(0.1)
+
+    assert [each.previous_index for each in group.got(2, BulkEntries)][:2] == [4, 5]  # the entry, and a reminder
+    assert {type(each) for each in group[2].received[-4:]} == {BulkEntries, Heartbeat}
+
+
+@pytest.mark.parametrize(("times_ns", "time_ns"), [((), 0), ((100, 200), 207)])
+def test_a_recovery_names_the_last_entry_and_the_time_of_the_last_command(virtual, times_ns, time_ns):
+    commands = [LogEntry(1, EntryType.COMMAND, encode(CommandBatch(each, (), 7))) for each in times_ns]
+    group = Scene(virtual, THREE, [*commands, *empty(1)])
+    group.following().all_others(answers=False)
+
+    assert group.ask(StandAlone()) == Survived(len(commands) + 1, time_ns)

@@ -123,6 +123,25 @@ def test_a_voter_records_the_reason_for_its_answer(term, voted_for, last, becaus
     assert reason.because.startswith(because)
 
 
+def test_a_leader_refuses_a_pre_vote_that_claims_a_transfer():
+    alone = Alone()
+    alone.leads()
+
+    sent = alone.hears("p1", RequestVote(term=2, last_index=9, last_term=1, is_pre=True, is_transfer=True))
+
+    assert sent == [("p1", Vote(term=1, is_granted=False, is_pre=True))]
+    assert (alone.role, alone.core.votes[-1][2].because) == ("leader", "it leads this term")
+
+
+@pytest.mark.parametrize(("is_pre", "is_granted", "term"), [(True, True, 3), (True, False, 5), (False, True, 5)])
+def test_only_the_term_of_a_granted_pre_vote_is_not_adopted(is_pre, is_granted, term):
+    core = started("a", Members(("a", "b")))
+
+    core.receive("b", Vote(term=5, is_granted=is_granted, is_pre=is_pre), 0)
+
+    assert core.term == term
+
+
 def test_a_pre_vote_asks_the_voters_at_once_and_ends_when_either_joint_majority_refuses():
     core = started("a", Members(("a", "b", "c"), ("learner",), ("d", "e", "f")))
     core.tick(core.deadline_ns)

@@ -106,3 +106,12 @@ def test_a_loss_voids_the_acknowledgements_and_interrupts_no_snapshot(state, aft
     progress.lost()
 
     assert (progress.match_index, progress.next_index, progress.state) == (0, 6, after)
+
+
+def test_a_follower_that_still_reports_a_loss_is_not_probed_again_while_entries_are_in_flight():
+    alone = leader()
+    proposing(alone, 1)
+
+    alone.hears("p1", HeartbeatReply(term=1, round=1, has_lost=True))
+
+    assert proposing(alone, 1) == [(2, 1)]

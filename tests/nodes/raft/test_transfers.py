@@ -80,6 +80,28 @@ def test_a_silent_voter_is_waited_for_only_in_the_first_timeout_of_a_term(virtua
         group.ask(Transfer(to=C))
 
 
+def test_a_voter_counts_as_alive_from_its_first_acknowledgement_until_it_is_reported_down(virtual):
+    group = Scene(virtual)
+    group[1].answers_heartbeats = False
+    group.elected().peer.regrouping.on_down(C)
+
+    with pytest.raises(Refused, match="it does not answer the leader"):
+        group.ask(Transfer(to=C))
+    assert group.ask(Transfer(to=B)) == B
+
+
+@pytest.mark.parametrize(("full", "told"), [((), [1]), ((1,), [2]), ((1, 2), [3]), ((1, 2, 3), [])], ids=str)
+def test_a_leader_makes_way_only_while_a_majority_has_free_space(virtual, full, told):
+    group = Scene(virtual, Members(NODES), count=5).elected()
+    for number in full:
+        group.says(number, Full())
+
+    group.peer.let_another_lead()
+    group.run(0.05)
+
+    assert [number for number in range(1, 5) if group.got(number, TimeoutNow)] == told
+
+
 def test_a_repeated_request_prolongs_no_transfer_and_a_failed_one_is_followed_by_a_pause(virtual):
     group = Scene(virtual, Members((A, f"{B}~new", C))).elected()
     assert group.ask(Transfer(to=B)) == B
