@@ -137,7 +137,7 @@ def _check_order(leases: Sequence[_Lease]) -> None:
     by_ttl: defaultdict[int, list[_Sighting]] = defaultdict(list)
     for lease in leases:
         by_ttl[lease.ttl_ns].extend(lease.ends())
-    ended = {ttl_ns: _latest(ends) for ttl_ns, ends in by_ttl.items() if ends}
+    ended = {ttl_ns: _latest(ends) for ttl_ns, ends in by_ttl.items()}
     for lease in leases:
         for life in lease.lives():
             for ttl_ns, ends in ended.items():

@@ -189,8 +189,7 @@ class Reconfiguring:
         """
         actor = self._actor
         regrouping = cast("PaxosRegrouping", actor.regrouping)
-        if actor.is_serving:
-            regrouping.look()  # proposes the value with which the replicas save it; later looks repeat that
+        regrouping.look()  # proposes the value with which the replicas save it; later looks repeat that
         while actor.core.leadership is not None:
             late = regrouping.uninformed()
             if not late:

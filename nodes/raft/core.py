@@ -510,7 +510,7 @@ class Raft:
         is_free = message.term > self.term or self.voted_for in ("", source)
         is_granted = (
             is_free
-            and self.leadership is None
+            and self.leadership is None  # a faulty peer's pre-vote gets here if it claims a transfer
             and self.log.is_up_to_date(message.last_index, message.last_term)
             and (message.last_term, message.last_index) >= self._owed
         )

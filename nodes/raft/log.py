@@ -130,13 +130,12 @@ class RaftLog:
         """Cut the log at the first conflict, and append the new entries (Figure 2, AppendEntries, rules 3 and 4).
 
         Return the index of the first new entry, and the new entries. Without a conflict nothing is cut: the message may
-        be a late duplicate, and this peer may have acknowledged later entries since.
+        be a late duplicate, and this peer may have acknowledged later entries since. The caller leaves out the
+        committed entries, so none of `entries` is compacted.
         """
         index = previous_index
         for place, each in enumerate(entries):
             index = previous_index + 1 + place
-            if index <= self._snapshot_index:
-                continue  # the snapshot has only committed entries, which cannot conflict
             known = self.term(index)
             if known == each.term:
                 continue

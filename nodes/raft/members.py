@@ -78,7 +78,7 @@ def _no_majority(voters: tuple[str, ...], has_not: Callable[[str], bool]) -> boo
 
 def _reached(voters: tuple[str, ...], value: Callable[[str], int]) -> int:
     """Return the lower median: a majority of the voters has this value or a higher one."""
-    return sorted(map(value, voters))[(len(voters) - 1) // 2] if voters else 0
+    return sorted(map(value, voters))[(len(voters) - 1) // 2]
 
 
 # --- the configurations for a new group, and for a node that comes or goes

@@ -16,7 +16,7 @@ from zactor.context import Later
 from zactor.errors import Failure, Refused
 from zactor.message import Message
 from zactor.replication.bootstrap import Founding
-from zactor.replication.identity import Heard, PeerMemory, genesis, has_formed
+from zactor.replication.identity import Heard, PeerMemory, genesis
 from zactor.replication.messages import NotLeader
 
 from .core import HardState, Raft
@@ -64,11 +64,11 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         has_gone_back = bool(self._joined.genesis and self._joined.lineage)  # then the first members are void
         if tokens is not None and not has_gone_back:
             await self.begin(self._actor.ref.name, tokens, partial(self._write, first_members(tokens), 0))
-        elif has_formed(heard):
+        else:
             await self._join(heard)
 
     async def _join(self, heard: Heard) -> None:
-        """Ask one peer after another, until the leader takes this peer in."""
+        """Ask one peer after another that has a group, until the leader takes this peer in."""
         actor = self._actor
         identity = self.identity
         request = Join(identity=identity, lineage=self._joined.lineage)

@@ -42,7 +42,7 @@ class OneValue:
 
 def judge_answers(operations: Sequence[Operation]) -> Verdict:
     """Judge the answers to users: all name the same value, or say that none is known."""
-    told = [each for each in operations if each.outcome == "ok" and each.call.result is not None]
+    told = [each for each in operations if each.call.result is not None]
     if not told:
         return Verdict("unknown", "nobody was told of a value")
     first, *others = told

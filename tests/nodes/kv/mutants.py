@@ -161,8 +161,8 @@ MUTANTS = (
     Mutant(
         "a majority is one less",
         MEMBERS,
-        "[(len(voters) - 1) // 2] if voters else 0",
-        "[len(voters) // 2] if voters else 0",
+        "[(len(voters) - 1) // 2]",
+        "[len(voters) // 2]",
     ),
     Mutant(
         "a leader of an earlier term is heeded",

@@ -43,7 +43,7 @@ def test_the_log_is_a_list_that_is_cut_only_at_a_conflict() -> None:
         members = Members((f"p{term}",))
         named[members_entry(term, members)] = members
         shared = rng.randint(compacted, len(entries))
-        previous = rng.randint(max(0, compacted - 2), shared)
+        previous = rng.randint(compacted, shared)
         new = tuple(rng.choices([entry(term), members_entry(term, members)], k=rng.randrange(3)))
         assert log.merge(previous, (*entries[previous:shared], *new)) == (shared + 1, new)
         if new:
