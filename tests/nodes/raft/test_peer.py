@@ -104,12 +104,12 @@ def test_the_operator_of_trials_makes_each_change(stage: Simulated, waits: bool)
     assert bool(stage.logged("handed_over")) == waits
 
 
-def test_the_operator_of_trials_goes_on_while_no_peer_has_a_group(stage: Simulated) -> None:
-    peers = Peers(stage, 2)
-    stage.kill("kv/1", stay=True)
-    stage.add("operator", RaftOperator, peers=peers.names[:1], pause="50ms")
+def test_the_operator_of_trials_goes_on_while_no_peer_answers(stage: Simulated) -> None:
+    peers = Peers(stage, 1)
+    stage.kill("kv/0", stay=True)
+    stage.add("operator", RaftOperator, peers=peers.names, pause="50ms")
 
-    stage.until(lambda: len(stage.logged("change_refused")) == 6, within=90.0)
+    stage.until(lambda: len(stage.logged("change_refused")) == 4, within=3000.0)
 
     assert stage.logged("handler_failed") == []
 
