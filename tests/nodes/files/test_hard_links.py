@@ -310,6 +310,8 @@ async def test_du_and_fsck_count_a_file_once(m) -> None:
     assert [(each.files, each.problems) for each in reports] == [(3, [])]
     stat = await m.files.stat("/t/b/small")
     assert (cli_output.json_of(stat)["links"], cli_output.card(stat)[-1]) == (3, "links     3")
+    single = await m.files.create("/single")
+    assert (list(cli_output.json_of(single))[-1], cli_output.card(single)[-1][:5]) == ("id", "mtime")
 
 
 @with_mounts

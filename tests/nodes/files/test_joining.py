@@ -86,19 +86,32 @@ def test_a_source_that_is_not_what_the_namespace_has_is_taken_from_another_serve
     assert stage.read(A, 5) == b"right"
 
 
-def test_small_sources_are_read_in_full_batches_and_from_the_server_itself_if_it_has_them(monkeypatch) -> None:
+@pytest.mark.parametrize("holders", [(B, A), (C, B)])
+def test_small_sources_are_read_in_full_batches_and_from_the_server_itself_if_it_has_them(monkeypatch, holders) -> None:
+    monkeypatch.setattr(joining, "SMALL_SIZE_MAX", 9)
     for module in (actor, joining):
         monkeypatch.setattr(module, "READ_SIZE", 10)
     monkeypatch.setattr(joining, "ReadSmall", lambda chunks: batches.append(chunks) or ReadSmall(chunks=chunks))
     monkeypatch.setattr(joining, "Download", None)  # no source is read alone
     batches: list[tuple[int, ...]] = []
-    stage = Stage(2)
-    sources = stored(stage, [b"aaaaa", b"bbbbb", b"c", b"ddddddddd", b"e"], B, A)
+    stage = Stage()
+    sources = stored(stage, [b"aaaaa", b"bbbbb", b"c", b"ddddddddd", b"e"], *holders)
     stage.kill(B)
 
     crc = stage.ask(A, JoinChunks(chunk=CHUNK, sources=sources))
 
     assert (crc, list(map(len, batches))) == (content_crc(b"aaaaabbbbbcddddddddde"), [2, 2, 1])
+
+
+def test_a_server_that_has_failed_a_batch_is_asked_for_no_other(monkeypatch) -> None:
+    monkeypatch.setattr(joining, "READ_SIZE", 1)
+    monkeypatch.setattr(joining, "ReadSmall", lambda chunks: batches.append(chunks) or ReadSmall(chunks=chunks))
+    batches: list[tuple[int, ...]] = []
+    stage = Stage()
+    sources = stored(stage, [b"a", b"b"], B, C)
+    stage.kill(B)
+
+    assert (stage.ask(A, JoinChunks(chunk=CHUNK, sources=sources)), len(batches)) == (content_crc(b"ab"), 1)
 
 
 def test_a_join_is_refused_beyond_its_limits_and_while_it_runs(monkeypatch) -> None:

@@ -12,7 +12,7 @@ from nodes.files.messages import CopyChunk, JoinChunks, NoRoom
 from nodes.files.metaserver import merging
 from nodes.files.metaserver.formats import FORMAT
 from nodes.files.metaserver.join_choice import choose_run
-from nodes.files.metaserver.merging import QUIET_NS, PartMerger
+from nodes.files.metaserver.merging import BUSY_NS, QUIET_NS, PartMerger
 from nodes.files.metaserver.sweeps import RETRY_NS
 from tests.nodes.files.machine import MIB
 from tests.nodes.files.test_sharing import SharingMachine
@@ -105,8 +105,22 @@ def test_a_busy_file_is_merged_whenever_it_has_enough_new_parts(leader, monkeypa
     assert counts == [1, 2, 3, 4, 1, 2, 3, 4, 5, 1]
 
 
+@pytest.mark.parametrize(("large_count", "step_ns"), [(0, BUSY_NS), (6, 0)])
+def test_a_busy_file_counts_its_new_parts_from_the_last_search_for_them(leader, monkeypatch, large_count, step_ns):
+    monkeypatch.setattr(merging, "BUSY_PARTS", 6)
+    leader.add(*[MIB] * large_count)
+    leader.look()
+    counts = []
+    for _ in range(6):
+        leader.add(1)
+        counts.append(len(leader.look(step_ns)) - large_count)
+
+    assert counts == [1, 2, 3, 4, 5, 1]
+
+
 def test_a_busy_file_with_nothing_to_merge_is_looked_at_again_until_it_is_quiet(leader, monkeypatch) -> None:
     monkeypatch.setattr(merging, "BUSY_PARTS", 4)
+    monkeypatch.setattr(merging, "SEARCHED_PARTS", 4)
     leader.add(*[MIB] * 4)
 
     leader.look()
@@ -169,6 +183,19 @@ def test_a_long_file_is_searched_in_steps_that_overlap(leader, monkeypatch) -> N
 )
 def test_each_first_part_that_is_much_larger_than_the_rest_is_left_out(sizes, run) -> None:
     assert choose_run(sizes, 10_000) == run
+
+
+@pytest.mark.parametrize(("lost", "sources"), [(["s0"], {"s1"}), (["s0", "s1"], {"s0", "s1"})])
+def test_the_parts_are_read_from_the_servers_that_are_up_or_else_from_all(leader, lost, sources) -> None:
+    leader.add(1, 1, 1, 1)
+    leader.servers("a", "b", "c", "d")
+    leader.all(*map(op.Lost, lost), session=0)
+    leader.look()
+
+    leader.look(QUIET_NS)
+
+    (_, join), _ = leader.asked
+    assert [set(each.servers) for each in join.sources] == [sources] * 4
 
 
 def test_the_new_chunk_is_on_all_its_servers_before_it_replaces_the_parts(leader) -> None:

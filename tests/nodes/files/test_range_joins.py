@@ -40,6 +40,7 @@ def chosen(*pieces: tuple[str, int], size_max: int = 10_000, **chunk_sizes: int)
 def test_ranges_are_joined_if_they_have_fewer_bytes_than_the_saved_ranges_are_worth() -> None:
     assert chosen(("a", 99), ("b", 1), ("a", 99)) == [(0, 99), (99, 1), (100, 99)]
     assert chosen(("a", 100), ("b", 1), ("a", 99)) == []
+    assert [chosen(("c", size), ("a", 1), ("b", 1), ("a", 1))[0] for size in (99, 100)] == [(0, 99), (100, 1)]
     assert chosen(("a", 900), ("b", 1), ("a", 9), ("c", 1), ("a", 900)) == [(900, 1), (901, 9), (910, 1)]
 
 
@@ -195,6 +196,19 @@ def test_a_join_that_a_writer_overtakes_needs_no_warning_and_no_pause(leader, mo
     leader.settle()
 
     assert (waiting, leader.sizes("/log"), leader.warnings, leader.namespace.writes.puts) == ([], sizes, [], {})
+
+
+def test_a_join_is_given_up_if_its_file_goes_in_the_same_commit_in_which_it_begins(leader, monkeypatch) -> None:
+    leader.add(1, 1, 1, 1)
+    everything = leader.all
+    monkeypatch.setattr(
+        leader, "all", lambda *changes, session: everything(*changes, op.Remove("/log"), session=session)
+    )
+
+    leader.settle()
+
+    assert (leader.asked, leader.warnings, leader.namespace.writes.puts) == ([], [], {})
+    assert (leader.names(), leader.ask(op.GetUsage()).stored) == ([], 0)
 
 
 def test_an_older_file_server_is_sent_no_ranges_that_it_would_misread(leader) -> None:

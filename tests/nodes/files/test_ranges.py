@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from nodes.files import cli_output
 from nodes.files import operations as op
 from nodes.files.clients.layout import FileLayout
 from nodes.files.invariants import _unsound, content_stays, nothing_leaks
@@ -113,6 +114,16 @@ def test_patched_ranges_have_the_bytes_of_a_list_and_tell_what_has_come_and_gone
         assert ranges.used_sizes() == {chunk: [each for each, _ in model].count(chunk) for chunk, _ in model}
         start, end = sorted(rng.sample(range(size + 2), 2))
         assert bytes_in(ranges.between(start, end)) == model[start:end]
+        assert not any(each.offset for each in ranges.between(start, end) if each.chunk == HOLE)
+
+
+@pytest.mark.parametrize(("chunk", "source"), [(HOLE, "hole"), (255, "chunk 00000000000000ff at 3")])
+def test_a_range_is_shown_with_the_place_of_its_bytes(chunk, source) -> None:
+    shown = FileRange(1, 2, chunk, 3)
+    name = None if chunk == HOLE else "00000000000000ff"
+
+    assert cli_output.range_line(shown) == f"range at 1  2 bytes  {source}"
+    assert cli_output.json_of_range(shown) == {"start": 1, "size": 2, "chunk": name, "offset": 3}
 
 
 # --- splices
@@ -154,6 +165,16 @@ def test_the_checksum_of_a_composed_file_tells_where_a_part_was_cut(machine, pat
         checksums.add(machine.do(op.Compose("/c", tuple(map(op.Part, paths)))).checksum)
 
     assert len(checksums) == 4
+
+
+def test_a_file_that_is_composed_of_copies_has_the_checksum_of_one_that_is_composed_of_the_originals(machine) -> None:
+    for path in ("/a", "/b"):
+        machine.put(path)
+        machine.do(op.CopyFile(path, f"{path}2"))
+
+    made = [machine.do(op.Compose(f"/all{end}", (op.Part(f"/a{end}"), op.Part(f"/b{end}")))) for end in ("2", "")]
+
+    assert made[0].checksum == made[1].checksum
 
 
 def test_a_file_with_ranges_keeps_its_checksum_when_it_is_composed_alone(machine) -> None:
@@ -321,7 +342,9 @@ def test_the_invariants_find_a_chunk_that_is_freed_too_soon_or_never(machine) ->
     assert f"chunk {first:016x} is deleted" in content_stays(machine.namespace)
 
 
-@pytest.mark.parametrize("wrong", [{"hole_size": 1}, {"size": 8}, {"offsets": (2).to_bytes(8, "big")}])
+@pytest.mark.parametrize(
+    "wrong", [{"hole_size": 1}, {"size": 8}, {"offsets": (2).to_bytes(8, "big")}, {"size": 0, "ends": bytes(8)}]
+)
 def test_the_invariants_find_ranges_that_do_not_fit(machine, wrong) -> None:
     for path in ("/a", "/b"):
         machine.put(path, 10)
@@ -398,6 +421,7 @@ def test_a_join_goes_on_when_its_file_is_composed_alone(machine, to) -> None:
         (["/plain", "/written"], ["/new", "/linked"]),
         (["/linked"], ["/new", "/written", "/twin"]),
         (["/copy"], ["/written", "/linked"]),
+        (["/copy", "/plain"], ["/written", "/linked"]),
     ],
 )
 def test_a_composed_file_is_joined_if_a_part_was_and_so_is_the_other_name_of_a_part(machine, paths, joined) -> None:

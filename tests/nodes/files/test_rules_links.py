@@ -198,6 +198,19 @@ def test_a_composition_of_several_parts_is_a_new_file_and_leaves_a_part_its_othe
     assert machine.freed_chunks() == chunks[2:]
 
 
+@pytest.mark.parametrize("change", [op.Remove("/f/b"), op.SetMode("/f/b", 0o600), op.Create("/f/b", replace=True)])
+def test_an_unfinished_snapshot_keeps_a_file_that_is_changed_by_a_name_outside_of_it(machine, change) -> None:
+    machine.put("/d/e/a")
+    machine.do(op.MakeHardLink("/d/e/a", "/f/b"))
+    expected = kept_by_a_snapshot(stats_below(machine), "/d")
+    machine.do(op.TakeSnapshot("/d", "s"))
+
+    machine.do(change)
+    machine.finish()
+
+    assert kept_by_a_snapshot(stats_below(machine, "/.snapshots"), "/.snapshots/s") == expected
+
+
 # --- queries
 def test_content_is_a_names_own_until_another_name_or_file_has_it(machine) -> None:
     plain = machine.put("/a", 7)

@@ -22,18 +22,18 @@ from nodes.files.messages import (
     WrongVolume,
     chunk_id,
 )
-from nodes.files.metaserver import sweeps, upgrading
+from nodes.files.metaserver import leadership, sweeps, upgrading
 from nodes.files.metaserver.actor import Metadata
 from nodes.files.metaserver.health import ASK_HEALTH, decode_health
-from nodes.files.metaserver.leadership import UNLINKED, Act, Work
+from nodes.files.metaserver.leadership import CLOCK_JUMP_NS, UNLINKED, Act, Work
 from nodes.files.metaserver.superblock import Sharing
 from nodes.files.metaserver.upgrading import ASK_FORMAT
 from nodes.raft.messages import Transfer
 from tests.nodes.files.test_repair_planner import Store
 from zactor.actor import Actor, on
-from zactor.errors import Failure, Refused
+from zactor.errors import DiskFull, Failure, Refused
 from zactor.message import Message, encode
-from zactor.replication.messages import NotLeader, OpenSession, Query, Submit
+from zactor.replication.messages import NotLeader, OpenSession, Query, Submit, Unavailable
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.sim import virtual as virtual_world
 from zactor.sim.virtual import Virtual
@@ -41,6 +41,7 @@ from zactor.sim.virtual import Virtual
 A, B, C = SERVERS = ("store/0", "store/1", "store/2")
 SECOND = 10**9
 CRC = 5
+FULL = DiskFull("the log has no room")
 
 
 class ScriptedServer(Actor):
@@ -155,12 +156,12 @@ class Group:
         assert not isinstance(outcome, op.Denied), outcome
         return outcome
 
-    def put(self, path: str, ending: type[op.Commit] = op.Commit) -> op.Chunk:
-        begun = self.do(op.Begin((10,)))
+    def put(self, path: str, ending: type[op.Commit] = op.Commit, size: int = 10) -> op.Chunk:
+        begun = self.do(op.Begin((size,)))
         servers = begun.places[0].servers
         for name in servers:
-            self.stores[name].held[chunk_id(begun.inodes[0], 0)] = (10, CRC)
-        self.do(ending(begun.inodes[0], path, 10, 0, (op.SealedChunk(10, CRC, 1, servers),)))
+            self.stores[name].held[chunk_id(begun.inodes[0], 0)] = (size, CRC)
+        self.do(ending(begun.inodes[0], path, size, 0, (op.SealedChunk(size, CRC, 1, servers),)))
         return self.chunks(path)[-1]
 
     # --- what one sees
@@ -194,6 +195,23 @@ class Group:
         return [event for level, _, event, _ in self.virtual.logs if level in ("warning", "error")]
 
 
+def hold_back(monkeypatch: pytest.MonkeyPatch, kind: type, failure: Failure | None) -> list[Any]:
+    """Let the leader's proposals of a kind fail, or with None stay in flight. Return the list in which they gather."""
+    held = []
+    propose = Metadata.propose
+
+    def holding(actor: Metadata, body: bytes, tell: Any) -> None:
+        changes = [each for each in op.decode_operations(body) if isinstance(each, kind)]
+        held.extend(changes)
+        if not changes:
+            propose(actor, body, tell)
+        elif failure is not None:
+            tell(failure)
+
+    monkeypatch.setattr(Metadata, "propose", holding)
+    return held
+
+
 @pytest.fixture
 def group() -> Group:
     return Group().elect()
@@ -212,6 +230,7 @@ def test_a_survey_tells_a_server_what_the_leader_knows_and_an_idle_leader_writes
     assert (first.volume, first.fence, first.store, first.lacking) == (superblock.volume, superblock.fence, 0, None)
     assert (last.store, last.lacking, last.index, last.since_ns) == (2, 0, applied, first.since_ns)
     assert (group.leader.applied, group.warnings()) == (applied, [])
+    assert (group.ask(Welcome(coming=(A,))).word, group.run(0.1).leader.applied) == ("yes", applied)
     group.put("/a")
     assert len(group.run(0.1).events("snapshot_taken")) == len(group.events("namespace_opened")) == 1
     assert superblock.volume != Group(seed=2).elect().leader.namespace.superblock.volume
@@ -387,6 +406,42 @@ def test_a_copy_that_a_full_log_could_not_take_is_entered_later() -> None:
     assert first not in group.chunks("/a")[0].servers
 
 
+def test_a_copy_gets_the_time_that_its_bytes_need_on_a_slow_path(monkeypatch) -> None:
+    monkeypatch.setattr(leadership, "COPY_TIMEOUT_S", 0.1)
+    group = Group(repair_after=SECOND // 2).elect()
+    first, _ = group.put("/a", size=1 << 16).servers
+    group.delays = {(name, CopyChunk): 0.7 for name in SERVERS}
+    group.virtual.kill(first)
+
+    group.run(2)
+
+    assert (first in group.chunks("/a")[0].servers, group.events("copy_failed")) == (False, [])
+
+
+def test_a_leader_whose_claim_has_failed_decides_nothing_and_claims_again(monkeypatch) -> None:
+    with monkeypatch.context() as full:
+        claims = hold_back(full, op.Lead, FULL)
+        group = Group().run(1.5)
+    assert (len(claims), group.asked, group.replica("metadata/0").status()[:6]) == (2, [], "leader")
+    assert group.ask(MayGo(going=(A,)), "metadata/0").word == "pass"
+    with pytest.raises(Unavailable):
+        group.ask(Query(body=ASK_HEALTH), "metadata/0")
+
+    assert group.run(1).states() == dict.fromkeys(SERVERS, "up")
+
+
+@pytest.mark.parametrize(("failure", "count"), [(None, 1), (FULL, 3)])
+def test_a_step_of_a_snapshot_is_proposed_again_only_after_a_failure_and_a_survey(group, monkeypatch, failure, count):
+    group.put("/a")
+    steps = hold_back(monkeypatch, op.ContinueSnapshots, failure)
+    group.do(op.TakeSnapshot("/", "s"))
+    group.put("/b")
+
+    group.run(2)
+
+    assert len(steps) == count
+
+
 # --- other file servers
 def test_a_leader_follows_its_link_and_ignores_the_late_answer_of_a_removed_server() -> None:
     group = Group(linked=(A, B)).elect()
@@ -432,6 +487,17 @@ def test_up_gets_the_worse_verdict_and_a_welcome_asks_only_servers_that_are_not_
 
     assert verdict.text == f"{first} takes no files yet, {second} takes no files yet (it is busy)"
     assert [name for name, message in group.asked if isinstance(message, Survey)] == [second]
+
+
+def test_a_refusal_to_up_does_not_tell_of_the_progress_of_the_replicas() -> None:
+    group = Group(3).elect()
+    first, second = group.put("/a").servers
+    group.refusals = {(name, Survey): WrongVolume("it is another") for name in (first, second)}
+    group.run(1).do(op.Drain(first))
+
+    verdict = group.ask(LetGo(going=(first, group.followers[0])))
+
+    assert (verdict.word, verdict.text) == ("no", group.ask(LetGo(going=(first,))).text)
 
 
 def test_a_new_leader_decides_about_other_nodes_before_it_knows_its_servers() -> None:
@@ -481,6 +547,15 @@ def test_a_replaced_leader_asks_nothing_more_and_ignores_late_answers_and_old_jo
     assert {message.fence for _, message in group.asked} == {group.leader.namespace.superblock.fence}
     assert "servers" not in old.status()
     assert {node for _, node, event, _ in group.virtual.logs if event == "chunks_dropped"} == {group.leader.ref.name}
+
+
+def test_a_leader_that_has_applied_a_later_claim_sends_no_index_that_would_lock_its_successor_out(group) -> None:
+    fence = group.leader.namespace.superblock.fence
+    group.leader.propose(encode((op.Lead(),)), lambda _answer: None)
+
+    survey = group.run(1).requests(A)[-1]
+
+    assert (survey.fence, survey.index) == (fence, 0)
 
 
 @pytest.mark.parametrize(("silence_s", "count"), [(0.1, 1), (0.8, 0)])
@@ -544,13 +619,13 @@ def test_a_leader_allows_once_what_all_replicas_know_and_the_rest_when_one_comes
         leader = group.leader
         (follower,) = group.followers
         applied = leader.applied
-        group.run(0.5)
+        answers = [group.ask(Query(body=ASK_FORMAT)), group.run(0.5).ask(Query(body=ASK_FORMAT))]
         superblock = leader.namespace.superblock
         marks = len(group.events("snapshot_taken")) // 2
 
         assert ((superblock.sharing, superblock.era != 0, marks), leader.applied) == (allowed, applied)
         obstacle = f"{follower} runs a version before {version}, so upgrade it"
-        assert group.ask(Query(body=ASK_FORMAT)) == encode(obstacle)
+        assert answers == [encode(obstacle)] * 2
         with pytest.raises(NotLeader):
             group.ask(Query(body=ASK_FORMAT), follower)
 
@@ -559,6 +634,33 @@ def test_a_leader_allows_once_what_all_replicas_know_and_the_rest_when_one_comes
     group.restart(follower, 0.01)
     group.run(0.15)
     assert group.ask(Query(body=ASK_FORMAT)) == encode("")
+
+
+@pytest.mark.parametrize(
+    ("failure", "count", "obstacle"),
+    [(None, 1, "the metadata servers are being asked for their versions"), (FULL, 3, str(FULL))],
+)
+def test_an_upgrade_counts_only_after_its_commit_and_is_tried_again_after_a_failure(
+    monkeypatch, failure, count, obstacle
+) -> None:
+    attempts = hold_back(monkeypatch, op.AllowFormat, failure)
+
+    group = Group().elect().run(2)
+
+    assert (len(attempts), group.ask(Query(body=ASK_FORMAT))) == (count, encode(obstacle))
+
+
+@pytest.mark.parametrize("sign", [1, -1])
+def test_the_clock_is_set_once_when_small_jumps_add_up_to_more_than_the_limit(group, monkeypatch, sign) -> None:
+    group.run(1)
+    settings = hold_back(monkeypatch, op.SetClock, None)
+    counts = []
+    for jump_ns in (CLOCK_JUMP_NS * 9 // 10, CLOCK_JUMP_NS // 5, CLOCK_JUMP_NS // 5):
+        monkeypatch.setattr(virtual_world, "WALL_NS", virtual_world.WALL_NS + sign * jump_ns)
+        group.run(1)
+        counts.append(len(settings))
+
+    assert counts == [0, 1, 1]
 
 
 def test_beside_an_older_replica_the_time_of_day_stays_out_of_the_log(monkeypatch) -> None:
@@ -608,19 +710,19 @@ def test_a_join_of_a_file_that_is_removed_meanwhile_is_neither_a_success_nor_a_w
     assert [store.held for store in group.stores.values()] == [{}] * 3
 
 
-def test_a_join_is_given_up_if_its_file_goes_in_the_same_commit_in_which_it_begins() -> None:
+def test_a_join_reaches_servers_that_leave_the_link_while_its_beginning_waits_for_the_commit() -> None:
     group = Group(2, election_timeout=SECOND).elect()
     for _ in range(4):
         group.put("/log", op.Append)
-    group.run(1.2)
+    group.run(1.0)
     group.virtual.pause(*group.followers)
-    group.run(0.1)
-    group.begin(group.submit(op.Remove("/log")))
-    group.run(0.01)
+    group.run(0.4)
+    group.relink(servers=())
+    assert len(group.chunks("/log")) == 4
 
     group.virtual.resume(*group.followers)
 
-    assert (group.run(0.1).leader.namespace.writes.puts, group.warnings()) == ({}, [])
+    assert [each.size for each in group.run(0.1).chunks("/log")] == [40]
 
 
 def test_a_join_without_room_is_warned_of_with_the_cause(group) -> None:

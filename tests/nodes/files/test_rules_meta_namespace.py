@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 from random import Random
 from typing import Any
 
@@ -20,9 +21,10 @@ from nodes.files.messages import (
     TooMany,
     chunk_id,
 )
-from nodes.files.metaserver import by_id, folder_snapshots, keyorder, locks, namespace, snapshots, splicing
+from nodes.files.metaserver import by_id, folder_snapshots, keyorder, locks, namespace, snapshots, splicing, tree
 from nodes.files.metaserver.inodes import ChunkVerdict
 from nodes.files.metaserver.migrate import bring_over
+from nodes.files.metaserver.open_files import Writes
 from nodes.files.metaserver.placement import footprint
 from nodes.files.metaserver.superblock import CLOCK_STEP, INODES_MAX, ORIGIN_SHIFT
 from nodes.files.metaserver.tables import ROOT
@@ -90,8 +92,10 @@ def test_until_the_format_is_allowed_state_and_outcomes_have_the_bytes_of_versio
     assert states_of_a_story(upgrade) == of_0_5
 
 
-def test_an_era_begins_with_the_first_permission_of_ids_and_after_that_only_with_a_rewind() -> None:
+@pytest.mark.parametrize("volume", [2, 99])  # the first is the index at which ids are allowed
+def test_an_era_begins_with_the_first_permission_of_ids_and_after_that_only_with_a_rewind(volume) -> None:
     machine = Machine()
+    machine.do(op.Format(volume), 0)
     machine.namespace.rewound(50)
     with pytest.raises(NotUpgraded):
         machine.ask(op.GetEntry(0, ROOT))
@@ -206,11 +210,13 @@ def test_a_new_chain_needs_the_present_version_and_may_avoid_an_unknown_server(m
 
 
 @pytest.mark.parametrize("is_by_id", [False, True])
-def test_the_pins_of_one_body_list_a_limited_number_of_ranges(machine, monkeypatch, is_by_id) -> None:
+@pytest.mark.parametrize("path", ["/a", "/plain"])
+def test_the_pins_of_one_body_list_a_limited_number_of_ranges_or_chunks(machine, monkeypatch, is_by_id, path) -> None:
     monkeypatch.setattr(namespace, "CHUNKS_MAX", 6)
+    machine.put("/plain", 3 * MIB)
     machine.put("/a", 100)
-    lasting_id = machine.splice("/a", (50, 1)).id
-    pin = op.PinFile(ANY, lasting_id, reads_ranges=True) if is_by_id else op.Pin("/a", reads_ranges=True)
+    machine.splice("/a", (50, 1))
+    pin = op.PinFile(ANY, machine.stat(path).id, reads_ranges=True) if is_by_id else op.Pin(path, reads_ranges=True)
 
     assert [isinstance(each, op.Denied) for each in machine.all(pin, pin, pin)] == [False, False, True]
     with pytest.raises(NotUpgraded, match=r"^the file was written in place"):
@@ -235,6 +241,37 @@ def test_nothing_is_remembered_of_a_reader_and_a_folder_that_have_gone(machine) 
 
 
 # --- ids and times
+def test_a_session_whose_puts_and_locks_have_ended_takes_no_memory(machine) -> None:
+    table = locks.LockTable()
+    for kind in ("shared", "none"):
+        table.set(1, op.FileLock(1, kind, session=1))
+    machine.put("/a")
+
+    assert pickle.dumps(table) == pickle.dumps(locks.LockTable())
+    assert pickle.dumps(machine.namespace.writes) == pickle.dumps(Writes(machine.namespace.servers))
+
+
+def test_the_cache_of_folders_takes_only_short_paths_and_begins_again_when_it_is_full(machine, monkeypatch) -> None:
+    monkeypatch.setattr(tree, "KNOWN_FOLDERS_MAX", 2)
+    monkeypatch.setattr(tree, "KNOWN_LENGTH_MAX", 3)
+    machine.all(*[op.Create(f"/{name}/f", below="/") for name in ("a", "b", "c", "dd")])
+    machine.restart()
+    sizes = []
+    for name in ("a", "dd", "b", "c"):
+        machine.stat(f"/{name}/f")
+        sizes.append(len(pickle.dumps(machine.namespace.tree)))
+
+    assert sizes[0] == sizes[1] == sizes[3] < sizes[2]
+
+
+def test_the_ctime_that_a_mount_has_shown_is_kept_unless_the_file_would_not_get_a_later_one(machine) -> None:
+    made = machine.do(op.MakeEntry(ANY, op.Place(ROOT, "a"), "file", op.Settings(ctime_ns=50)))
+
+    changes = [op.SetSettings(ANY, made.id, op.Settings(ctime_ns=shown_ns)) for shown_ns in (50, 7, 54)]
+
+    assert [each.ctime_ns for each in (made, *machine.all(*changes))] == [50, 51, 52, 54]
+
+
 def test_a_folder_gets_a_new_time_when_a_name_gets_another_file_and_not_with_a_new_version(machine) -> None:
     made = machine.put("/a", mtime_ns=5)
     made_ns = machine.last_ns

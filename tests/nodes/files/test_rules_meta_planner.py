@@ -345,6 +345,16 @@ def test_a_leaving_server_is_healed_in_place_unless_its_own_copy_is_the_next_to_
     assert depot.todo == [Copy(target, chunk, (B,), instead, because)]
 
 
+@pytest.mark.parametrize("name", [A, C])
+def test_a_server_that_stays_is_healed_in_place_also_if_its_copy_would_be_better_elsewhere(name) -> None:
+    depot = Depot(zones=2)
+    chunk = depot.put_on(A, C)
+
+    depot.damage(name, chunk)
+
+    assert depot.copies() == [(name, chunk.chunk)]
+
+
 @pytest.mark.parametrize(("servers", "copies", "after"), [(2, 2, (A, B)), (3, 2, (C, B)), (3, 1, (B,))])
 def test_a_heal_that_finds_its_server_full_goes_to_another_if_there_is_one(servers, copies, after) -> None:
     depot = Depot(servers)
@@ -441,6 +451,33 @@ def test_chunks_that_cannot_be_copied_are_counted_after_all_others_and_warned_of
     depot.scans(15)
 
     assert (warned, len(depot.events("copies_missing")), len(depot.reasons())) == ([(1, [A])], 1, 5)
+
+
+def test_a_scan_does_not_warn_of_a_chunk_whose_copy_is_in_flight() -> None:
+    depot = Depot(4)
+    chunk = depot.put_on(A, B)
+    for name in (A, D):
+        depot.lose(name)
+        depot.tick(1)
+
+    for seconds in (28, 1):  # a scan begins when each is given up
+        depot.tick(seconds)
+
+    assert (depot.copies(), depot.events("copies_missing")) == ([(C, chunk.chunk)], [])
+
+
+@pytest.mark.parametrize(("copies", "after"), [(1, (B,)), (2, (C, B)), (3, (A, B, C))])
+def test_the_copy_of_a_move_is_dropped_or_added_if_the_number_of_copies_changes_meanwhile(depot, copies, after):
+    chunk = depot.put_on(A, B)
+    depot.change(op.Drain(A))
+    depot.tick()
+    depot.change(op.Configure(copies, 64 << 20))
+
+    depot.do()
+    assert (C in depot.chunk(chunk.chunk).servers) == (copies > 1)
+    depot.scans(30)
+
+    assert depot.chunk(chunk.chunk).servers == after
 
 
 def test_a_surplus_copy_goes_as_soon_as_a_server_that_was_given_up_is_back(depot) -> None:
@@ -550,6 +587,43 @@ def test_servers_are_evened_out_after_a_while_at_the_rate_and_each_move_counts_o
         counts.append(len(depot.stores[B].held))
 
     assert counts == moved
+
+
+def test_files_that_are_removed_before_their_move_cost_nothing_of_the_rate() -> None:
+    depot = uneven(50_000)
+    depot.scans(30)
+    for path in ("/6", "/5"):
+        depot.remove(path)
+    depot.settle()
+    depot.survey(A)
+
+    depot.scans(2)
+
+    assert [len(store.held) for store in depot.stores.values()] == [3, 3]
+
+
+def test_a_move_that_the_log_has_not_taken_does_not_count() -> None:
+    depot = uneven(1 << 30)
+    depot.tick(30)
+    _, entering = depot.keeper.on_copied(depot.todo.pop(), depot.now_ns)
+
+    depot.take(depot.keeper.on_outcome(entering, DiskFull("the log has no room"), depot.now_ns))
+    depot.settle()
+
+    assert [len(store.held) for store in depot.stores.values()] == [4, 4]
+
+
+def test_a_server_that_up_is_about_to_drain_gives_no_copy_to_a_zone_that_has_one() -> None:
+    depot = Depot(zones=2)
+    chunk = depot.put_on(A, B, size=100_000)
+    depot.stores[B].capacity = 200_000
+    depot.survey(B)
+    depot.keeper.hurry([B], depot.now_ns)
+
+    for seconds in (0, 30):
+        depot.scans(seconds)
+
+    assert depot.chunk(chunk.chunk) == chunk
 
 
 def test_moves_still_count_after_a_report_that_has_failed() -> None:

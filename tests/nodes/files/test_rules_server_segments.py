@@ -20,7 +20,7 @@ from tests.nodes.files.servers import CHUNK, content_of
 from tests.nodes.files.test_segments import ledger_of
 from tests.nodes.files.watched import A, B, WatchedStage
 from zactor.storage.journal import record
-from zactor.world import Read, Write
+from zactor.world import Read, SyncFolder, Write
 
 DAY_S = 86_400
 FIRST = "00000001.segment"
@@ -85,6 +85,17 @@ def test_small_chunks_that_lie_close_together_are_read_at_once(gap, reads) -> No
 
     assert stage.ask(A, ReadSmall(chunks=(last, first))).content == b"lastfirst"
     assert len(stage.done(Read)) == reads
+
+
+def test_a_further_small_chunk_needs_no_sync_of_the_folder_and_many_are_dropped_by_one_write() -> None:
+    stage = WatchedStage()
+    chunks = stage.fill(b"a", b"b", b"c")
+    assert len(stage.done(SyncFolder)) == 1
+    stage.operations.clear()
+
+    stage.drop(A, *chunks[:2])
+
+    assert (len(stage.done(Write)), stage.survey(A).used) == (1, 1)
 
 
 def test_nothing_is_read_at_the_end_of_a_small_chunk() -> None:

@@ -12,6 +12,7 @@ from nodes.files.messages import (
     BLOCK_SIZE,
     FRAME_SIZE,
     SMALL_SIZE_MAX,
+    BadFrame,
     ChainBroken,
     DropChunks,
     JoinChunks,
@@ -113,6 +114,17 @@ def test_a_growing_chunk_is_synced_each_time_that_enough_bytes_have_come(monkeyp
         syncs.append(len(stage.done(Sync)))
 
     assert syncs == [0, 1, 1, 2]
+
+
+def test_a_chunk_may_grow_to_its_largest_size_and_by_no_byte_more(monkeypatch) -> None:
+    monkeypatch.setattr(chunkfiles, "CHUNK_SIZE_MAX", FRAME_SIZE + 1)
+    stage = WatchedStage()
+
+    with pytest.raises(BadFrame):
+        stage.write(FRAME + b"xy", [A], OTHER)
+    stage.put(FRAME + b"x", [A])
+
+    assert stage.read_all(A, FRAME_SIZE + 1) == FRAME + b"x"
 
 
 def test_a_chunk_that_is_not_there_is_not_reopened_and_a_repeated_request_succeeds() -> None:
