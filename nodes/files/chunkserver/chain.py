@@ -93,14 +93,11 @@ class ChainForwarder:
         self._successors[notice.ref.name].down = ""
 
     def can_forward(self, chain: Chain, size: int) -> bool:
-        """Return whether a frame of `size` bytes need not wait. If it must, call `wait_for_capacity` before `forward`.
-
-        True also at the end of the chain, and if the next server is down: such a frame fails at once.
-        """
+        """Return whether a frame of `size` bytes may be sent now. If not, call `wait_for_capacity` first."""
         if not chain:
             return True
         successor = self._successor(chain[0])
-        return bool(successor.down) or (not successor.waiting and successor.has_capacity(size))
+        return not successor.waiting and successor.has_capacity(size)
 
     async def wait_for_capacity(self, chain: Chain, size: int) -> None:
         """Wait until the successor can take a frame of `size` bytes, or is down. Frames keep their order."""

@@ -189,10 +189,10 @@ _RECORD_START = re.compile(rb"(?s)(?=...[\0].{8}[CT])")
 
 
 def _next_record(content: bytes, start: int) -> int:
-    """Return the offset of the first good record from `start` on, or the end of `content` if there is none."""
+    """Return the first offset from `start` on at which a record may begin, or the end of `content`."""
     for found in _RECORD_START.finditer(content, start):
         length, _, _ = HEADER.unpack_from(content, found.start())
-        if HEAD.size <= length <= HEAD.size + SMALL_SIZE_MAX and _read_record(content, found.start()) is not None:
+        if HEAD.size <= length <= HEAD.size + SMALL_SIZE_MAX:
             return found.start()
     return len(content)
 

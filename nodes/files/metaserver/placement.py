@@ -84,7 +84,7 @@ class Site(msgspec.Struct, frozen=True):
     used: int
     free: int
     is_leaving: bool = False  # the server is being drained
-    is_going: bool = False  # and `up` removes the server, so its copies must move even into a zone with another copy
+    is_going: bool = False  # `up` removes the server, so a drain moves its copies even into a zone with another copy
 
     def share(self, more: int = 0) -> float:
         """Return the used fraction of the server's capacity, if the server had `more` bytes in addition."""

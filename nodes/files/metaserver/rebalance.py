@@ -144,7 +144,7 @@ class Balance:
             is_open = server.is_up and name in up and self._rests_until_ns.get(name, 0) <= now_ns
             used = server.used + self._moved[name] + more
             free = servers.free(number) - max(0, more) if is_open else 0
-            is_going = server.is_leaving and name in self.going
+            is_going = name in self.going
             sites.append(Site(name, server.zone, server.capacity, used, free, server.is_leaving, is_going))
         self._sites = Sites(sites)
 

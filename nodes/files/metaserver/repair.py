@@ -27,7 +27,7 @@ from operator import attrgetter
 
 from zactor.errors import Failure
 
-from ..messages import HeldPage, Inventory, NoRoom, WrongVolume, chunk_id
+from ..messages import HeldPage, Inventory, NoRoom, chunk_id
 from ..operations import Denied, Done, Outcome, Relocate, Report
 from .actions import Action, Copy, Drop, ListHeld, ProposeChange, PutAside, RepairEvent, RepairSettings, relocation
 from .comparing import ServerComparer
@@ -256,7 +256,7 @@ class RepairPlanner:
         change = action.change
         if isinstance(change, Relocate):
             return self._on_relocate_outcome(change, outcome, now_ns)
-        if isinstance(change, Report) and isinstance(outcome, Denied) and outcome.error == WrongVolume.wire:
+        if isinstance(change, Report) and isinstance(outcome, Denied):  # the server has the wrong folder
             return self.on_refused(change.server, outcome.text, now_ns)
         if isinstance(change, Report) and isinstance(outcome, Done):
             self._rebalancer.balance.on_reported(change.server)

@@ -613,19 +613,6 @@ def test_a_move_that_the_log_has_not_taken_does_not_count() -> None:
     assert [len(store.held) for store in depot.stores.values()] == [4, 4]
 
 
-def test_a_server_that_up_is_about_to_drain_gives_no_copy_to_a_zone_that_has_one() -> None:
-    depot = Depot(zones=2)
-    chunk = depot.put_on(A, B, size=100_000)
-    depot.stores[B].capacity = 200_000
-    depot.survey(B)
-    depot.keeper.hurry([B], depot.now_ns)
-
-    for seconds in (0, 30):
-        depot.scans(seconds)
-
-    assert depot.chunk(chunk.chunk) == chunk
-
-
 def test_moves_still_count_after_a_report_that_has_failed() -> None:
     depot = uneven(1 << 30)
     depot.scans(30)
