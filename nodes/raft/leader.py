@@ -332,7 +332,9 @@ class RaftLeadership:
             # Another log may have an uncommitted change of an earlier leader, and the majorities of the two changes
             # need not overlap. A commit in this term rules that log out (Ongaro's correction of the thesis, 2015).
             return "no entry of this leader's term is committed yet"
-        if raft.log.members_index > raft.commit_index:  # also while joint: C-new is appended when C-old,new commits
+        # C-new is appended when C-old,new commits, so the first term covers a joint configuration. The second term
+        # stays because a change that began from a joint configuration could elect two leaders.
+        if raft.log.members_index > raft.commit_index or raft.members.is_joint:
             return "another change of the members is in progress"
         if not voters:
             return "there must be a voter"

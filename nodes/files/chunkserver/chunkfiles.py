@@ -116,10 +116,14 @@ class ChunkFiles:
         return wrong
 
     def _found(self, partial: PartialChunk) -> None:
-        """Index a partly written chunk found at the start. Names are sorted, so an older version was found before."""
-        older = self.partials.get(partial.chunk)
-        if older is not None:  # the chunk was begun again, and a crash has undone the removal of the older file
-            self._drop_partial(older)
+        """Index a partly written chunk found at the start. Of two files of a chunk, delete the older version."""
+        other = self.partials.get(partial.chunk)
+        if other is not None and other.version > partial.version:
+            # The chunk was begun again, and a crash has undone the removal of the older file.
+            self._disk.remove(partial.file)
+            return
+        if other is not None:
+            self._drop_partial(other)
         self._keep_partial(partial)
 
     # --- writing

@@ -168,7 +168,7 @@ class FileComposer:
             if log_id:
                 self._lifetimes.appended(log_id, inode)
         self._lifetimes.refer(unpack_parts(shared.parts))  # before the parts lose their names, which would free them
-        if resolved.inode is None:
+        if resolved.inode is None and facts is not None:
             self._tables.release_id(facts.id)  # a single part hands its id over to the new name
         stat = self._contents.link(resolved, inode, shared, time_ns, facts)
         others = {part_inode: part.resolved for part_inode, part in parts.items() if part.resolved != resolved}
@@ -178,11 +178,13 @@ class FileComposer:
         return stat
 
     # --- what the new file inherits
-    def _facts_of(self, resolved: ResolvedPath, parts: dict[int, _Part], time_ns: int) -> Facts:
+    def _facts_of(self, resolved: ResolvedPath, parts: dict[int, _Part], time_ns: int) -> Facts | None:
         """Return the facts of the new file.
 
         It inherits them as a put does: from the file that it replaces, or else from its part if it has only one.
         """
+        if not self._tables.stores_facts:  # an entry of an older log must touch no id
+            return None
         if resolved.inode is not None:
             return self._contents.facts_of_put(resolved.inode, time_ns)
         return self._contents.facts_of_put(next(iter(parts)), time_ns) if len(parts) == 1 else Facts(time_ns)
