@@ -146,6 +146,7 @@ def test_each_file_gets_its_turn_beside_files_that_are_never_quiet(leader, monke
     ("sizes", "merged"),
     [
         ([MIB // 4] * 5, [MIB, MIB // 4]),
+        ([MIB // 4] * 4 + [1], [MIB, 1]),
         ([MIB // 4 + 1] * 4, [MIB // 4 + 1] * 4),
         ([1, 1, MIB + 1, 1, 1], [1, 1, MIB, 1, 1, 1]),
         ([1, 1, 1, 1, MIB, 2, 2, 2, 2], [4, MIB, 8]),

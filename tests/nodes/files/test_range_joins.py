@@ -60,6 +60,7 @@ def test_only_a_small_hole_is_filled_and_a_large_one_saves_no_range() -> None:
     assert chosen(("a", 1), ("", 9), ("b", 1)) == [(0, 1), (1, 9), (10, 1)]
     assert chosen(("a", 1), ("", large), ("a", 1), ("", large), ("a", 1)) == []
     assert chosen(("a", 9), ("", large), ("a", 9), a=99) == [(0, 9), (9 + large, 9)]
+    assert [len(chosen(("a", 9), ("", size), ("a", 9), a=9_999)) for size in (large - 1, large)] == [3, 2]
 
 
 def test_a_join_ends_at_the_most_bytes_or_ranges(monkeypatch) -> None:
@@ -129,6 +130,26 @@ def test_dead_bytes_are_freed_although_a_file_never_rests_and_gets_no_more_range
 
     assert stored == [1, 1, 1]
     assert [len(leader.asked) > 0, leader.ask(op.GetUsage()).stored < MIB + 99] == [True, True]
+
+
+@pytest.mark.parametrize(("most", "size"), [(1, MIB), (2, 9)])
+def test_dead_bytes_are_freed_up_to_one_range_below_the_limit(leader, monkeypatch, most, size) -> None:
+    monkeypatch.setattr(merging, "RANGES_MAX", most)
+    leader.put("/log", MIB)
+    leader.splice("/log", kept=9)
+
+    leader.settle()
+
+    assert leader.ask(op.GetUsage()).stored == size
+
+
+def test_a_search_takes_another_step_for_a_single_range(leader, monkeypatch) -> None:
+    monkeypatch.setattr(merging, "SEARCHED_PARTS", 16)
+    leader.add(*[MIB] * 13, 1, 1, 1, 1)
+
+    leader.settle()
+
+    assert leader.sizes("/log") == [*[MIB] * 13, 4]
 
 
 def test_a_search_of_a_busy_file_is_not_repeated_at_once(leader, monkeypatch) -> None:

@@ -89,6 +89,16 @@ def bytes_in(ranges: Any) -> list[tuple[int, int]]:
 
 
 # --- the list of ranges
+@pytest.mark.parametrize(("chunk", "offset", "count"), [(7, 5, 1), (6, 5, 2), (8, 5, 2), (7, 4, 2), (7, 6, 2)])
+def test_a_range_continues_the_last_only_at_the_next_byte_of_the_same_chunk(chunk, offset, count) -> None:
+    ranges = RangeList()
+
+    ranges.add(5, 7, 0)
+    ranges.add(1, chunk, offset)
+
+    assert (len(ranges), bytes_in(ranges)[-1]) == (count, (chunk, offset))
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_patched_ranges_have_the_bytes_of_a_list_and_tell_what_has_come_and_gone(seed: int) -> None:
     rng = Random(seed)
@@ -206,6 +216,7 @@ def test_a_new_file_may_begin_as_a_hole_with_its_settings(machine) -> None:
         ({"spans": (op.Span(5, 5), op.Span(9, 5))}, BadCommit),
         ({"spans": (op.Span(91, 10),)}, BadCommit),
         ({"spans": (op.Span(0, 9),)}, BadCommit),
+        ({"spans": (op.Span(0, 11),)}, BadCommit),
         ({"written": None}, BadCommit),
         ({"size": FILE_SIZE_MAX + 1}, FileTooLarge),
         ({"expected": 1}, OtherVersion),
@@ -251,9 +262,10 @@ def test_no_change_gives_a_file_more_ranges_than_the_limit(machine, monkeypatch)
 
 
 def test_a_composed_file_is_not_larger_than_the_limit_by_its_holes(machine) -> None:
-    for path in ("/a", "/b", "/c"):
+    for path in ("/a", "/b"):
         machine.put(path, 1)
         machine.splice(path, size=FILE_SIZE_MAX // 2)
+    machine.put("/c", 1)
 
     with pytest.raises(FileTooLarge):
         machine.do(op.Compose("/d", (op.Part("/a"), op.Part("/b"), op.Part("/c"))))

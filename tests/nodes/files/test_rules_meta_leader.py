@@ -27,7 +27,7 @@ from nodes.files.metaserver.actor import Metadata
 from nodes.files.metaserver.health import ASK_HEALTH, decode_health
 from nodes.files.metaserver.leadership import CLOCK_JUMP_NS, UNLINKED, Act, Work
 from nodes.files.metaserver.superblock import Sharing
-from nodes.files.metaserver.upgrading import ASK_FORMAT
+from nodes.files.metaserver.upgrading import ASK_FORMAT, ASK_IDS
 from nodes.raft.messages import Transfer
 from tests.nodes.files.test_repair_planner import Store
 from zactor.actor import Actor, on
@@ -626,6 +626,7 @@ def test_a_leader_allows_once_what_all_replicas_know_and_the_rest_when_one_comes
         assert ((superblock.sharing, superblock.era != 0, marks), leader.applied) == (allowed, applied)
         obstacle = f"{follower} runs a version before {version}, so upgrade it"
         assert answers == [encode(obstacle)] * 2
+        assert group.ask(Query(body=ASK_IDS)) == encode("" if superblock.era else obstacle)
         with pytest.raises(NotLeader):
             group.ask(Query(body=ASK_FORMAT), follower)
 
@@ -634,6 +635,17 @@ def test_a_leader_allows_once_what_all_replicas_know_and_the_rest_when_one_comes
     group.restart(follower, 0.01)
     group.run(0.15)
     assert group.ask(Query(body=ASK_FORMAT)) == encode("")
+
+
+def test_the_first_shared_content_makes_each_replica_store_a_format_that_version_0_3_refuses(monkeypatch) -> None:
+    monkeypatch.setattr(upgrading, "ASK_IDS", encode(("unknown",)))
+    group = Group(2).elect()
+    group.put("/a")
+    assert group.events("snapshot_taken") == []
+
+    group.do(op.CopyFile("/a", "/b"))
+
+    assert len(group.run(0.2).events("snapshot_taken")) == 2
 
 
 @pytest.mark.parametrize(

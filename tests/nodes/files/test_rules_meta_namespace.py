@@ -11,17 +11,22 @@ import pytest
 
 from nodes.files import operations as op
 from nodes.files.messages import (
+    CHUNKS_MAX,
+    AlreadyExists,
     BadCommit,
     BadPath,
+    LeaseExpired,
     NoRoom,
     NotAFolder,
     NotFound,
     NotUpgraded,
     StaleVersion,
     TooMany,
+    WrongVolume,
     chunk_id,
 )
 from nodes.files.metaserver import by_id, folder_snapshots, keyorder, locks, namespace, snapshots, splicing, tree
+from nodes.files.metaserver.formats import FORMAT
 from nodes.files.metaserver.inodes import ChunkVerdict
 from nodes.files.metaserver.migrate import bring_over
 from nodes.files.metaserver.open_files import Writes
@@ -32,7 +37,7 @@ from tests.nodes.files.machine import MIB, Machine, restored
 from tests.nodes.files.test_former import LOG, MACHINE, NODE, Former
 from tests.nodes.files.test_ranges import RangeMachine
 from tests.nodes.raft.disks import run
-from zactor.errors import Corrupt
+from zactor.errors import Corrupt, Refused
 from zactor.message import encode
 from zactor.system.checksum import crc32c
 
@@ -125,14 +130,14 @@ def test_chunks_are_foreign_from_just_below_the_origin_and_from_the_next_inode_o
     assert verdicts == [ChunkVerdict.FOREIGN, ChunkVerdict.GARBAGE, ChunkVerdict.GARBAGE, ChunkVerdict.FOREIGN]
 
 
-@pytest.mark.parametrize(("gap", "text"), [("journal", "journal.2 is missing"), ("change", "some are missing")])
+@pytest.mark.parametrize(("gap", "text"), [("journal", "journal.2 is missing"), (1, "6 after 4"), (-1, "4 after 4")])
 def test_a_former_folder_with_a_gap_is_not_converted(gap, text) -> None:
     former = Former()
     run(former.live(with_snapshot=False))
     if gap == "journal":
         run(former.begin(3))
     else:
-        former.index += 1
+        former.index += gap
         run(former.log(former.change(2, 3, op.Create("/late"))))
 
     with pytest.raises(Corrupt, match=text):
@@ -168,6 +173,50 @@ def test_a_refusal_names_its_cause_and_changes_nothing(machine, change, error, t
 
     with pytest.raises(error, match=text):
         machine.do(change)
+
+    assert machine.namespace.digest() == before
+
+
+@pytest.mark.parametrize("step", [-1, 1])
+def test_a_change_with_a_number_that_is_off_by_one_is_refused_and_changes_nothing(machine, step) -> None:
+    machine.do(op.Format(5), 0)
+    (inode,) = machine.do(op.Begin((MIB + 5,)), 2).inodes
+    machine.do(op.Allocate(inode, 1, 5), 2)
+    machine.all(*[op.Rechain(inode, index, 1, ("s0", "s1")) for index in (0, 1)], session=2)
+    before = machine.namespace.digest()
+
+    def commit(size: int = MIB + 5, first_size: int = MIB, version: int = 2) -> op.Commit:
+        chunks = tuple(op.SealedChunk(each, 7, version, ("s0", "s1")) for each in (first_size, 5))
+        return op.Commit(inode, "/a", size, 0, chunks)
+
+    machine.do(op.Abandon(inode), 2 + step)
+    for change, session, error in (
+        (commit(), 2 + step, LeaseExpired),
+        (commit(size=MIB + 5 + step), 2, BadCommit),
+        (commit(size=MIB + 5 + step, first_size=MIB + step), 2, BadCommit),
+        (commit(version=2 + step), 2, BadCommit),
+        (op.Rechain(inode, 0, 2 + step, ()), 2, StaleVersion),
+        (op.Format(5 + step), 0, AlreadyExists),
+        (op.AllowFormat(FORMAT + step), 0, Refused),
+        (op.Report("s0", 100 + step, "", 9, 1, 8), 0, WrongVolume),
+        (op.Report("s1", 101 + step, "", 9, 1, 8), 0, WrongVolume),
+        (op.Report("s0", 101, "", 9, 0, 9) if step > 0 else op.Report("s1", 100, "", 9, 0, 9), 0, WrongVolume),
+    ):
+        with pytest.raises(error):
+            machine.do(change, session)
+
+    assert machine.namespace.digest() == before
+    assert machine.do(op.Allocate(inode, CHUNKS_MAX - 1, 1), 2).version == 1
+    assert machine.do(commit(), 2).size == MIB + 5
+
+
+def test_a_chunk_that_moves_and_comes_back_leaves_the_record_of_its_file_as_it_was(machine) -> None:
+    inode = machine.put("/a").inode
+    servers = machine.content("/a").chunks[0].servers
+    before = machine.namespace.digest()
+
+    machine.do(op.Relocate(inode, 0, servers, servers[::-1]), 0)
+    machine.do(op.Relocate(inode, 0, servers[::-1], servers), 0)
 
     assert machine.namespace.digest() == before
 
@@ -228,7 +277,7 @@ def test_a_scan_stops_at_as_many_chunks_as_names_and_the_shares_of_a_folder_are_
     machine.put("/b", 5)
     machine.all(op.MakeFolder("/d"), op.MakeLink("/link", "a"))
 
-    assert len(machine.namespace.inodes.scan(b"", 2).chunks) == 2
+    assert [len(machine.namespace.inodes.scan(b"", limit).chunks) for limit in (2, 3)] == [2, 3]
     assert machine.ask(op.GetShares("/")) == op.Shares(2 * MIB + 5, {}, b"")
 
 
@@ -272,10 +321,11 @@ def test_the_ctime_that_a_mount_has_shown_is_kept_unless_the_file_would_not_get_
     assert [each.ctime_ns for each in (made, *machine.all(*changes))] == [50, 51, 52, 54]
 
 
-def test_a_folder_gets_a_new_time_when_a_name_gets_another_file_and_not_with_a_new_version(machine) -> None:
-    made = machine.put("/a", mtime_ns=5)
+@pytest.mark.parametrize("mtime_ns", [5, 10**18])
+def test_a_folder_gets_a_new_time_when_a_name_gets_another_file_and_not_with_a_new_version(machine, mtime_ns) -> None:
+    made = machine.put("/a", mtime_ns=mtime_ns)
     made_ns = machine.last_ns
-    assert (made.mtime_ns, made.ctime_ns, machine.stat("/").mtime_ns) == (5, made_ns, made_ns)
+    assert (made.mtime_ns, made.ctime_ns, machine.stat("/").mtime_ns) == (mtime_ns, made_ns, made_ns)
 
     machine.put("/a")
     assert machine.append("/a", mtime_ns=7).mtime_ns == 7
@@ -298,11 +348,12 @@ def test_a_composed_file_has_the_id_of_what_it_replaces_or_of_its_only_part_or_a
     assert (moved.id, new.id, replacing.id) == (ids["a"], new.inode, ids["d"])
 
 
-def test_an_implied_folder_that_is_made_keeps_its_ctime_unless_it_gets_another_mode(machine) -> None:
+@pytest.mark.parametrize("mode", [0o754, 0o756])
+def test_an_implied_folder_that_is_made_keeps_its_ctime_unless_it_gets_another_mode(machine, mode) -> None:
     machine.all(op.Create("/same/a", below="/"), op.Create("/other/a", below="/"))
     made_ns = machine.last_ns
 
-    machine.all(op.MakeFolder("/same"), op.MakeFolder("/other", mode=0o700))
+    machine.all(op.MakeFolder("/same"), op.MakeFolder("/other", mode=mode))
 
     assert [machine.stat(path).ctime_ns for path in ("/same", "/other")] == [made_ns, machine.last_ns]
 
@@ -328,23 +379,25 @@ def test_a_way_ends_at_a_file_and_lists_a_small_folder_if_that_is_wanted(machine
 
 
 # --- locks
-def test_a_refused_lock_is_not_held_and_a_session_takes_only_its_own_locks_along(machine) -> None:
+@pytest.mark.parametrize(("first", "second"), [(1, 2), (2, 1)])
+def test_a_refused_lock_is_not_held_and_a_session_takes_only_its_own_locks_along(machine, first, second) -> None:
     def lock(session: int, kind: Any) -> op.FileLock | None:
         return machine.do(op.SetLock(ANY, 9, op.FileLock(1, kind)), session).conflict
 
     assert [lock(1, "shared"), lock(2, "shared"), lock(3, "exclusive").session] == [None, None, 1]
-    machine.end(1)
-    assert lock(4, "exclusive").session == 2
-    machine.end(2)
+    machine.end(first)
+    assert lock(4, "exclusive").session == second
+    machine.end(second)
     assert lock(4, "exclusive") is None
 
 
-def test_a_session_at_its_limit_of_locked_files_may_unlock_and_then_lock_another(monkeypatch) -> None:
+@pytest.mark.parametrize("other", [0, 2])
+def test_a_session_at_its_limit_of_locked_files_may_unlock_and_then_lock_another(monkeypatch, other) -> None:
     monkeypatch.setattr(locks, "SESSION_FILES_MAX", 1)
     table = locks.LockTable()
     held = op.FileLock(1, "shared", 5, 9, session=1)
     table.set(1, held)
-    table.set(1, op.FileLock(1, "shared", session=2))
+    table.set(1, op.FileLock(1, "shared", session=other))
     replaced = [table.replaced_by(1, op.FileLock(1, "none", start, session=1)) for start in (9, 10)]
     assert replaced == [[held], []]
     with pytest.raises(TooMany):
@@ -393,6 +446,17 @@ def test_a_snapshot_keeps_its_moment_while_names_change_at_before_and_behind_its
 
     assert {each.name: each.size for each in machine.ask(op.GetPage("/.snapshots/then")).items} == before
     assert machine.ask(op.GetSnapshots()).items[0].files == 4
+
+
+def test_a_step_of_a_snapshot_stays_in_its_folder_to_the_last_unit_of_work(machine, monkeypatch) -> None:
+    monkeypatch.setattr(folder_snapshots, "STEP_WORK", 3)
+    for path, size in (("/d/a/x", 1), ("/d/b", 10), ("/d/c", 100), ("/d/e", 1_000)):
+        machine.put(path, size, below="/")
+    machine.do(op.TakeSnapshot("/d", "then"))
+
+    machine.do(op.ContinueSnapshots(), 0)
+
+    assert machine.ask(op.GetSnapshots()).items[0].bytes == 110
 
 
 def test_a_removed_snapshot_is_freed_in_steps_that_count_parts_and_chunks(machine, monkeypatch) -> None:

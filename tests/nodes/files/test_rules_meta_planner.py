@@ -137,11 +137,12 @@ def test_a_comparison_reads_all_pages_and_all_names_and_heals_only_what_is_missi
     assert (depot.keeper.lacking(A), depot.todo) == (0, [])
 
 
-def test_a_page_that_is_not_awaited_proves_nothing(depot) -> None:
+@pytest.mark.parametrize("step", [-1, 1])
+def test_a_page_that_is_not_awaited_proves_nothing(depot, step) -> None:
     bucket = bucket_of(depot.garbage_on(A))
     depot.compare(A)
 
-    assert depot.keeper.on_held(ListHeld(A, bucket + 1, 0), HeldPage((), False), depot.now_ns) == []
+    assert depot.keeper.on_held(ListHeld(A, bucket + step, 0), HeldPage((), False), depot.now_ns) == []
     assert not depot.keeper.is_busy
     depot.do()
     assert depot.keeper.on_held(ListHeld(A, bucket, 0), HeldPage((), False), depot.now_ns) == []
@@ -314,6 +315,16 @@ def test_a_server_with_the_folder_of_another_is_refused(depot) -> None:
 
     assert depot.keeper.up() == [A, B]
     assert "which is that of store/0" in depot.events("server_refused")[0]["because"]
+
+
+@pytest.mark.parametrize("step", [-1, 1])
+def test_nothing_is_planned_for_a_server_that_has_chunks_in_an_unknown_folder(depot, step) -> None:
+    depot.put_on(A, B)
+    inventory = msgspec.structs.replace(depot.stores[A].inventory(), store=depot.stores[A].store + step)
+
+    lost, event = depot.keeper.on_inventory(A, inventory, depot.now_ns)
+
+    assert (lost.change, event.event) == (op.Lost(A), "server_refused")
 
 
 # --- heals

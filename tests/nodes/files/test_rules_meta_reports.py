@@ -50,16 +50,23 @@ def test_a_setting_is_refused_just_beyond_its_limits(name, allowed, refused) -> 
 
 
 @pytest.mark.parametrize(
-    "settings",
-    ["copies: 2, balance_rate: 1MiB, lease: 2s, survey_every: 10ms", "copies: 3", "copies: 3, balance_rate: 0B"],
+    ("settings", "count"),
+    [
+        ("copies: 2, balance_rate: 1MiB, lease: 2s, survey_every: 10ms", 0),
+        ("copies: 3", 0),
+        ("copies: 3, balance_rate: 0B", 0),
+        ("copies: 4", 1),
+        ("lease: 1999999999ns", 1),
+        ("survey_every: 9999999ns", 1),
+    ],
 )
-def test_settings_that_have_their_effect_get_no_warning(tmp_path, settings) -> None:
+def test_only_settings_that_miss_their_effect_get_a_warning(tmp_path, settings, count) -> None:
     text = (
         "name: files\nnodes:\n  store: {kind: files.server, replicas: 3}\n"
         f"  metadata: {{kind: files.metadata, links: {{servers: store}}, settings: {{{settings}}}}}\n"
     )
 
-    assert list(without_effect(read(text, tmp_path / "files.yaml"))) == []
+    assert len(list(without_effect(read(text, tmp_path / "files.yaml")))) == count
 
 
 # --- health

@@ -6,7 +6,18 @@ import pytest
 
 from nodes.files.chunks import SealedName
 from nodes.files.chunkserver import scrubbing, store
-from nodes.files.messages import BLOCK_SIZE, READ_SIZE, MissingChunk, NoRoom, ReadChunk, SetAside, WrongVolume, chunk_id
+from nodes.files.chunkserver.chunkfiles import READINGS
+from nodes.files.messages import (
+    BLOCK_SIZE,
+    READ_SIZE,
+    MissingChunk,
+    NoRoom,
+    ReadChecksums,
+    ReadChunk,
+    SetAside,
+    WrongVolume,
+    chunk_id,
+)
 from tests.nodes.files.servers import CHUNK, VOLUME, content_of
 from tests.nodes.files.watched import A, B, WatchedStage
 from zactor.errors import Corrupt
@@ -38,6 +49,32 @@ def test_a_damaged_chunk_comes_back_only_as_what_it_was_and_is_then_whole_for_go
     stage.lose_power(A)
     stage.restart(A)
     assert (stage.read_all(A, len(content), chunk), stage.survey(A).damaged) == (content, ())
+
+
+@pytest.mark.parametrize("count", [READINGS - 1, READINGS])
+@pytest.mark.parametrize("message", [ReadChunk(chunk=CHUNK, offset=0, size=1), ReadChecksums(chunk=CHUNK)])
+def test_a_chunk_is_damaged_only_if_its_last_reading_is_bad_too(message, count) -> None:
+    stage = WatchedStage()
+    stage.store(SMALL, [A])
+    stage.misread = lambda _read, found: found if len(stage.done(Read)) > count else bytes(len(found))
+
+    read = stage.begin(A, message)
+    stage.run(0.1)
+
+    expected = (Corrupt, (CHUNK,)) if count == READINGS else (type(None), ())
+    assert (type(read.error), stage.survey(A).damaged) == expected
+
+
+@pytest.mark.parametrize("step", [-1, 1])
+def test_a_file_that_is_a_byte_too_short_or_too_long_is_damaged_at_the_start(step) -> None:
+    stage = WatchedStage()
+    stage.put(LARGE, [A])
+    file = stage.sealed_file(A, LARGE)
+    file[:] = (file + b"x")[: len(file) + step]
+
+    stage.reboot()
+
+    assert stage.survey(A).damaged == (CHUNK,)
 
 
 def test_a_quarantined_file_is_reported_after_a_restart_until_its_chunk_is_healed() -> None:

@@ -113,11 +113,11 @@ def test_a_server_warns_from_nine_tenths_of_its_capacity_on() -> None:
 def test_a_survey_writes_only_if_it_brings_a_higher_fence() -> None:
     stage = WatchedStage()
     writes = []
-    for fence in (0, 5, 5):
+    for fence in (0, 5, 5, 6):
         stage.ask(A, Survey(volume=VOLUME, fence=fence))
         writes.append(len(stage.done(Write)))
 
-    assert writes == [0, 2, 2]
+    assert writes == [0, 2, 2, 4]
 
 
 def test_a_server_warns_of_another_volume_until_its_own_returns_and_of_a_swapped_folder_at_once() -> None:

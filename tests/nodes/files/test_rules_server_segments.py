@@ -15,7 +15,7 @@ from nodes.files.chunkserver.segments import (
     scan_segment,
 )
 from nodes.files.chunkserver.segmentstore import FREE_TO_MERGE, GAP_MAX
-from nodes.files.messages import BLOCK_SIZE, SMALL_SIZE_MAX, NoRoom, ReadSmall
+from nodes.files.messages import BLOCK_SIZE, SMALL_SIZE_MAX, BadFrame, NoRoom, ReadSmall
 from tests.nodes.files.servers import CHUNK, content_of
 from tests.nodes.files.test_segments import ledger_of
 from tests.nodes.files.watched import A, B, WatchedStage
@@ -31,6 +31,7 @@ def test_a_good_record_of_another_shape_is_neither_an_end_nor_an_index_nor_a_chu
     assert index_offset(record(b"E")) is None
     assert read_index(record(b"C" + bytes(21))) is None
     assert scan_segment(record(b"C1234567")).entries == []
+    assert scan_segment(record(b"C1234567") + b"x").lost_bytes == 1
 
 
 def test_a_chunk_of_the_largest_size_is_found_behind_damaged_bytes() -> None:
@@ -53,6 +54,23 @@ def test_a_tombstone_that_hides_no_record_is_not_needed() -> None:
 )
 def test_only_a_merge_of_several_segments_is_limited_to_half_a_segment(sizes, merged) -> None:
     assert ledger_of(*sizes).to_merge(list(range(1, len(sizes) + 1)), 100) == merged
+
+
+@pytest.mark.parametrize(
+    ("sizes", "closing", "segment_size", "merged"),
+    [
+        ([(99, 49)], 0, 100, [1]),
+        ([(100, 30)], 40, 100, [1]),
+        ([(100, 30)], 41, 100, []),
+        ([(10, 10)] * 4, 0, 80, [1, 2, 3, 4]),
+        ([(10, 10)] * 4, 0, 79, []),
+    ],
+)
+def test_a_merge_begins_at_the_byte_that_makes_it_worthwhile(sizes, closing, segment_size, merged) -> None:
+    usage = ledger_of(*sizes)
+    usage.segments[1].closing = closing
+
+    assert usage.to_merge(list(usage.segments), segment_size) == merged
 
 
 # --- writing and reading
@@ -98,11 +116,14 @@ def test_a_further_small_chunk_needs_no_sync_of_the_folder_and_many_are_dropped_
     assert (len(stage.done(Write)), stage.survey(A).used) == (1, 1)
 
 
-def test_nothing_is_read_at_the_end_of_a_small_chunk() -> None:
+def test_nothing_is_read_at_the_end_of_a_small_chunk_and_a_read_behind_it_is_refused() -> None:
     stage = WatchedStage()
     stage.store(content_of(BLOCK_SIZE), [A])
+    (shorter,) = stage.fill(bytes(BLOCK_SIZE - 1))
 
     assert stage.read(A, 1, offset=BLOCK_SIZE) == b""
+    with pytest.raises(BadFrame):
+        stage.read(A, 1, shorter, offset=BLOCK_SIZE)
 
 
 @pytest.mark.parametrize("is_dropped", [False, True])

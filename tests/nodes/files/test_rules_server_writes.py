@@ -21,6 +21,7 @@ from nodes.files.messages import (
     ReopenChunk,
     SourceChunk,
     StaleVersion,
+    WrongVolume,
     chunk_id,
 )
 from tests.nodes.files.servers import CHUNK, NAMES, VOLUME, content_of
@@ -127,6 +128,41 @@ def test_a_chunk_may_grow_to_its_largest_size_and_by_no_byte_more(monkeypatch) -
     assert stage.read_all(A, FRAME_SIZE + 1) == FRAME + b"x"
 
 
+@pytest.mark.parametrize("step", [-1, 1])
+def test_a_request_with_a_number_that_is_off_by_one_is_refused_and_changes_nothing(step) -> None:
+    stage = WatchedStage()
+    stage.write(BLOCK, [A], version=2)
+    frame = stage.frames(LARGE, [A], version=2, offset=BLOCK_SIZE)[0]
+    seal = stage.sealing(BLOCK, [A], version=2)
+    other_version = StaleVersion if step < 0 else MissingChunk
+    for message, field, error in (
+        (frame, "version", other_version),
+        (seal, "version", other_version),
+        (seal, "size", BadFrame),
+        (seal, "crc", Corrupt),
+        (stage.small(b"small", OTHER), "crc", Corrupt),
+        (DROP, "volume", WrongVolume),
+    ):
+        with pytest.raises(error):
+            stage.ask(A, msgspec.structs.replace(message, **{field: getattr(message, field) + step}))
+
+    stage.ask(A, seal)
+    assert [each.chunk for each in stage.held(A)] == [CHUNK]
+
+
+def test_a_chunk_is_reopened_with_up_to_all_its_bytes_and_not_under_the_version_before() -> None:
+    stage = WatchedStage()
+    stage.write(LARGE, [A], version=2)
+    for version, size, error in ((1, 0, StaleVersion), (3, len(LARGE) + 1, MissingChunk)):
+        with pytest.raises(error):
+            stage.reopen(A, version, size)
+
+    stage.reopen(A, 3, len(LARGE))
+
+    stage.seal(LARGE, [A], version=3)
+    assert stage.read_all(A, len(LARGE)) == LARGE
+
+
 def test_a_chunk_that_is_not_there_is_not_reopened_and_a_repeated_request_succeeds() -> None:
     stage = WatchedStage()
     with pytest.raises(MissingChunk, match=r"is not there$"):
@@ -211,7 +247,10 @@ def test_a_copied_or_joined_chunk_lies_in_a_segment_exactly_if_it_is_small(size,
     assert [len(stage.files(name, ending)) for name in (A, C)] == [1, 1]
 
 
-@pytest.mark.parametrize(("size", "claimed"), [(5, 6), (BLOCK_SIZE + 1, BLOCK_SIZE + 2), (FRAME_SIZE, 2 * BLOCK_SIZE)])
+@pytest.mark.parametrize(
+    ("size", "claimed"),
+    [(5, 6), (5, 4), (BLOCK_SIZE + 1, BLOCK_SIZE + 2), (FRAME_SIZE, 2 * BLOCK_SIZE), (2 * BLOCK_SIZE, FRAME_SIZE)],
+)
 def test_a_chunk_with_the_right_checksum_and_another_size_is_not_copied(size, claimed) -> None:
     stage = WatchedStage(2)
     content = content_of(size)
@@ -219,6 +258,21 @@ def test_a_chunk_with_the_right_checksum_and_another_size_is_not_copied(size, cl
 
     with pytest.raises(Corrupt):
         stage.ask(A, msgspec.structs.replace(stage.copying(content, B, chunk=chunk), size=claimed))
+
+    assert stage.files(A) == ["volume", "volume.again"]
+
+
+@pytest.mark.parametrize("step", [-1, 1])
+@pytest.mark.parametrize("content", [b"small", LARGE], ids=["small", "large"])
+def test_a_chunk_with_the_right_size_and_another_checksum_is_neither_copied_nor_joined(content, step) -> None:
+    stage = WatchedStage(2)
+    (chunk,) = stage.fill(content, name=B)
+    crc = content_crc(content) + step
+    copy = msgspec.structs.replace(stage.copying(content, B, chunk=chunk), crc=crc)
+
+    for message in (copy, JoinChunks(chunk=CHUNK, sources=(SourceChunk(chunk, len(content), crc, (B,)),))):
+        with pytest.raises(Corrupt):
+            stage.ask(A, message)
 
     assert stage.files(A) == ["volume", "volume.again"]
 

@@ -439,6 +439,8 @@ def test_a_page_of_shares_ends_at_the_most_names_or_the_most_parts(machine, monk
     pages = [machine.ask(op.GetShares("/", after)) for after in (b"", b"log", b"o")]
 
     assert [(each.own, len(each.shared), each.cursor) for each in pages] == [(0, 3, b"log"), (3, 0, b"o"), (1, 0, b"")]
+    monkeypatch.setattr("nodes.files.metaserver.namespace.PAGE_SIZE_MAX", 4)
+    assert machine.ask(op.GetShares("/")).cursor == b"o"
 
 
 @pytest.mark.parametrize(
