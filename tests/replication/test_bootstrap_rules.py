@@ -15,6 +15,7 @@ from zactor.replication.lineage import Superseded
 from zactor.replication.messages import Recover, Unavailable, Watch
 from zactor.replication.origin import FORMER_TOKEN_MAX
 from zactor.replication.regrouping import FollowNodes
+from zactor.replication.sessions import SKIPPED
 from zactor.storage.setbacks import SETBACK, Setback
 
 OTHERS = {"kv/1": 1, "kv/2": 2}
@@ -83,6 +84,7 @@ def test_a_member_that_has_no_answers_yet_warns_of_nothing(group):
     ("genesis", "followed", "progress", "is_lost"),
     [
         (ALL, (), (1, 5), True),
+        (ALL | {ME: 1 << 60}, (), (1, 5), True),
         (ALL, (), (0, 0), False),
         (ALL, (*OTHERS,), (1, 5), False),
         (OTHERS, (*ALL,), (1, 5), True),
@@ -195,6 +197,20 @@ def test_a_member_whose_disk_is_full_begins_when_there_is_room(group):
 
 
 # --- with a log
+@pytest.mark.parametrize(
+    ("wall_ns", "lineage"), [(4_999, (5 + SKIPPED, 5)), (5_000, (5,)), (5_001, (5 + SKIPPED, 5)), (6_000, (6, 5))]
+)
+def test_each_other_restore_begins_one_later_lineage_also_if_its_clock_is_behind(group, wall_ns, lineage):
+    group.form()
+    group.start_again(Setback("restored", 5_000))
+
+    for _ in range(2):  # a crash may leave the mark of a restore
+        group.start_again(Setback("restored", wall_ns))
+        assert group.here().lineage == lineage
+
+    assert [each["floor"] for each in group.logged("state_restored")] == sorted(lineage)
+
+
 def test_a_rumour_of_a_later_lineage_keeps_no_member_out_of_elections(group):
     me = group.form()
     group.show(replace(me, progress=(1, 9)), me)
@@ -272,11 +288,12 @@ def test_a_member_that_is_only_behind_says_that_it_has_no_leader(group, monkeypa
     assert (votes_for(group, 2), [*group.warnings()]) == (False, ["no_leader"])
 
 
-def test_an_old_client_that_watches_a_restored_member_waits_for_the_floor(group_of):
+@pytest.mark.parametrize("floor", [1, 5])
+def test_an_old_client_that_watches_a_restored_member_waits_for_the_floor(group_of, floor):
     group = group_of(machine("kv.store"))
     group.show(*[PeerIdentity(FORMER_TOKEN_MAX + number, {}) for number in (1, 2)])
     group.until(lambda: group.me.has_group)
-    group.start_again(Setback("restored", 5_000))
+    group.start_again(Setback("restored", floor * 1_000))
 
     with pytest.raises(Unavailable, match="has not received what was asked for"):
         group.ask(ME, Watch(body=b"", at_least=1, wait_ns=1, origin=None))

@@ -410,6 +410,15 @@ def restore_one_more(self, parts) -> None:
     self.sum = int(b"".join(parts)) + 1
 
 
+def growing(size: int) -> dict[str, object]:
+    """Return the methods of a machine with a set, whose snapshot of 16 bytes is `size` bytes longer after a restore."""
+    return {
+        "__init__": with_lock_and_set,
+        "restore": restore_one_more,
+        "snapshot": lambda self: [(b"%d" % self.sum).rjust(16 + size * (self.sum - 5))],
+    }
+
+
 FORGETFUL = {"snapshot": lambda self: [b"0"]}
 UNSTABLE = {"digest": lambda self: self.sum + id(self)}
 EVENTS = ("machine_halted", "snapshot_incomplete", "snapshot_unchecked", "digest_unstable")
@@ -431,6 +440,8 @@ EVENTS = ("machine_halted", "snapshot_incomplete", "snapshot_unchecked", "digest
         ({"restore": restore_one_more, "__init__": with_set}, "machine_halted"),
         ({"restore": restore_one_more, "__init__": with_lock}, "machine_halted"),
         ({"restore": restore_one_more, "__init__": with_lock_and_set}, "snapshot_unchecked"),
+        (growing(2), "snapshot_unchecked"),
+        (growing(3), "machine_halted"),
         ({"restore": lambda self, parts: None, "snapshot": lambda self: [b"%d" % (1 // self.sum)]}, "machine_halted"),
     ],
 )
@@ -451,6 +462,20 @@ def test_a_restored_state_with_another_digest_halts_only_if_restore_is_surely_wr
         assert group.logged(event)[0]["at"] == "a snapshot"
         assert status.trouble.startswith("it has halted at the snapshot up to entry 3: Mine.restore did not bring back")
         assert "so that restore brings back all that snapshot has written" in status.trouble
+
+
+@pytest.mark.parametrize(("mark", "warnings"), [(4, []), (5, ["machine_halted"]), (6, [])])
+def test_a_restored_state_is_held_only_against_a_digest_of_the_same_code(group_of, monkeypatch, mark, warnings):
+    monkeypatch.setattr("nodes.raft.actor.code_of", lambda _kind: MachineCode(5, is_shipped=False))
+    group = group_of(tally(restore=restore_one_more), count=1)
+    group.lead()
+    group.change(b"5")
+    group.ask(ME, raft.TakeSnapshotNow())
+    monkeypatch.setattr("nodes.raft.actor.code_of", lambda _kind: MachineCode(mark, is_shipped=False))
+
+    group.start_again()
+
+    assert [*group.warnings()] == warnings
 
 
 def test_a_shipped_machine_is_never_too_slow_and_halts_at_any_restored_state_with_another_digest(group_of, monkeypatch):

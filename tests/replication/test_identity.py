@@ -19,10 +19,12 @@ from zactor.replication.identity import (
     are_void,
     co_founders,
     finish_setting_aside,
+    genesis,
     recall,
     set_aside,
     write_down,
 )
+from zactor.storage.journal import record
 
 OLD = PeerMemory(1, "a", {"a": 1})
 LOG = ["journal.2", "length", "snapshot.2"]
@@ -100,12 +102,22 @@ def test_a_folder_with_only_half_of_a_member_is_refused() -> None:
         run(recall(member_disk(), Random(0), has_log=False))
 
 
-def test_a_damaged_identity_is_not_taken_for_an_empty_folder() -> None:
+@pytest.mark.parametrize("damage", ["a changed bit", "a second record"])
+def test_a_damaged_identity_is_not_taken_for_an_empty_folder(damage: str) -> None:
     disk = member_disk()
-    disk.flip(IDENTITY, 8 * len(disk.content(IDENTITY)) - 1)
+    if damage == "a changed bit":
+        disk.flip(IDENTITY, 8 * len(disk.content(IDENTITY)) - 1)
+    else:
+        disk.append(IDENTITY, record(b"more"))
 
     with pytest.raises(Corrupt, match="damaged"):
         run(recall(disk, Random(0), has_log=False))
+
+
+def test_a_folder_is_among_the_first_members_only_with_the_listed_token() -> None:
+    tokens = {"a": 5, "b": 2}
+
+    assert [genesis("a", token, {"b": PeerIdentity(2, tokens)}) for token in (4, 5, 6)] == [None, tokens, None]
 
 
 TOLD = PeerIdentity(2, {}, founders=("a", "b"))

@@ -20,6 +20,8 @@ STORIES = {
     "gains, and then loses": [(11 * S, 109, 60, "behind"), (20 * S, 119, 70, "behind"), (21 * S, 119, 70, "outrun")],
     "gets a snapshot": [(11 * S, 200, 50, "behind"), (12 * S, 200, 51, "outrun")],
     "gets a snapshot later": [(11 * S, 100, 60, "behind"), (21 * S, 200, 60, "behind")],
+    "loses its log": [(11 * S, 100, 49, "outrun")],
+    "halves an odd lag": [(11 * S, 161, 60, "outrun"), (21 * S, 161, 110, "outrun"), (31 * S, 161, 111, "behind")],
     "halves its lag": [(11 * S, 160, 60, "outrun"), (21 * S, 160, 109, "outrun"), (31 * S, 160, 110, "behind")],
 }
 

@@ -45,6 +45,7 @@ RAFT = {
     "one holder knows it": ([raft("a", [1], committed=1, quorums=FIVE), raft("b", [1], quorums=FIVE)], [(1, 1)]),
     "not the rival of a committed entry": ([raft("a", [1, 3], committed=2), raft("b", [1, 2])], [(1, 1), (2, 3)]),
     "as far as a majority has it": ([raft("a", [1, 1]), raft("b", [1])], [(1, 1)]),
+    "before a committed entry": ([raft("a", [1, 2]), raft("b", [1, 2])], [(1, 1), (2, 2)]),
     "a newcomer is no voter": ([raft("a", [1]), raft("b~new", [1])], []),
     "one of two joint majorities": ([raft(name, [1], quorums=JOINT) for name in "abc"], []),
     "both joint majorities": ([raft(name, [1], quorums=JOINT) for name in "bcd"], [(1, 1)]),

@@ -8,12 +8,13 @@ import pytest
 
 from nodes.raft.core import HardState
 from nodes.raft.members import Members
+from nodes.raft.messages import EntryType, LogEntry
 from nodes.raft.storage import FORMAT, RaftStorage
 from tests.nodes.raft.disks import Done, StepDisk, run
 from zactor.errors import Corrupt
 from zactor.message import encode
 from zactor.replication import snapshots
-from zactor.replication.logfiles import MEND, MEND_ALONE, UnusableLog, finding_of
+from zactor.replication.logfiles import MEND, MEND_ALONE, UnusableLog, describe_missing, finding_of
 from zactor.replication.snapshots import Incoming, SnapshotTrailer, numbers, read_snapshot, read_until_alike
 from zactor.storage.journal import record
 from zactor.storage.length import LENGTH, EndDoubt, JournalLength, length_in
@@ -112,6 +113,46 @@ def test_a_torn_end_is_doubted_across_starts_only_if_peers_can_settle_it(is_alon
     assert [recovered(disk, is_alone=is_alone).doubt for _ in range(2)] == [doubt] * 2
     recovered(disk, is_alone=is_alone).end_doubt()
     assert recovered(disk).doubt is EndDoubt.NONE
+
+
+@pytest.mark.parametrize(("lacking", "doubt"), [(-1, EndDoubt.NONE), (0, EndDoubt.NONE), (1, EndDoubt.LOST)])
+def test_a_journal_has_lost_its_end_if_it_lacks_one_synced_byte(lacking: int, doubt: EndDoubt) -> None:
+    disk = StepDisk()
+    storage = begun(disk)
+
+    storage.on_durable(JournalLength(1, storage.size + lacking))
+
+    assert recovered(disk).doubt is doubt
+
+
+@pytest.mark.parametrize(("number", "doubt"), [(1, EndDoubt.NONE), (3, EndDoubt.LOST)])
+def test_a_missing_journal_is_lost_unless_the_snapshot_replaces_it(number: int, doubt: EndDoubt) -> None:
+    disk = StepDisk()
+    storage = begun(disk)
+    switch(storage)
+    write_snapshot(storage)
+
+    storage.on_durable(JournalLength(number, 9))
+
+    assert recovered(disk).doubt is doubt
+
+
+def test_a_member_alone_holds_only_the_journal_that_the_length_names_against_it() -> None:
+    disk = StepDisk()
+    storage = begun(disk)
+    run(storage.prepare())
+    run(storage.switch(storage.head(members=MEMBERS), HardState(), [LogEntry(1, EntryType.EMPTY, bytes(500))]))
+    storage.on_durable(storage.length)
+    switch(storage, 1)
+
+    found = recovered(disk, is_alone=True)
+
+    assert (found.number, found.doubt) == (3, EndDoubt.NONE)
+
+
+def test_a_missing_snapshot_is_named_if_only_later_journals_are_left() -> None:
+    assert describe_missing(2, [1, 3]) == "journal.2 is missing"
+    assert describe_missing(2, [3]) == "there is no whole snapshot.3, and journal.2 is missing"
 
 
 @pytest.mark.parametrize("saved", [0, 9])

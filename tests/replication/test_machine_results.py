@@ -62,6 +62,12 @@ def test_only_an_entry_that_tells_the_time_needs_no_answer() -> None:
             guard_of(apply=lambda *_: [None]).apply([Entry(1, 0, session, body)])
 
 
+@pytest.mark.parametrize("count", [1, 3])
+def test_an_answer_too_few_or_too_many_is_a_bug(count: int) -> None:
+    with pytest.raises(MachineBug, match=f"gave {count} answers to 2 entries"):
+        guard_of(apply=lambda *_: [b"1"] * count).apply([Entry(1, 0, 1, b"1"), Entry(2, 0, 1, b"1")])
+
+
 def test_the_answer_to_a_query_becomes_plain_bytes() -> None:
     answer = guard_of(query=lambda *_: bytearray(b"x")).query(b"")
 
@@ -191,8 +197,9 @@ def test_a_snapshot_carries_its_seal_and_the_lag_of_the_clock(seal: Seal | None,
     assert (seals, restored.behind_ns) == ([seal], behind_ns)
 
 
-def test_answers_fill_a_part_and_only_those_beyond_the_limit_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sessions_module, "PART_SIZE", 2 * (ANSWER_SIZE + 1))
+@pytest.mark.parametrize("part_size", [ANSWER_SIZE + 2, 2 * (ANSWER_SIZE + 1)])
+def test_answers_fill_a_part_and_only_those_beyond_the_limit_are_left_out(monkeypatch, part_size: int) -> None:
+    monkeypatch.setattr(sessions_module, "PART_SIZE", part_size)
     monkeypatch.setattr(sessions_module, "ANSWERS_SIZE_MAX", ANSWER_SIZE + 1)
     sessions = Sessions(Tally())
     submits = [Submit(session=1, sequence=number, acknowledged_below=1, bodies=(b"3",)) for number in range(1, 5)]
@@ -202,6 +209,6 @@ def test_answers_fill_a_part_and_only_those_beyond_the_limit_are_left_out(monkey
     assert list(sessions.snapshot()) == [*map(encode, parts), b"12"]
 
 
-@pytest.mark.parametrize(("sizes", "parts"), [([], []), ([1, 2], [[1, 2]]), ([1, 2, 9, 1, 1], [[1, 2], [9], [1, 1]])])
+@pytest.mark.parametrize(("sizes", "parts"), [([], []), ([2, 1], [[2, 1]]), ([1, 2, 9, 1, 1], [[1, 2], [9], [1, 1]])])
 def test_a_part_ends_when_it_is_full_and_none_is_empty(sizes: list[int], parts: list[list[int]]) -> None:
     assert list(in_parts(sizes, int, 3)) == parts

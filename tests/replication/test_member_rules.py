@@ -335,7 +335,7 @@ def test_only_an_old_client_of_a_store_with_an_origin_is_told_that_it_watches_a_
     origin = origin_of(show.leading().ask(raft.Hello()).genesis)
 
     with pytest.raises(Refused, match="was begun again" if case == "old client" else "has not received"):
-        show.ask(Watch(body=b"0", at_least=9, wait_ns=1, origin=origin if case == "new client" else None))
+        show.ask(Watch(body=b"0", at_least=1, wait_ns=1, origin=origin if case == "new client" else None))
 
 
 # --- the service

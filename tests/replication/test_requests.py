@@ -127,11 +127,11 @@ def test_changes_that_were_put_back_stay_ahead_of_later_ones() -> None:
 
 def test_a_batch_has_the_changes_that_fit_and_at_least_one() -> None:
     leader = Leader()
-    sizes = [BATCH_SIZE + 1, BATCH_SIZE // 2, BATCH_SIZE // 2, 1, 1]
+    sizes = [BATCH_SIZE + 1, BATCH_SIZE // 2, BATCH_SIZE // 2, 1, 1, BATCH_SIZE - 1]
     changes = [PendingChange(bytes(size), leader.later()) for size in sizes]
     leader.requests.put_back(changes)
 
-    assert [leader.requests.take() for _ in range(4)] == [changes[:1], changes[1:3], changes[3:], []]
+    assert [leader.requests.take() for _ in range(5)] == [changes[:1], changes[1:3], changes[3:5], changes[5:], []]
 
 
 def test_sessions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -199,9 +199,10 @@ def test_a_session_whose_end_was_refused_ends_by_its_lease() -> None:
 def test_only_the_entry_with_the_index_and_mark_of_a_batch_answers_its_clients() -> None:
     first, second, third = (PendingChange(b"", CallbackAnswer(print)) for _ in range(3))
     proposed = Proposed()
-    proposed.add(5, "term 1", [first, second])
-    proposed.add(6, "term 1", [third])
+    proposed.add(5, 2, [first, second])
+    proposed.add(6, 2, [third])
 
-    assert (proposed.take(4, "term 1"), proposed.take(5, "term 2"), proposed.count) == (None, None, 3)
-    assert (proposed.take(5, "term 1"), proposed.count) == ([first, second], 1)
-    assert (proposed.give_up(), proposed.count, proposed.take(6, "term 1")) == ([third], 0, None)
+    for index, term in ((4, 2), (6, 2), (5, 1), (5, 3)):
+        assert (proposed.take(index, term), proposed.count) == (None, 3)
+    assert (proposed.take(5, 2), proposed.count) == ([first, second], 1)
+    assert (proposed.give_up(), proposed.count, proposed.take(6, 2)) == ([third], 0, None)

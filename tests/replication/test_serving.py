@@ -142,6 +142,21 @@ def test_a_rewind_waits_for_the_changes_in_flight_and_holds_later_ones_back() ->
     assert leader.service.applied == leader.service.floor > 1 << 52
 
 
+def test_a_rewind_is_not_over_one_command_before_its_floor() -> None:
+    leader = Leader()
+    floor = leader.wall_ns() // 1000
+    leader.service.start(0, floor - 2, 0)
+    leader.turn(b"before")
+    leader.service.rewind(0, leader.later())
+
+    leader.commit()
+    assert (leader.applied, leader.answers) == (floor - 1, [b"1"])
+    leader.turn()
+    leader.commit()
+
+    assert (leader.applied, leader.answers) == (floor, [b"1", None])
+
+
 def test_the_machine_never_sees_time_go_back() -> None:
     leader = Leader()
     leader.service.start(0, 0, 8 * S)

@@ -11,7 +11,7 @@ from zactor import Actor, method
 from zactor.actor import NodeConfig
 from zactor.errors import Corrupt
 from zactor.message import encode
-from zactor.replication import fingerprints, inflight
+from zactor.replication import fingerprints, inflight, log_pages
 from zactor.replication.batches import BEHIND_NS_MIN, BULK_SIZE, CommandBatch, decode_batch, encode_batch
 from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
 from zactor.replication.diskpace import STALLED_NS, DiskPace
@@ -21,6 +21,7 @@ from zactor.replication.fingerprints import fingerprint, invites_unstable_digest
 from zactor.replication.identity import PeerIdentity, renamed
 from zactor.replication.idle_settings import idle_settings_of_member
 from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_MAX, LATE_NS, SIZE_MIN, SOON_NS, SendWindow
+from zactor.replication.log_pages import ListedEntry, LogOutline, page_of
 from zactor.storage.length import EndDoubt
 
 
@@ -31,6 +32,15 @@ def test_a_batch_leaves_out_by_how_much_its_time_is_behind_if_that_is_below_a_mi
     assert decode_batch(encode_batch(5, [], sign * BEHIND_NS_MIN)) == CommandBatch(5, (), sign * BEHIND_NS_MIN)
     with pytest.raises(Corrupt, match="no batch of changes"):
         decode_batch(encode("text"))
+
+
+# --- pages
+@pytest.mark.parametrize(("size", "count"), [(9, 2), (10, 1)])
+def test_a_page_takes_entries_until_it_is_full(monkeypatch, size, count):
+    monkeypatch.setattr(log_pages, "PAGE_SIZE", 10)
+    entries = [ListedEntry(index, 1, bytes(size)) for index in (1, 2, 3)]
+
+    assert page_of(LogOutline("a", 1, 3, 3, (), 3), entries).entries == tuple(entries[:count])
 
 
 # --- send windows
@@ -99,12 +109,44 @@ def verdict(comparison: Comparison, applied: int, index: int, own: str, *others:
     return comparison.difference
 
 
+@pytest.mark.parametrize(
+    ("code", "reported", "finding"),
+    [
+        (5, StateDigest(5, 10, 5, 5), ""),
+        (5, StateDigest(5, 10, 4, 4), "differs"),
+        (5, StateDigest(5, 10, 6, 6), "differs"),
+        (5, StateDigest(5, 10, 4, 5), "unstable"),
+        (5, StateDigest(5, 10, 6, 5), "unstable"),
+        (5, StateDigest(4, 10, 6, 6), ""),
+        (5, StateDigest(6, 10, 6, 6), ""),
+        (4, StateDigest(5, 10, 6, 6), ""),
+        (6, StateDigest(5, 10, 6, 6), ""),
+    ],
+)
+def test_only_digests_of_the_same_code_and_count_of_commands_are_compared(code, reported, finding):
+    comparison = Comparison("me", 5)
+    comparison.add(StateDigest(5, 10, 5, 5))
+    comparison.hear([DigestReport(node, code, (reported,)) for node in "pq"])
+
+    comparison.judge(["p", "q"], 0)
+
+    assert (comparison.difference is not None, comparison.is_unstable) == (finding == "differs", finding == "unstable")
+
+
+def test_an_agreement_on_the_entry_before_a_difference_does_not_end_it():
+    comparison = Comparison("me", 1)
+    verdict(comparison, 1, 10, "a", "a", "a")
+
+    assert verdict(comparison, 2, 11, "a", "b", "b") == Difference(11, 11, ("p0", "p1"), False)
+    assert verdict(comparison, 1, 10, "a", "a", "a") == Difference(11, 11, ("p0", "p1"), False)
+
+
 def test_a_peer_agrees_only_with_reports_and_an_agreement_outdates_earlier_differences():
     comparison = Comparison("me", 1)
     verdict(comparison, 1, 10, "X")
-    verdict(comparison, 2, 20, "b")
+    verdict(comparison, 2, 11, "b")
 
-    for digest, difference in (((1, 10, 0), Difference(1, 10, ("p", "q"), False)), ((2, 20, ord("b")), None)):
+    for digest, difference in (((1, 10, 0), Difference(1, 10, ("p", "q"), False)), ((2, 11, ord("b")), None)):
         comparison.hear([DigestReport(node, 1, (StateDigest(*digest),)) for node in "pq"])
         comparison.judge(["p", "q"], 0)
         assert comparison.difference == difference
@@ -159,7 +201,8 @@ def test_an_older_folder_outweighs_a_torn_end_but_not_a_lost_one(end, flaw):
 
 
 def test_a_member_is_renamed_only_to_the_one_node_that_there_is_and_keeps_its_number():
-    assert [renamed("kv/1", ["kv/1"], now) for now in (["db/1"], ["db/1", "other"])] == ["db/1", "kv/1"]
+    assert [renamed("kv/1", ["kv/1"], now) for now in (["db/1"], ["db/1", "other"], [])] == ["db/1", "kv/1", "kv/1"]
+    assert [renamed("kv/1", first, ["db/1"]) for first in ([], ["kv/1", "other"])] == ["kv/1", "kv/1"]
 
 
 # --- settings
@@ -177,6 +220,12 @@ LEARNS = {"acceptors": ("c",)}
     [
         (node("a", {}, node("a", {}), NodeConfig("b", {}, {}, {})), ""),
         (node("a", {}, keep_bytes=-1), "its keep_bytes of -1 has no effect"),
+        (node("a", {}, snapshot_bytes=4095), "its snapshot_bytes of"),
+        (node("a", {}, lease=3 * 10**9), ""),
+        (node("a", {}, lease=3 * 10**9 - 1), "its lease of"),
+        (node("a", {}, election_timeout=30 * 10**9 - 1), ""),
+        (node("a", {}, node("b", {"peers": ("a",)}, machine="m")), ""),
+        (node("a", {}, node("b", {"peers": ("a",)}, machine="m"), election_timeout=3 * 10**9 - 1), "its election_"),
         (node("a", {}, election_timeout=30 * 10**9), "its election_timeout of 30s is so long"),
         (node("a", LEARNS, node("b", {}, machine="m"), count=2, machine="m"), ""),
         (node("a", LEARNS, node("b", {}, machine="m")), "it links to b, which does not link back"),

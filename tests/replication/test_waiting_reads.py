@@ -142,11 +142,12 @@ def test_a_query_that_comes_during_a_question_to_the_leader_gets_the_next_questi
 
 
 @pytest.mark.parametrize(
-    ("level", "age_ns", "is_answered"), [("bounded", 5, True), ("bounded", 6, False), ("linearizable", 0, False)]
+    ("level", "age_ns", "index", "is_answered"),
+    [("bounded", 5, 0, True), ("bounded", 6, 0, False), ("bounded", 0, 1, False), ("linearizable", 0, 0, False)],
 )
-def test_only_a_bounded_query_uses_an_earlier_index_within_its_bound(level, age_ns: int, is_answered: bool) -> None:
+def test_only_a_bounded_query_uses_an_earlier_index_within_its_bound(level, age_ns, index, is_answered) -> None:
     follower = Member()
-    follower.fetch(lambda: 0)
+    follower.fetch(lambda: index)
     follower.time_ns = age_ns
 
     follower.reads.query(Query(body=b"", level=level, bound_ns=5))
@@ -206,10 +207,11 @@ def test_a_watch_ends_once_and_sends_its_client_on(cause: str) -> None:
     assert follower.answers == {0: b"", 1: 2 if cause == "snapshot" else Unavailable, 2: 2}
 
 
-def test_a_restored_member_shows_its_state_only_to_eventual_queries_until_it_is_at_its_floor() -> None:
+@pytest.mark.parametrize("floor", [11, 20])
+def test_a_restored_member_shows_its_state_only_to_eventual_queries_until_it_is_at_its_floor(floor: int) -> None:
     member = Member(is_serving=True)
     member.apply()
-    member.lineage.floor = 20
+    member.lineage.floor = floor
 
     for level in ("linearizable", "bounded", "session"):
         with pytest.raises(Unavailable):

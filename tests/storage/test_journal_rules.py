@@ -55,6 +55,21 @@ def test_a_length_of_zero_or_beyond_the_largest_record_is_damage_even_with_a_rig
     assert find_record(nothing + b"more", 7) is None
 
 
+@pytest.mark.parametrize("place", [6, 7, 8])
+def test_a_record_counts_only_at_its_own_place(place):
+    content = record(b"x", 7)
+
+    assert (scan(content, place).records, find_record(content, place)) == (([b"x"], 0) if place == 7 else ([], None))
+
+
+def test_no_beginning_of_a_record_is_a_record():
+    content = record(b"x", 7)
+
+    for size in range(len(content)):
+        assert (holds_record(content[:size]), find_record(content[:size], 7)) == (False, None)
+    assert holds_record(content)
+
+
 def test_a_journal_goes_on_behind_a_hole_before_its_known_end():
     disk = StepDisk()
     journal = Journal(disk, FILE)
@@ -111,6 +126,17 @@ def test_zeros_are_written_ahead_of_small_records_when_the_last_ones_are_used_up
         journal.append(bytes(50 - HEADER.size))
 
     assert len(disk.content(FILE)) == journal.size == size + zeros
+
+
+def test_a_record_that_ends_one_byte_beyond_the_zeros_gets_new_ones():
+    disk = StepDisk()
+    journal = Journal(disk, FILE, ahead=400)
+
+    journal.append(b"one")
+    for size in (351, 50):
+        journal.append(bytes(size - HEADER.size))
+
+    assert len(disk.content(FILE)) == journal.size + 400
 
 
 def test_a_caller_may_write_only_a_plain_record_that_fits_into_the_zeros():

@@ -185,6 +185,12 @@ def test_a_later_version_may_add_fields_and_its_unknown_doubt_counts_as_a_loss()
     assert parse_length(fields + crc32c(fields).to_bytes(4, "little")) == (KNOWN, EndDoubt.LOST)
 
 
+def test_a_length_that_lacks_a_byte_is_damaged_even_with_a_right_checksum() -> None:
+    fields = length_file()[:-5]
+
+    assert parse_length(fields + crc32c(fields).to_bytes(4, "little")) is None
+
+
 def test_a_length_that_is_misread_is_read_again() -> None:
     class Misreading(Disk):
         wrong = READS - 1

@@ -78,8 +78,9 @@ def read(content: bytes, step: int = 700, error: Exception | None = None) -> lis
         (member("folder", kind=tarfile.DIRTYPE, size=5) + member("empty"), [("folder", b""), ("empty", b"")]),
         (member("odd", b"skipped", b"Z") + FILE, [("odd", b""), *FOUND]),
         (SEAL + FILE + DIRTY, FOUND * 2),
+        (SEAL + member("full", b"x" * (BLOCK - 1)) + FILE, [("full", b"x" * (BLOCK - 1)), *FOUND]),
     ],
-    ids=range(8),
+    ids=range(9),
 )
 def test_a_whole_archive_gives_its_members(archive, found):
     assert read(archive + END) == found
@@ -102,10 +103,13 @@ def test_a_whole_archive_gives_its_members(archive, found):
         (pax(b"6 a=b\n", size=5) + FILE + END, "the header at byte 0 is damaged"),
         (pax(b"6 a=b\n0 a=b\n") + FILE + END, "the header at byte 0 is damaged"),
         (SEAL.replace(b"a=b", b"a=c") + FILE + END, "the header at byte 0 is damaged"),
+        (SEAL.replace(b"a=b", b"a=v") + FILE + END, "the header at byte 0 is damaged"),
+        (pax(b"6 a=b\n7") + FILE + END, "the header at byte 0 is damaged"),
+        (SEAL + member("file", b"x" * (BLOCK - 1))[:-1] + b"!" + END, "the bytes behind file are damaged"),
         (SEAL + DIRTY + END, "the bytes behind file are damaged"),
         (SEAL + FILE.replace(b"content\0", b"content!") + END, "the bytes behind file are damaged"),
     ],
-    ids=range(16),
+    ids=range(19),
 )
 def test_a_cut_or_damaged_archive_is_refused_with_its_place(monkeypatch, archive, error):
     monkeypatch.setattr("zactor.storage.tar_reader.READ_SIZE", 100)
@@ -138,6 +142,9 @@ def test_the_headers_of_one_member_are_bounded(monkeypatch):
     assert read(2 * (pax(b"6 a=b\n") + FILE) + END) == FOUND * 2
     with pytest.raises(DamagedArchive, match="the header at byte 0 is damaged"):
         read(pax(b"") + pax(b"6 a=b\n") + FILE + END)
+    monkeypatch.setattr("zactor.storage.tar_reader.HEADERS_SIZE_MAX", 3 * BLOCK - 1)
+    with pytest.raises(DamagedArchive, match="the header at byte 0 is damaged"):
+        read(pax(b"6 a=b\n") + FILE + END)
 
 
 def test_each_member_says_whether_it_is_sealed_and_the_first_global_records_stay():
