@@ -88,6 +88,7 @@ def test_a_store_above_its_limit_takes_a_value_of_the_same_size(monkeypatch: pyt
     monkeypatch.setattr(op, "STORE_SIZE_MAX", 1)
 
     assert machine.put(b"a", b"4321")
+    assert denied(machine.do(op.Put(b"a", b"54321"))) is op.StoreFull
 
 
 def test_a_key_moves_only_to_a_lease_that_exists_and_has_room(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,6 +115,15 @@ def test_a_lease_lasts_to_its_last_nanosecond_and_leases_come_in_pages() -> None
     for log_time_ns, left_ns in ((0, 1), (9 * S, 0)):
         machine.store.show_log_time_by(lambda now_ns=log_time_ns: now_ns)
         assert machine.ask(op.GetLease(ids[0])).left_ns == left_ns
+
+
+def test_the_end_of_a_lease_spares_one_that_is_due_a_nanosecond_later() -> None:
+    machine = Machine()
+    _, later = (machine.do(op.Grant(ttl_ns)).lease for ttl_ns in (S, S + 1))
+
+    machine.wait(1)
+
+    assert machine.ask(op.GetLeases(0, 2)).leases == (later,)
 
 
 @pytest.mark.parametrize("target", ["version", "created", "modified", "lease"])
@@ -167,7 +177,10 @@ def test_scans_pages_and_deletions_take_exactly_their_limits(monkeypatch: pytest
     assert machine.do(op.Delete(b"", b"")) == op.Deleted(machine.index, 3, more=False)
 
 
-@pytest.mark.parametrize(("name", "limit"), [("ANSWER_CHANGES_MAX", 2), ("ANSWER_SIZE", 10 + 2 * watches.ITEM_SIZE)])
+@pytest.mark.parametrize(
+    ("name", "limit"),
+    [("ANSWER_CHANGES_MAX", 2), ("ANSWER_SIZE", 6 + watches.ITEM_SIZE), ("ANSWER_SIZE", 10 + 2 * watches.ITEM_SIZE)],
+)
 def test_a_full_answer_to_a_watch_names_the_revision_of_its_last_change(
     monkeypatch: pytest.MonkeyPatch, name: str, limit: int
 ) -> None:
@@ -243,7 +256,7 @@ def test_a_snapshot_with_any_part_missing_or_of_another_format_is_refused() -> N
     head = decoder(snapshots.StoreHead)(parts[0])
     wrong = [parts[:place] + parts[place + 1 :] for place in range(len(parts))]
     wrong.append([*parts, parts[0]])
-    wrong.append([encode(replace(head, format=head.format + 1)), *parts[1:]])
+    wrong += [[encode(replace(head, format=head.format + step)), *parts[1:]] for step in (-1, 1)]
     wrong.append([encode(replace(head, lease_count=3)), *parts[1:]])
     wrong.append([encode(replace(head, lease_count=0)), *parts[2:]])
 

@@ -69,23 +69,27 @@ def test_a_page_may_end_with_any_key(monkeypatch: pytest.MonkeyPatch, keys: list
     assert [item.key for item in items] == keys
 
 
-def test_an_older_answer_does_not_lower_the_token_of_a_session() -> None:
+@pytest.mark.parametrize(("seen", "token"), [(2, 3), (4, 4)])
+def test_an_answer_raises_the_token_of_a_session_and_never_lowers_it(seen: int, token: int) -> None:
     client = DirectCaller().client
-    client.revision = 100
 
     async def use() -> None:
-        await client.put(b"a", b"")
+        client.revision = seen
+        assert ((await client.put(b"a", b"")).revision, client.revision) == (3, token)
+        client.revision = seen
         await client.get(b"a", level="eventual")
+        assert client.revision == token
 
     run(use())
-    assert client.revision == 100
 
 
-def test_a_copy_never_mixes_the_pages_of_two_stores(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("origin", [6, 8])
+def test_a_copy_never_mixes_the_pages_of_two_stores(monkeypatch: pytest.MonkeyPatch, origin: int) -> None:
     monkeypatch.setattr(op, "PAGE_SIZE", 1)
     caller = Replaceable()
+    caller.begin_anew()
     caller.machine.batch(op.Put(b"a", b""), op.Put(b"b", b""))
-    caller.meanwhile = lambda: setattr(caller, "origin", 7)
+    caller.meanwhile = lambda: setattr(caller, "origin", origin)
 
     with pytest.raises(op.Compacted, match="begun again"):
         run(caller.client.copy())

@@ -89,6 +89,13 @@ def test_a_copy_is_the_range_at_its_revision_whatever_changes_between_its_reques
         assert items == states.get(revision, [])
 
 
+def test_a_copy_of_one_page_takes_one_request() -> None:
+    caller = DirectCaller()
+    revision = caller.machine.put(b"a")
+
+    assert (run(caller.client.copy())[0], len(caller.asked)) == (revision, 1)
+
+
 def test_reads_of_a_session_and_watches_ask_for_all_that_the_client_has_seen() -> None:
     caller = DirectCaller()
     client = caller.client
@@ -127,7 +134,7 @@ def test_a_lease_is_sure_only_from_its_request_on_and_by_the_fastest_clock_of_th
 def test_a_saved_store_is_put_back_in_transactions_that_the_store_takes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(export, "BATCH_SIZE", 1_000)
     pairs = [(b"%d" % number, b"") for number in range(op.STEPS_MAX + 1)]
-    pairs += [(b"twice", b"1"), (b"twice", bytes(1_000)), (b"last", b"")]
+    pairs += [(b"twice", b"1"), (b"twice", bytes(1_001 - len(b"twice"))), (b"last", b"")]
     lines = export.written(7, [op.Item(key, value, 1, 1, 1) for key, value in pairs])
     caller = DirectCaller()
 
@@ -146,9 +153,10 @@ def test_a_saved_store_that_is_not_whole_or_does_not_fit_is_refused(monkeypatch:
     for lines, because in (
         ([head, rest[0]], "not whole"),
         ([next(export.written(1, items[:1])), *rest], "not whole"),
-        ([head, *rest, rest[0]], "holds at most"),
+        (export.written(1, [*items, op.Item(b"c", b"", 1, 1, 1)]), "holds at most"),
         ([head, rest[0][:-5]], "no line of a saved store"),
         ([head.replace(b'"zactor_kv":1', b'"zactor_kv":2'), *rest], "format 2"),
+        ([head.replace(b'"zactor_kv":1', b'"zactor_kv":0'), *rest], "format 0"),
         (export.written(FLOOR_MAX + 1, items), "revision"),
         (export.written(-1, items), "revision"),
     ):

@@ -97,7 +97,7 @@ def test_a_lease_lives_on_at_revisions_before_the_other_has_ended() -> None:
 def test_a_lease_that_was_kept_alive_behind_the_other_lives_on() -> None:
     there = at(3000, "look", [21, True])
 
-    assert ordered(at(100, "keep", [9, True]), there) == "ok"
+    assert ordered(at(100, "keep", [8, True]), there) == "ok"
     assert ordered(at(100, "keep", LOST), there) == "ok"
     assert ordered(at(100, "keep", [6, True]), there) == "violation"
 

@@ -180,7 +180,16 @@ def test_conditions_are_written_in_words(written: str, condition: op.Condition) 
 
 
 @pytest.mark.parametrize(
-    "written", ["a version = x", "a versions = 1", "a version == 1", "a version =", "a value = 'x", "a version = ²"]
+    "written",
+    [
+        "a version = x",
+        "a versions = 1",
+        "a version == 1",
+        "a version =",
+        "a value = x y",
+        "a value = 'x",
+        "a version = ²",
+    ],
 )
 def test_what_is_no_condition_is_refused(written: str) -> None:
     with pytest.raises(UserError):

@@ -14,23 +14,25 @@ from nodes.kv.cli import app
 pytestmark = pytest.mark.costly
 
 WAIT = """\
-import os, sys
+import os, signal, sys
 from nodes.kv.cli_lock import LockedCommand
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
 command = LockedCommand(["sh", "-c", sys.argv[1]], dict(os.environ))
 command.all_ended(lambda pids: None)
 print(command.code(), *sorted(os.listdir()))
 """
 
 
-def test_a_command_has_ended_when_all_that_it_started_has(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("end", "code"), [("exit 3", "3"), ("kill -HUP $$", "129")])
+def test_a_command_has_ended_when_all_that_it_started_has(tmp_path: Path, end: str, code: str) -> None:
     late = "sh -c 'sleep 0.3; touch {}' > /dev/null &"
-    script = f"{late.format('plain')} env -i {late.format('unmarked')} setsid env -i {late.format('daemon')} exit 3"
+    script = f"{late.format('plain')} env -i {late.format('unmarked')} setsid env -i {late.format('daemon')} {end}"
 
     done = subprocess.run(
         [sys.executable, "-c", WAIT, script], cwd=tmp_path, capture_output=True, text=True, check=True
     )
 
-    assert done.stdout.split() == ["3", "daemon", "plain", "unmarked"]
+    assert done.stdout.split() == [code, "daemon", "plain", "unmarked"]
 
 
 @pytest.mark.parametrize(

@@ -95,6 +95,42 @@ def test_a_revision_of_over_half_the_backlog_can_be_watched_after_its_compaction
         assert small.watch(1, b"z", start=1) == op.Changes(revision)
 
 
+@pytest.mark.parametrize(
+    ("sizes", "kept", "is_spilled"),
+    [
+        ((200, 3000), 2, False),
+        ((201, 3000), 1, False),
+        ((200, 3001), 0, True),
+        ((1600, 1601), 1, False),
+        ((1601, 1600), 1, True),
+    ],
+)
+def test_the_bounds_of_a_backlog_are_exact_to_the_byte(
+    monkeypatch: pytest.MonkeyPatch, sizes: tuple[int, int], kept: int, is_spilled: bool
+) -> None:
+    monkeypatch.setattr(backlog, "CHANGES_SIZE_MAX", 3200)
+    monkeypatch.setattr(backlog, "STRIDE", 1)
+    trimmed = backlog.Backlog()
+    for revision, size in enumerate(sizes, 1):
+        trimmed.add(op.Item(bytes(size - backlog.CHANGE_SIZE), b"", revision, revision, 1))
+
+    trimmed.trim()
+
+    assert (len(trimmed.changes), trimmed.spilled is not None) == (kept, is_spilled)
+
+
+@pytest.mark.parametrize(("scan_max", "answer"), [(2, (6, b"ab")), (3, (9, b"abc"))])
+def test_a_new_watch_searches_no_more_changes_than_the_limit(
+    monkeypatch: pytest.MonkeyPatch, scan_max: int, answer: tuple[int, bytes]
+) -> None:
+    monkeypatch.setattr(watches, "SCAN_MAX", scan_max)
+    machine = Machine()
+    for key in (b"a", b"b", b"c"):
+        machine.put(key)
+
+    assert watched(machine, 1) == answer
+
+
 def test_the_frozen_changes_of_a_backlog_outlast_a_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backlog, "CHANGES_MAX", 1)
     changes = [op.Item(b"a", b"", 1, revision, revision) for revision in (1, 2)]
@@ -106,14 +142,15 @@ def test_the_frozen_changes_of_a_backlog_outlast_a_compaction(monkeypatch: pytes
     assert (frozen, kept.changes) == (changes, [])
 
 
-def test_only_a_revision_beyond_the_size_of_a_part_comes_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watches, "PART_SIZE", 2 * (watches.ITEM_SIZE + 3))
+@pytest.mark.parametrize("size", [watches.ITEM_SIZE + 4, 2 * (watches.ITEM_SIZE + 3)])
+def test_only_a_revision_beyond_the_size_of_a_part_comes_in_parts(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+    monkeypatch.setattr(watches, "PART_SIZE", size)
     machine = Machine()
     for keys in (b"a", b"bc", b"def", b"g"):
         together(machine, keys, b"12")
 
     assert watched(machine, 1, 0) == (8, b"abc")
-    assert watched(machine, 7, 0) == (8, b"")
+    assert watched(machine, 7, 0) == watched(machine, 8, 0) == (8, b"")
     assert [watched(machine, 9, received) for received in (0, 2, None)] == [(True, b"de"), (False, b"f"), (9, b"def")]
 
 
@@ -152,7 +189,7 @@ def test_a_watch_that_has_ended_leaves_nothing_in_memory() -> None:
     assert b"apple" not in pickle.dumps(waiting)
 
 
-@pytest.mark.parametrize(("name", "limit"), [("UNWEIGHED_MAX", 2), ("UNWEIGHED_SIZE_MAX", 10)])
+@pytest.mark.parametrize(("name", "limit"), [("UNWEIGHED_MAX", 2), ("UNWEIGHED_SIZE_MAX", 14)])
 def test_deleted_items_leave_the_memory_though_nobody_asks_for_the_digest(
     monkeypatch: pytest.MonkeyPatch, name: str, limit: int
 ) -> None:

@@ -131,6 +131,8 @@ def test_only_a_replica_keeps_chosen_slots_and_only_after_the_sync(is_replica: b
     member.persisted(save.number)
 
     assert (save.chosen, member.kept, member.durable_slot, member.is_outrun) == (kept, kept, 2, False)
+    member.receive("p1", accept(3, b"c", chosen=3), 0)
+    assert member.is_outrun
 
 
 @pytest.mark.parametrize(("is_replica", "left"), [(True, 3), (False, 2)])
@@ -211,6 +213,14 @@ def test_acceptors_choose_from_alpha_slots_after_their_own_and_are_learnt_once()
     assert configs.known == (Config(1, OLD), Config(2 + ALPHA, NEW), Config(40 + ALPHA, NEWEST))
     assert [configs.at(slot) for slot in (1 + ALPHA, 2 + ALPHA)] == [OLD, NEW]
     assert [configs.last_slot(slot) for slot in (1 + ALPHA, 2 + ALPHA, 40 + ALPHA)] == [1 + ALPHA, 39 + ALPHA, None]
+
+
+def test_acceptors_that_are_named_in_the_very_next_slot_count_too() -> None:
+    configs = two_changes()
+
+    configs.learn(41, encode_quorums(OLD))
+
+    assert [configs.at(slot) for slot in (40 + ALPHA, 41 + ALPHA)] == [NEWEST, OLD]
 
 
 @pytest.mark.parametrize(

@@ -96,14 +96,15 @@ def test_parts_of_different_acceptors_make_no_promise() -> None:
     assert scout.role == "scout"
 
 
-def test_a_part_of_an_earlier_ballot_or_for_other_slots_completes_no_promise() -> None:
+@pytest.mark.parametrize("first_slot", [0, 2])
+def test_a_part_of_an_earlier_ballot_or_for_other_slots_completes_no_promise(first_slot: int) -> None:
     scout = peer("p0")
     acceptor = peer("p2", VALUES)
     earlier = promise_of(acceptor, stand(scout))
     hear(scout, earlier[:2])
     parts = promise_of(acceptor, stand(scout))
 
-    hear(scout, [*parts[:2], *earlier, msgspec.structs.replace(parts[2], first_slot=2)])
+    hear(scout, [*parts[:2], *earlier, msgspec.structs.replace(parts[2], first_slot=first_slot)])
 
     assert scout.role == "scout"
 

@@ -275,6 +275,7 @@ def part(scout: MultiPaxos, number: int, count: int, *slots: int, acceptor: str 
     ("parts", "asks", "deadline_ns"),
     [
         pytest.param([(0, 4)], 1, TIMEOUT_NS // ASKS_PER_TIMEOUT + 1, id="announced"),
+        pytest.param([(0, 2)], 1, TIMEOUT_NS // ASKS_PER_TIMEOUT + 1, id="announced with two parts"),
         pytest.param([(0, 4), (0, 4), (1, 4, 1)], 1, TIMEOUT_NS // ASKS_PER_TIMEOUT + 1, id="on its way"),
         pytest.param([(0, 4), (3, 4)], 1, LONGEST_NS + 2, id="lost"),
         pytest.param([(0, 4, 1)], 0, LONGEST_NS, id="not paced"),

@@ -104,6 +104,12 @@ def test_replicas_must_have_one_leader_and_the_same_state_after_as_many_commands
     virtual.run(0.05)
 
     assert check(actors(peers)) == f"kv/0 and {other} differ after {count + 1} commands"
+    for names in ((leader, other), (other, leader)):
+        assert "differ after" in PaxosIsSafe()({name: peers.peer(name) for name in names})
+
+    peers.peer(other).core.lead(Ballot(99, other), {})
+    peers.peer(other).serve()
+    assert agree(actors(peers)) == "2 peers lead, of 3 that are there"
 
 
 def test_a_machine_that_has_halted_is_a_violation(virtual: Stage) -> None:

@@ -115,7 +115,10 @@ def test_a_journal_that_a_snapshot_has_replaced_long_ago_is_not_read() -> None:
     assert (run(peer.start()), peer.found.torn_size) == (peer.state, 0)
 
 
-@pytest.mark.parametrize(("number", "says"), [(0, "journal.2 is missing; remove"), (3, "2 was written as number 3")])
+@pytest.mark.parametrize(
+    ("number", "says"),
+    [(0, "journal.2 is missing; remove"), (1, "2 was written as number 1"), (3, "2 was written as number 3")],
+)
 def test_a_row_of_journals_must_be_whole(number: int, says: str) -> None:
     peer = begun()
     for _ in range(2):

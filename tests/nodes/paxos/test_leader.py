@@ -270,7 +270,7 @@ def test_a_leader_names_its_first_free_slot_unless_other_acceptors_follow(
     assert {each.first_free for _, each in leader.take_send_now() if isinstance(each, Heartbeat)} == {first_free}
 
 
-@pytest.mark.parametrize(("first_free", "is_lost"), [(0, False), (2, True), (3, False)])
+@pytest.mark.parametrize(("first_free", "is_lost"), [(0, False), (1, True), (2, True), (3, False)])
 def test_a_peer_notices_a_leader_that_lacks_its_chosen_values(first_free: int, is_lost: bool) -> None:
     former = elected(b"a", b"b")
     accepts(former, "p1", 2)
@@ -280,7 +280,7 @@ def test_a_peer_notices_a_leader_that_lacks_its_chosen_values(first_free: int, i
     former.receive("p1", AcceptSlots(ballot=ballot, first_slot=3, values=(b"c",), chosen=3), former.now_ns)
     former.receive("p1", Heartbeat(ballot=ballot, chosen=3, round=2, first_free=first_free), former.now_ns)
 
-    assert ("chosen slots 2 to 2" in former.lost_writes) == is_lost
+    assert (f"chosen slots {first_free} to 2" in former.lost_writes) == is_lost
     assert [event for event, _ in former.notes].count("writes_lost") == is_lost
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from nodes.paxos.configs import ALPHA
 from nodes.paxos.messages import NO_OP, AcceptSlots, Heartbeat, Reconfigure
+from nodes.paxos.quorums import flexible
 from nodes.paxos.regrouping import BEHIND_MAX
 from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
 from zactor.actor import LinkChanged
@@ -55,6 +56,19 @@ def test_a_lost_disk_becomes_an_acceptor_when_it_is_close_and_counts_when_it_has
         assert welcome(virtual) == "yes"
         last = leader.core.slots.last
         assert (welcome(virtual), leader.core.slots.last, leader.early_warnings(frozenset())) == ("yes", last, {})
+
+
+def test_a_leader_that_has_not_saved_the_last_slot_of_the_former_acceptors_is_uninformed(virtual: Stage) -> None:
+    leader, peer = leading(virtual, 2)
+    peer.ignores = (AcceptSlots,)
+    leader.core.reconfigure(flexible([leader.core.identity]))
+    choose(virtual, leader, ALPHA - 2)
+
+    peer.claims = {"arrived": ALPHA - 1, "accepted": ALPHA - 1}
+    virtual.run(BEAT_S)
+
+    assert (leader.core.quorums.phase2, leader.core.kept) == (2, ALPHA - 1)
+    assert MEMBER in leader.regrouping.uninformed()
 
 
 def test_an_acceptor_that_never_answered_is_awaited_without_a_warning(virtual: Stage) -> None:

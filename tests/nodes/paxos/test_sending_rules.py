@@ -191,6 +191,15 @@ def test_the_time_of_the_slowest_path_counts_from_the_last_arrival(size: int, co
         assert first_slots_sent(leader, "p1") == again
 
 
+def test_the_arrival_of_a_single_byte_renews_the_time_of_the_slowest_path() -> None:
+    leader = with_bulk(BULK_SIZE, 1, BULK_SIZE)
+
+    for arrived in (1, 2, 2):
+        leader.now_ns += slowest_ns(BULK_SIZE)
+        replies(leader, "p1", arrived=arrived)
+        assert first_slots_sent(leader, "p1") == []
+
+
 # --- snapshots
 def sending_snapshot() -> MultiPaxos:
     """Return a leader with slot 3 after a snapshot, which is on its way to p2."""

@@ -114,8 +114,9 @@ def test_a_debt_is_paid_by_its_last_entry_or_one_of_a_later_term(terms: tuple[in
 
 
 @pytest.mark.parametrize("count", range(5))
-def test_entries_from_before_the_snapshot_are_acknowledged_only_as_far_as_they_go(count: int) -> None:
-    core = Raft("p0", RaftLog(MEMBERS, 3, 1), HardState(3), SETTINGS, Random(0), 0)
+@pytest.mark.parametrize("snapshot", [2, 3])
+def test_entries_from_before_the_snapshot_are_acknowledged_only_as_far_as_they_go(snapshot: int, count: int) -> None:
+    core = Raft("p0", RaftLog(MEMBERS, snapshot, 1), HardState(3), SETTINGS, Random(0), 0)
 
     core.receive("p1", append((1, 1), *(1, 1, 2, 3)[:count]), 0)
 
@@ -165,7 +166,14 @@ def test_replaced_entries_are_not_durable_by_the_sync_of_the_former_ones() -> No
 
 @pytest.mark.parametrize(
     ("index", "term", "is_replaced", "committed", "last_index"),
-    [(1, 1, False, 2, 4), (2, 1, False, 2, 4), (3, 2, False, 3, 4), (3, 3, True, 3, 3), (5, 2, True, 5, 5)],
+    [
+        (1, 1, False, 2, 4),
+        (2, 1, False, 2, 4),
+        (3, 1, True, 3, 3),
+        (3, 2, False, 3, 4),
+        (3, 3, True, 3, 3),
+        (5, 2, True, 5, 5),
+    ],
 )
 def test_a_snapshot_replaces_only_a_log_that_lacks_its_last_entry(
     index: int, term: int, is_replaced: bool, committed: int, last_index: int
@@ -244,6 +252,16 @@ def test_a_candidate_asks_for_votes_only_when_its_term_is_durable() -> None:
     ready = alone.core.ready()
     assert (ready.send_now, ready.save.hard_state) == ([], HardState(1, "p0"))
     assert [target for target, _ in ready.send_after] == ["p1", "p2"]
+
+
+@pytest.mark.parametrize(("term", "role"), [(3, "pre_candidate"), (4, "candidate"), (5, "pre_candidate")])
+def test_a_granted_pre_vote_counts_only_for_the_next_term(term: int, role: str) -> None:
+    alone = Alone(term=3)
+    alone.waits()
+
+    alone.hears("p1", Vote(term=term, is_granted=True, is_pre=True))
+
+    assert alone.role == role
 
 
 def test_an_earlier_sync_does_not_make_the_own_vote_count() -> None:

@@ -69,6 +69,7 @@ def test_a_term_has_one_leader_even_after_that_leader_has_stepped_down(virtual, 
         (5, (1, 3, 3), 3, None),
         (5, (1,), 0, "entry 2 of term 3, which kv/0 called committed in term 4"),
         (5, (1, 2), 0, "entry 2 of term 3, which kv/0 called committed in term 4"),
+        (5, (1, 4), 0, "entry 2 of term 3, which kv/0 called committed in term 4"),
         (5, (1,), 1, "entry 2 of term 3, which kv/0 called committed in term 4"),
         (4, (1,), 0, None),  # a leader that wins late need not have what was committed in its term, or later
         (4, (), 0, "entry 1 of term 1, which kv/0 called committed in term 2"),
@@ -98,6 +99,7 @@ def test_a_leader_has_all_entries_that_were_committed_in_earlier_terms(virtual, 
         (1, [entry(2, b"other")], "entry 2 of term 2"),
         (1, [entry(2, b"other"), entry(2)], "entry 2 of term 2"),
         (1, [entry(1), entry(2)], "entry 3 of term 2"),
+        (0, [entry(2), entry(2)], "entry 2 of term 2"),
         (0, [entry(1, b"other")], "entry 1 of term 1"),
     ],
 )
@@ -130,6 +132,13 @@ def test_one_entry_is_committed_at_an_index(virtual, terms, committed, verdict):
     assert group.shows(B, entry(1), committed=1) is None
 
     assert group.shows(B, *map(entry, terms), committed=committed) == verdict
+
+
+def test_an_entry_of_an_earlier_term_is_not_committed_in_the_place_of_another(virtual):
+    group = Checked(virtual)
+    assert group.shows(A, entry(2), term=2, committed=1) is None
+
+    assert "two entries are committed at 1" in group.shows(B, entry(1), committed=1)
 
 
 def test_a_new_core_under_a_known_name_is_checked_from_its_first_entry(virtual):
@@ -173,6 +182,12 @@ def test_peers_agree_when_one_leads_and_each_member_is_there_with_the_same_state
     group.actors[other].hosted.items.append(b"astray")
     assert agree(group.actors) == f"{other} has applied 2 commands, {leader}, who leads, 2"
     assert group.verdict() == f"state-machine safety: {leader} and {other} differ after 2 commands"
+    for names in ((leader, other), (other, leader)):
+        assert "differ after" in RaftIsSafe()({name: group.actors[name] for name in names})
+
+    group.actors[other].core.lead()
+    group.actors[other].serve()
+    assert agree(group.actors) == "2 peers lead, of 3 that are there"
 
 
 def test_a_machine_that_has_halted_is_a_violation(virtual):

@@ -220,6 +220,7 @@ def test_no_entries_are_sent_until_the_whole_snapshot_is_acknowledged(index: int
         (REPLICATE, 7, 8, (PROBE, 7)),
         (PROBE, 7, 5, (PROBE, 9)),
         (PROBE, 8, 5, (PROBE, 5)),
+        (PROBE, 9, 5, (PROBE, 9)),
         (SNAPSHOT, 8, 5, (SNAPSHOT, 9)),
     ],
 )
@@ -234,12 +235,21 @@ def test_a_rejection_goes_back_to_its_hint_unless_it_is_late(
 
 
 @pytest.mark.parametrize(
-    ("state", "next_index", "contradicts"), [(PROBE, 4, True), (PROBE, 5, False), (REPLICATE, 4, False)]
+    ("state", "match_index", "next_index", "contradicts"),
+    [
+        (PROBE, 3, 4, True),
+        (PROBE, 3, 5, False),
+        (PROBE, 4, 5, False),
+        (PROBE, 4, 4, False),
+        (PROBE, 1, 4, False),
+        (PROBE, 1, 2, False),
+        (REPLICATE, 3, 4, False),
+    ],
 )
 def test_a_rejected_probe_at_the_acknowledged_entry_shows_an_older_folder(
-    state: ProgressState, next_index: int, contradicts: bool
+    state: ProgressState, match_index: int, next_index: int, contradicts: bool
 ) -> None:
-    assert Progress(3, next_index, state).contradicts(3, 1) == contradicts
+    assert Progress(match_index, next_index, state).contradicts(3, 1) == contradicts
 
 
 def test_a_snapshot_that_failed_is_offered_again_only_after_an_answer() -> None:

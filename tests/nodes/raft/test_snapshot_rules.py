@@ -43,11 +43,13 @@ def whole_snapshot(index: int, term: int) -> SnapshotChunk:
     return SnapshotChunk(term=3, number=index, offset=0, size=len(content), data=content)
 
 
-@pytest.mark.parametrize(("index", "term", "is_replaced"), [(2, 1, False), (2, 2, True), (5, 2, True)])
+@pytest.mark.parametrize(
+    ("index", "term", "is_replaced"), [(1, 2, True), (2, 1, False), (2, 2, True), (3, 1, True), (5, 2, True)]
+)
 def test_a_snapshot_of_the_leader_replaces_the_state_only_if_the_log_lacks_its_last_entry(
     virtual, index, term, is_replaced
 ):
-    group = Scene(virtual, THREE, empty(1, 1, 1)).following()
+    group = Scene(virtual, THREE, empty(1, 1, 2)).following()
     chunk = whole_snapshot(index, term)
 
     assert group.says(1, chunk) == chunk.size
