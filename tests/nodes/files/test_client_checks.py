@@ -141,7 +141,7 @@ def problems_of(cluster: Cluster, *, verify: bool = False) -> list[str]:
     return run(cluster, work)
 
 
-@pytest.mark.parametrize(("other", "count"), [(7, 0), (8, 2), (MissingChunk("gone"), 2)])
+@pytest.mark.parametrize(("other", "count"), [(6, 2), (7, 0), (8, 2), (MissingChunk("gone"), 2)])
 def test_a_copy_counts_only_with_the_checksum_of_the_namespace(other: Any, count: int) -> None:
     copies = fsck.ChunkCopies(Chunk(1, 10, 7, ("a", "b")), {"a": 7, "b": other})
 

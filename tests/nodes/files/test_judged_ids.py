@@ -39,6 +39,7 @@ RIGHT = {
 
 WRONG = {
     "a put changes": [PUT, ("put", "a", "2", 8)],
+    "a put lowers": [PUT, ("put", "a", "2", 6)],
     "an append changes": [PUT, ("append", "a", "2", 8)],
     "a lost put changes": [PUT, ("put", "a", "2", LOST), ("get", "a", ("2", 8))],
     "a rename takes over": [PUT, ("put", "b", "2", 8), ("rename", "a", "b", True), ("get", "b", ("1", 8))],
@@ -50,6 +51,8 @@ WRONG = {
     "a listing lacks a name": [PUT, ("list", ())],
     "ids end": [PUT, ("put", "b", "2", None)],
     "an old value": [PUT, ("put", "a", "2", 7), ("get", "a", ("1", 7))],
+    "a lower number": [("put", "a", 2, 7), ("copy", "a", "b", 8), ("get", "b", (1, 8))],
+    "a higher number": [("put", "a", 2, 7), ("copy", "a", "b", 8), ("get", "b", (3, 8))],
     "a lost file": [PUT, ("get", "a", None)],
     "a splice of another version": [PUT, ("splice", "a", "2", 0, 1, (), 7)],
     "a lost splice of another version": [PUT, ("splice", "a", "2", 0, 1, (), LOST), ZERO],

@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from nodes.files import operations as op
 from nodes.files.clients import cli_transfers
 from nodes.files.clients.cli_transfers import CopyOptions
 from tests.nodes.files.differential import fill_local, local_tree
 from tests.nodes.files.test_rules_fsspec import TREE, effect_of, files  # noqa: F401 - a fixture
 from zactor.errors import UserError
+from zactor.replication.messages import Query
 
 # ruff: noqa: F811 - the parameter is that fixture
 
@@ -62,6 +64,16 @@ def test_a_command_does_what_it_can_and_names_the_rest(files, run, capsys, line,
     assert (effect_of(lambda: codes.append(run(line)), tree), codes) == (effect, [code])
     printed = capsys.readouterr().err
     assert words in printed if words else not printed
+
+
+def test_a_folder_that_is_named_twice_brings_the_files_that_have_come_meanwhile(files, run):
+    def fill(_server, message):
+        if isinstance(message, Query) and isinstance(op.decode_question(message.body), op.GetPage):
+            files.cluster.own(op.Create("/e/a"), op.Create("/e/b"))
+
+    files.cluster.after = fill
+
+    assert (run("get -r /e /e d"), local_tree(Path("d/e"))) == (0, {"/a": b"", "/b": b""})
 
 
 def test_a_file_is_not_fetched_into_a_missing_folder(run):

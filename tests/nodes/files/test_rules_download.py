@@ -19,13 +19,17 @@ from nodes.files.clients.download import Download, ReadState
 from nodes.files.clients.layout import FileLayout
 from nodes.files.clients.splicing_user import TrialSplice
 from nodes.files.clients.transfers import Transfer, TransferWatch
-from nodes.files.messages import BLOCK_SIZE, HOLE, READ_SIZE, FileRange, ReadChecksums, ReadChunk, Replaced
+from nodes.files.messages import BLOCK_SIZE, HOLE, READ_SIZE, FileRange, Piece, ReadChecksums, ReadChunk, Replaced
+from tests.nodes.files.test_rules_upload import SESSION_SHIFTS, end_sessions
 from tests.nodes.files.timed import BYTES, CHUNK, NEVER_S, TimedCluster, elapsed_s, timed
 from zactor.errors import AskTimeout, Corrupt, Refused
 from zactor.message import Ref
 from zactor.replication.messages import Query, Renew
 
 SERVERS = ("store/0", "store/1")
+
+OTHERS = sorted((BYTES[shift : shift + CHUNK] for shift in range(16)), key=content_crc)
+"""Contents of a chunk. The checksum of the right one lies between those of the first and the last."""
 
 
 def stored(cluster: TimedCluster, count: int) -> dict[int, op.Chunk]:
@@ -66,6 +70,7 @@ async def fetch(
         ([(1, 0, CHUNK)], [(1, 0, 4)], []),
         ([(1, BLOCK_SIZE - 1, 2), (1, 3 * BLOCK_SIZE, 1)], [(1, 0, 2), (1, 3, 1)], [1]),
         ([(1, 5, 1), (1, 0, 1), (1, BLOCK_SIZE - 1, 2)], [(1, 0, 1), (1, 1, 1)], [1]),
+        ([(1, BLOCK_SIZE, 1), (1, BLOCK_SIZE - 1, 1)], [(1, 1, 1), (1, 0, 1)], [1]),
         ([(1, 0, 1), (2, 0, 1), (1, 1, 1)], [(1, 0, 1), (2, 0, 1)], [1, 2]),
         ([(1, 0, 1), (2, 0, 1), (3, 0, 1), (1, 1, 1)], [(1, 0, 1), (2, 0, 1), (3, 0, 1), (1, 0, 1)], [1, 2, 3]),
     ],
@@ -147,10 +152,13 @@ async def test_a_server_that_has_failed_is_avoided_until_it_has_answered_again()
     ("content", "size", "words"),
     [
         (BYTES[:BLOCK_SIZE], CHUNK, f"{BLOCK_SIZE} bytes at 0; expected {CHUNK}"),
-        (BYTES[1 : CHUNK + 1], CHUNK, "its checksum is not the one that the namespace has"),
+        (OTHERS[0], CHUNK, "its checksum is not the one that the namespace has"),
+        (OTHERS[-1], CHUNK, "its checksum is not the one that the namespace has"),
+        (OTHERS[0], 1, "its checksum is not the one that the namespace has"),
+        (OTHERS[-1], 1, "its checksum is not the one that the namespace has"),
         (BYTES[:BLOCK_SIZE], 1, "its checksum is not the one that the namespace has"),
     ],
-    ids=["cut", "other bytes", "other checksums"],
+    ids=["cut", "lower, whole", "higher, whole", "lower, part", "higher, part", "too few checksums"],
 )
 @timed
 async def test_wrong_copies_are_asked_once_each_and_the_error_says_what_is_wrong(content, size, words):
@@ -163,6 +171,17 @@ async def test_wrong_copies_are_asked_once_each_and_the_error_says_what_is_wrong
         await fetch(cluster, chunks, [(1, 0, size)])
 
     assert len(cluster.sent(ReadChunk)) == 2
+
+
+@timed
+async def test_a_copy_that_is_longer_than_its_chunk_is_reported_with_its_size():
+    cluster = TimedCluster()
+    chunks = stored(cluster, 1)
+    for server in cluster.servers.values():
+        server.read = lambda _message: Piece(BYTES[: CHUNK + 1], ())
+
+    with pytest.raises(Corrupt, match=f"{CHUNK + 1} bytes at 0; expected {CHUNK}"):
+        await fetch(cluster, chunks, [(1, 0, CHUNK)])
 
 
 @timed
@@ -196,8 +215,9 @@ async def test_only_a_large_file_is_pinned_and_only_by_a_client_that_needs_a_lea
     assert (len(cluster.sent(op.Pin)), len(cluster.sent(op.Unpin)), shown[-1]) == (pins, pins, size)
 
 
+@pytest.mark.parametrize("shift", SESSION_SHIFTS)
 @timed
-async def test_a_reader_releases_its_own_pin_once_and_no_other():
+async def test_a_reader_releases_its_own_pin_once_and_no_other(shift):
     cluster = TimedCluster()
     files = cluster.files
     await files.put(b"1", "/a")
@@ -212,7 +232,7 @@ async def test_a_reader_releases_its_own_pin_once_and_no_other():
             raise asyncio.CancelledError
     await files.renew()
     outdated = await files.open("/a")
-    cluster.end_sessions()
+    end_sessions(cluster, shift)
     await files.renew()
     await files.open("/a")
     await outdated.close()
@@ -220,21 +240,27 @@ async def test_a_reader_releases_its_own_pin_once_and_no_other():
     assert len(cluster.sent(op.Unpin)) == 1
 
 
-@pytest.mark.parametrize("change", ["none", "put", "remove", "mkdir"])
+@pytest.mark.parametrize("change", ["none", "put", "rename", "remove", "mkdir"])
+@pytest.mark.parametrize("shift", SESSION_SHIFTS)
 @timed
-async def test_a_reader_without_its_session_pins_the_same_version_again_or_raises_replaced(change):
+async def test_a_reader_without_its_session_pins_the_same_version_again_or_raises_replaced(change, shift):
     cluster = TimedCluster()
     files = cluster.files
+    await files.put(b"older", "/b")
     await files.put(b"old", "/a")
     reader = await files.open("/a")
     unpinned = await files.open("/a", pin=False)
-    cluster.end_sessions()
+    end_sessions(cluster, shift)
     await files.renew()
+    await files.mkdir("/d")  # opens the next session
     if change == "none":
         assert [await each.read(0, 9) for each in (reader, reader, unpinned)] == [b"old"] * 3
         assert len(cluster.sent(op.Pin)) == 2
         return
-    await (files.put(b"new", "/a") if change == "put" else files.remove("/a"))
+    if change == "rename":
+        await files.rename("/b", "/a")
+    else:
+        await (files.put(b"new", "/a") if change == "put" else files.remove("/a"))
     if change == "mkdir":
         await files.mkdir("/a")
 
@@ -243,11 +269,27 @@ async def test_a_reader_without_its_session_pins_the_same_version_again_or_raise
             await reader.read(0, 9)
     await reader.close()
     assert op.Unpin(reader.stat.inode) not in cluster.sent(op.Unpin)
-    assert len(cluster.sent(op.Unpin)) == (2 if change == "put" else 0), "each read has pinned the new version"
+    assert len(cluster.sent(op.Unpin)) == (2 if change in ("put", "rename") else 0), "each read has pinned the other"
 
 
+@pytest.mark.parametrize(("name", "other"), [("/first", "/second"), ("/second", "/first")])
 @timed
-async def test_a_reader_by_id_pins_again_only_in_a_new_session_and_renews_it_during_a_slow_read():
+async def test_a_reader_without_a_pin_does_not_go_on_in_an_older_or_newer_file_that_has_taken_the_name(name, other):
+    cluster = TimedCluster()
+    for path in ("/first", "/second"):
+        await cluster.files.put(path.encode(), path)
+    reader = await cluster.files.open(name, pin=False)
+    await cluster.files.rename(other, name)
+    for server in cluster.servers.values():
+        server.sealed.pop(reader.chunks[0].chunk, None)
+
+    with pytest.raises(Replaced):
+        await reader.read(0, 6)
+
+
+@pytest.mark.parametrize("shift", SESSION_SHIFTS)
+@timed
+async def test_a_reader_by_id_pins_again_only_in_a_new_session_and_renews_it_during_a_slow_read(shift):
     cluster = TimedCluster()
     stat = await cluster.files.put(BYTES[:BLOCK_SIZE], "/a")
     _, reader = await IdClient(cluster.files).open(0, stat.id, None, pin=True)
@@ -255,7 +297,9 @@ async def test_a_reader_by_id_pins_again_only_in_a_new_session_and_renews_it_dur
 
     await reader.read(0, 9)
     assert (len(cluster.sent(op.PinFile)), len(cluster.sent(Renew))) == (1, 3)
-    cluster.end_sessions()
+    end_sessions(cluster, shift)
+    await cluster.files.renew()
+    await cluster.files.mkdir("/d")  # opens the next session
     await reader.read(0, 9)
     assert len(cluster.sent(op.PinFile)) == 2
 
@@ -349,8 +393,8 @@ async def test_problems_are_found_behind_the_first_page_of_names():
 
 
 # --- slow and silent servers. On the slowest path a block takes 4 s, and each request has a patience of 5 s besides.
-def ask(watch: TransferWatch, blocks: int, servers: Sequence[str] = SERVERS[:1]) -> Any:
-    size = blocks * BLOCK_SIZE
+def ask(watch: TransferWatch, blocks: float, servers: Sequence[str] = SERVERS[:1]) -> Any:
+    size = int(blocks * BLOCK_SIZE)
     return watch.ask(ReadChunk(chunk=1, offset=0, size=size), Transfer([Ref(each) for each in servers], 1, size), 5.0)
 
 
@@ -371,6 +415,7 @@ async def end_of(answer: Any) -> tuple[float, str]:
         (2, NEVER_S, "store/0", [2], (5, "store/0 is silent")),
         (2, NEVER_S, "store/1", [2], (5, "store/1 is silent")),
         (2, NEVER_S, "", [2, 4, 6, 8, 10, 12], (13.5, "store/0 has made no progress for 14 s")),
+        (1 + 1 / BLOCK_SIZE, NEVER_S, "store/0", [2], (5, "store/0 is silent")),
         (1, NEVER_S, "store/0", [], (9.5, "store/0 has made no progress for 10 s")),
     ],
 )

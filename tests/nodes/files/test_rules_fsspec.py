@@ -92,6 +92,7 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
         ("copy", ("/ld", "/n"), {}, "(/ld)"),
         ("copy", (["/d", "/d/x", "/e"], ["/m", "/m/x", "/n"]), {}, "/m/ /m/x=x /n/"),
         ("copy", (["/d", "/f"], ["/m"]), {}, "2 sources"),
+        ("copy", (["/f"], ["/m", "/n"]), {}, "1 sources"),
         ("copy", ("/no", "/n"), {}, "ENOENT"),
         ("copy", ("/no", "/n"), DEEP, "/n>-"),
         ("copy", (["/z", "/f"], "/e"), {"on_error": "ignore", **DEEP}, "/e/f=f"),
@@ -363,7 +364,9 @@ def test_a_folder_is_made_at_once_and_only_a_transaction_makes_it_again(files: M
         files.remove("/e")
 
 
-@pytest.mark.parametrize(("failure", "text"), [(NotFound("why"), "why"), (Refused("why"), "Refused: why")])
+@pytest.mark.parametrize(
+    ("failure", "text"), [(NotFound("why"), "why"), (NoRoom("why"), "why"), (Refused("why"), "Refused: why")]
+)
 def test_an_error_without_a_number_of_its_own_names_its_type(failure: Exception, text: str) -> None:
     with pytest.raises(OSError) as raised, as_os_error("/f"):
         raise failure

@@ -33,7 +33,8 @@ def fs(disk, monkeypatch) -> ZactorFileSystem:
     return found
 
 
-def test_equal_arguments_share_a_client_but_only_within_one_process(disk, monkeypatch):
+@pytest.mark.parametrize("child_pid", [-1, 1 << 30])
+def test_equal_arguments_share_a_client_but_only_within_one_process(disk, monkeypatch, child_pid):
     first = ZactorFileSystem("disk").files
     assert ZactorFileSystem("disk", auto_mkdir=False).files is first
     assert ZactorFileSystem("disk", dir=Path("kept")).files is not first
@@ -42,7 +43,7 @@ def test_equal_arguments_share_a_client_but_only_within_one_process(disk, monkey
 
     with ZactorFileSystem("disk").files as parents, monkeypatch.context() as child:
         parents.mkdir("/d")
-        child.setattr(os, "getpid", lambda: -1)
+        child.setattr(os, "getpid", lambda: child_pid)
         assert ZactorFileSystem("disk").files is not parents
         disconnect()
         assert (len(disk.clients), disk.sent(EndSession)) == (1, [])

@@ -103,8 +103,9 @@ async def test_a_check_counts_a_file_once_whose_names_are_in_different_reports(m
         await m.files.put(b"one", f"/{name}")
     for name in "bde":
         await m.files.hard_link("/a", f"/{name}")
+    await m.files.hard_link("/c", "/f")
 
-    assert [(each.files, each.chunks) async for each in fsck.check(m.files, "/")] == [(1, 1), (1, 1), (0, 0)]
+    assert [(each.files, each.chunks) async for each in fsck.check(m.files, "/")] == [(1, 1), (1, 1), (0, 0), (0, 0)]
 
 
 # --- older versions
@@ -142,11 +143,18 @@ async def test_a_client_remembers_a_missing_upgrade_for_a_while_and_a_present_on
 
 
 # --- trials
-@pytest.mark.parametrize(("lie", "words"), [({"links": 1}, "has these names, counts"), ({"id": 5}, "has the ids")])
-def test_a_user_reports_a_snapshot_with_wrong_counts_or_ids(monkeypatch, lie, words) -> None:
+@pytest.mark.parametrize(
+    ("field", "values", "words"),
+    [
+        ("links", (1, 1, 1), "has these names, counts"),
+        ("id", (5, 5, 5), "has the ids"),
+        ("id", (5, 6, 7), "has the ids"),
+    ],
+)
+def test_a_user_reports_a_snapshot_with_wrong_counts_or_ids(monkeypatch, field, values, words) -> None:
     async def list_wrongly(files, path):
         async for stat in honest(files, path):
-            yield msgspec.structs.replace(stat, **lie)
+            yield msgspec.structs.replace(stat, **{field: values["abc".index(stat.name)]})
 
     honest = FilesClient.list
     monkeypatch.setattr(FilesClient, "list", list_wrongly)

@@ -165,6 +165,19 @@ async def test_a_local_entry_that_cannot_be_examined_or_is_a_link_is_left_out(tm
 
 
 @timed
+async def test_a_local_file_on_a_stale_mount_does_not_count_as_missing(tmp_path, monkeypatch):
+    def fail(*_arguments: Any, **_options: Any) -> None:
+        raise OSError(errno.ESTALE, "stale")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("os.stat", fail)
+        with pytest.raises(OSError) as raised:
+            await LocalSide().stat(str(tmp_path), True)
+
+    assert raised.value.errno == errno.ESTALE
+
+
+@timed
 async def test_local_paths_are_resolved_as_stored_ones_but_a_device_keeps_its_name(tmp_path: Path):
     fill_local(tmp_path, {"/d/sub": None, "/link": "d/sub", "/loop": "loop", "/null": "/dev/null", "/file": b""})
     side = LocalSide()

@@ -18,12 +18,13 @@ from typing import Any
 import pytest
 
 from nodes.files import operations as op
+from nodes.files.chunks import content_crc, file_checksum
 from nodes.files.clients import cli_transfers, localfiles, tar, trees
 from nodes.files.clients.cli_transfers import CopyOptions
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.localfiles import BAR_STEP_BYTES, no_parts_after_signals, part_of, progress_bar, whole_file
 from nodes.files.clients.splicing_user import TrialSplice
-from nodes.files.clients.tar_checks import ContentCheck
+from nodes.files.clients.tar_checks import ContentCheck, content_comment
 from nodes.files.messages import (
     READ_SIZE,
     SMALL_SIZE_MAX,
@@ -35,8 +36,9 @@ from nodes.files.messages import (
     WriteChunk,
 )
 from tests.nodes.files.differential import MemoryFiles, fill_local, local_tree
-from tests.nodes.files.timed import BYTES, TimedCluster, changes_in, elapsed_s, timed
+from tests.nodes.files.timed import BYTES, CHUNK, TimedCluster, changes_in, elapsed_s, timed
 from zactor.errors import UserError
+from zactor.replication.messages import Query
 
 
 @pytest.fixture
@@ -149,6 +151,23 @@ def test_a_restore_gives_old_folders_their_modes_and_times_and_replaces_links_an
     assert ([each.partition(":")[0] for each in report.problems], shown) == (["file"], [2, 5])
     folder = files.stat(top or "/")
     assert (folder.mode, folder.mtime_ns, files.stat(f"{top}/d").mode) == (0o710, 5 * 10**9, 0o700)
+
+
+@pytest.mark.parametrize("sign", [1, -1])
+@pytest.mark.parametrize(("time_ns", "is_kept"), [((1 << 63) - 1, True), (1 << 63, False)])
+def test_a_restore_keeps_each_time_that_fits_63_bits_and_a_sign(files, sign, time_ns, is_kept):
+    report = restore(files, "/", member("a", pax_headers={"mtime": f"{sign * time_ns}e-9"}))
+
+    assert (report.problems, files.stat("/a").mtime_ns == sign * time_ns) == ([], is_kept)
+
+
+@pytest.mark.parametrize("error", [-1, 0, 1])
+def test_a_content_is_right_only_with_its_very_checksum(error: int) -> None:
+    check = ContentCheck(content_comment(file_checksum([content_crc(b"12")]) + error, [2]))
+
+    check.add(b"12")
+
+    assert check.is_right == (not error)
 
 
 def test_a_restore_reports_a_refused_file_in_the_words_of_the_refusal(files: MemoryFiles) -> None:
@@ -320,6 +339,37 @@ async def test_only_resume_skips_a_file_and_never_one_that_has_grown(tmp_path, r
     assert (put.skipped, got.skipped, local_tree(tmp_path)) == (skipped, skipped, {"/same": b"1", "/grown": b"12"})
 
 
+@pytest.mark.parametrize(("local", "stored"), [(b"1", b"2"), (b"2", b"1")])
+@timed
+async def test_resume_does_not_skip_a_file_of_the_same_size_with_other_bytes(tmp_path, local, stored):
+    files = TimedCluster().files
+    fill_local(tmp_path, {"/a": local})
+    await files.put(stored, "/a")
+
+    await trees.get_tree(files, "/a", tmp_path / "a", resume=True)
+
+    assert local_tree(tmp_path) == {"/a": stored}
+
+
+@pytest.mark.parametrize(("name", "other"), [("/first", "/second"), ("/second", "/first")])
+@timed
+async def test_resume_drops_its_part_if_an_older_or_newer_file_takes_the_name_meanwhile(tmp_path, name, other):
+    cluster = TimedCluster()
+    contents = {"/first": BYTES[: CHUNK + 1], "/second": BYTES[1 : CHUNK + 2]}
+    for path, content in contents.items():
+        await cluster.files.put(content, path)
+    part_of(tmp_path / "a").write_bytes(contents[name][:CHUNK])
+
+    def rename(_server: str, message: Any) -> None:
+        if isinstance(message, Query) and isinstance(op.decode_question(message.body), op.GetContent):
+            cluster.own(op.Rename(other, name))
+
+    cluster.after = rename
+    await trees.get_tree(cluster.files, name, tmp_path / "a", resume=True)
+
+    assert local_tree(tmp_path) == {"/a": contents[other]}
+
+
 @timed
 async def test_resume_pins_only_a_file_of_which_it_must_read_bytes(tmp_path):
     cluster = TimedCluster()
@@ -350,7 +400,8 @@ def test_what_cannot_be_copied_is_in_the_report_and_replaces_nothing(files: Memo
     assert files.tree() == {"/file": b"1", "/folder": None}
 
 
-def test_a_get_waits_for_the_reader_of_a_pipe_and_not_for_a_socket(files, tmp_path, monkeypatch):
+@pytest.mark.parametrize("refusal", [errno.EPERM, errno.EACCES])
+def test_a_get_waits_for_the_reader_of_a_pipe_and_not_for_a_socket(files, tmp_path, monkeypatch, refusal):
     monkeypatch.setattr(trees, "PIPE_POLL_S", 0.001)
     monkeypatch.chdir(tmp_path)
     files.fill({"/file": b"1", "/empty": b""})
@@ -366,7 +417,7 @@ def test_a_get_waits_for_the_reader_of_a_pipe_and_not_for_a_socket(files, tmp_pa
             return pipe.read()
 
     def forbid(*_arguments: Any) -> int:
-        raise PermissionError(errno.EACCES, "Permission denied")
+        raise PermissionError(refusal, "Permission denied")
 
     assert files.run(work) == b"11"
     with monkeypatch.context() as patch:
@@ -560,8 +611,8 @@ def test_a_bar_is_drawn_after_each_step_and_at_the_end_unless_it_is_quiet(monkey
     drawn = []
 
     with progress_bar("a", BAR_STEP_BYTES + 2) as show, progress_bar("b", None, quiet=True) as nothing:
-        for done in (0, BAR_STEP_BYTES - 1, BAR_STEP_BYTES, BAR_STEP_BYTES + 1, BAR_STEP_BYTES + 2):
+        for done in (0, *range(BAR_STEP_BYTES - 1, BAR_STEP_BYTES + 4)):
             show(done)
             drawn.append(terminal.getvalue().count("\ra ["))
 
-    assert (drawn, nothing) == ([1, 1, 2, 2, 3], None)
+    assert (drawn, nothing) == ([1, 1, 2, 2, 3, 3], None)

@@ -17,7 +17,7 @@ from zactor.errors import OutcomeUnknown
 from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
 
 APPEND, READ, STORY = 9, 13, 14
-RESTORED = "the file system begins again"
+LOWER, HIGHER = 1, 1 << 64  # the origins of a file system that begins again
 
 
 class User(Scripted):
@@ -50,13 +50,13 @@ def trial(monkeypatch):
 
 
 def tampered(method: Any, files: FilesClient, *faults: Any) -> Any:
-    """Return a method that works, and then meets `RESTORED`, an error, or a function that changes its result."""
+    """Return a method that works, and then meets a new origin, an error, or a function that changes its result."""
 
     async def call(*arguments: Any, **options: Any) -> Any:
         result = await method(*arguments, **options)
         for fault in faults:
-            if fault is RESTORED:
-                files.origin = 1
+            if isinstance(fault, int):
+                files.origin = fault
             elif isinstance(fault, type):
                 raise fault("it has failed")
             else:
@@ -76,16 +76,25 @@ def check_reports(system: System, words: str) -> None:
         ("append", [OutcomeUnknown], ""),
         ("append", [NoRoom], "{3} failed"),
         ("append", [lambda stat: replace(stat, size=1)], "3: 1} have succeeded"),
-        ("append", [RESTORED, lambda stat: replace(stat, size=1)], ""),
+        ("append", [LOWER, lambda stat: replace(stat, size=1)], ""),
+        ("append", [HIGHER, lambda stat: replace(stat, size=1)], ""),
+        ("read", [lambda content: content + RECORD_HEAD.pack(7, 2, 0)[:-1]], "bytes that nobody appended"),
+        ("read", [lambda content: content + RECORD_HEAD.pack(0, 2, 0)], ""),
         ("read", [lambda content: content + RECORD_HEAD.pack(7, 2, 0)], ""),
-        ("read", [RESTORED, lambda _content: b""], ""),
+        ("read", [LOWER, lambda _content: b""], ""),
+        ("read", [HIGHER, lambda _content: b""], ""),
         ("read", [NotFound], "and yet NotFound"),
-        ("read", [RESTORED, NotFound], ""),
+        ("read", [LOWER, NotFound], ""),
+        ("read", [HIGHER, NotFound], ""),
         ("snapshots", [lambda found: [replace(found[0], is_complete=False), replace(found[0], name="x")]], ""),
     ],
 )
-def test_a_sharing_user_reports_what_no_failure_and_no_restore_explains(trial, verb, faults, words):
+@pytest.mark.parametrize("first", [LOWER, HIGHER])
+def test_a_sharing_user_reports_what_no_failure_and_no_restore_explains(trial, monkeypatch, first, verb, faults, words):
+    monkeypatch.setattr(User, "number", 1)
+
     async def script(user: User, files: FilesClient) -> None:
+        files.origin = first
         sharing = SharingUser(user, files, lambda: b"content")
         files.origin = 2  # an earlier restore ends no check
         user.throw(4, READ, APPEND)
@@ -103,11 +112,14 @@ def test_a_sharing_user_reports_what_no_failure_and_no_restore_explains(trial, v
     assert not system.events("snapshot_brought_back")
 
 
-@pytest.mark.parametrize(("lasting_id", "words"), [(0, ""), (5, "/.snapshots/story-0-1/a has the id of /story-0-1/a")])
-def test_a_file_in_a_snapshot_must_not_have_the_id_of_its_original(trial, lasting_id, words):
+@pytest.mark.parametrize(
+    ("original", "shown", "words"),
+    [(0, 0, ""), (5, 4, ""), (5, 6, ""), (5, 5, "/.snapshots/story-0-1/a has the id of /story-0-1/a")],
+)
+def test_a_file_in_a_snapshot_must_not_have_the_id_of_its_original(trial, original, shown, words):
     async def script(user: User, files: FilesClient) -> None:
-        for verb in ("put", "stat"):
-            setattr(files, verb, tampered(getattr(files, verb), files, lambda stat: replace(stat, id=lasting_id)))
+        files.put = tampered(files.put, files, lambda stat: replace(stat, id=original))
+        files.stat = tampered(files.stat, files, lambda stat: replace(stat, id=shown))
         user.throw(4, STORY)
         await SharingUser(user, files, lambda: b"content").do_one()
 
@@ -136,11 +148,14 @@ def test_a_user_leaves_only_a_few_files_for_good(trial):
     ("is_judged", "faults", "words"),
     [
         (True, [BadCommit], "and yet BadCommit"),
-        (True, [RESTORED, BadCommit], ""),
+        (True, [LOWER, BadCommit], ""),
+        (True, [HIGHER, BadCommit], ""),
         (False, [BadCommit], ""),
         (True, [NoRoom], ""),
         (True, [lambda stat: replace(stat, size=-1)], "has made it"),
+        (True, [lambda stat: replace(stat, size=stat.size + 1)], "has made it"),
         (True, [lambda stat: replace(stat, origin=-1)], "has made it"),
+        (True, [lambda stat: replace(stat, origin=-2)], ""),
     ],
 )
 def test_a_splicing_user_reports_what_no_failure_and_no_restore_explains(trial, monkeypatch, is_judged, faults, words):

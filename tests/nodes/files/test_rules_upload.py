@@ -36,6 +36,9 @@ from zactor.errors import ConnectionLost
 from zactor.message import Ref
 from zactor.replication.messages import OpenSession, Renew, Submit
 
+SESSION_SHIFTS = [0, -1000]
+"""A later session has a higher number, unless the group has begun again."""
+
 
 @pytest.fixture(autouse=True)
 def _short_frames_and_window(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -57,6 +60,12 @@ def once(what: int | type, act: Callable[[str, Any], object]) -> Callable[[str, 
             acts.pop()(server, message)
 
     return hook
+
+
+def end_sessions(cluster: TimedCluster, shift: int) -> None:
+    """End all sessions, and shift the numbers of the later ones."""
+    cluster.end_sessions()
+    cluster.sessions.origin += shift
 
 
 def disconnect(server: str, _message: Any) -> None:
@@ -82,6 +91,7 @@ async def blocks(count: int, pause_s: float = 0.0, error: Exception | None = Non
         (SMALL_SIZE_MAX, SMALL_SIZE_MAX, False, SMALL_SIZE_MAX, []),
         (SMALL_SIZE_MAX + 1, None, True, SMALL_SIZE_MAX + 1, []),
         (SMALL_SIZE_MAX + 1, CHUNK, True, CHUNK, []),
+        (CHUNK + 1, None, True, CHUNK + 1, [1]),
         (2 * CHUNK, None, True, 2 * CHUNK, [CHUNK]),
         (2 * CHUNK + 5, None, True, 2 * CHUNK + 5, [CHUNK, 5]),
         (CHUNK // 2 - 1, None, False, None, []),
@@ -92,8 +102,9 @@ async def blocks(count: int, pause_s: float = 0.0, error: Exception | None = Non
 async def test_a_put_reserves_what_it_needs_and_sends_each_frame_and_seal_once(size, said, is_bytes, begun, allocated):
     cluster = TimedCluster()
     content = BYTES[:size]
+    shown = []
 
-    await cluster.files.put(content if is_bytes else [content], "/a", size=said)
+    await cluster.files.put(content if is_bytes else [content], "/a", size=said, progress=shown.append)
 
     chained = 0 if size <= SMALL_SIZE_MAX else size
     seals = [min(CHUNK, size - start) for start in range(0, chained, CHUNK)]
@@ -102,7 +113,7 @@ async def test_a_put_reserves_what_it_needs_and_sends_each_frame_and_seal_once(s
     assert [block_of(each) * BLOCK_SIZE for each in cluster.sent(WriteChunk)] == list(range(0, chained, BLOCK_SIZE))
     assert [each.size for each in cluster.sent(SealChunk)] == seals
     assert cluster.sent(op.Rechain | op.Where | Renew) == []
-    assert await cluster.files.read("/a") == content
+    assert (await cluster.files.read("/a"), shown[-1]) == (content, size)
 
 
 @pytest.mark.parametrize("size", [None, CHUNK + 1])
@@ -166,7 +177,34 @@ async def test_a_put_renews_its_session_while_an_answer_takes_long_and_stops_whe
     assert len(cluster.sent(WriteChunk)) == 2
 
 
+@pytest.mark.parametrize("shift", SESSION_SHIFTS)
+@timed
+async def test_a_put_does_not_go_on_in_a_session_that_another_call_has_opened(shift):
+    cluster = TimedCluster()
+    put = asyncio.create_task(cluster.files.put(blocks(4, pause_s=0.1), "/a", size=CHUNK))
+    await asyncio.sleep(0.25)
+
+    end_sessions(cluster, shift)
+    await cluster.files.renew()
+    await cluster.files.mkdir("/d")
+
+    with pytest.raises(LeaseExpired, match="the session was lost"):
+        await put
+    assert cluster.sent(SealChunk) == []
+
+
 # --- the repair of a chain
+@timed
+async def test_a_last_frame_of_one_byte_is_sent_again_if_it_is_lost():
+    cluster = TimedCluster()
+    cluster.before = once(1, disconnect)
+
+    await cluster.files.put([BYTES[: BLOCK_SIZE + 1]], "/a")
+
+    assert [block_of(each) for each in cluster.sent(WriteChunk)] == [0, 1, 1]
+    assert await cluster.files.read("/a") == BYTES[: BLOCK_SIZE + 1]
+
+
 @timed
 async def test_a_chain_goes_on_without_its_dead_server_and_a_new_server_copies_the_sealed_chunk():
     cluster = TimedCluster(servers=4, copies=3)
@@ -362,10 +400,11 @@ async def test_small_puts_are_begun_ahead_as_far_as_they_are_needed_and_not_on_a
     assert len(cluster.sent(op.Abandon)) == 3
 
 
+@pytest.mark.parametrize("shift", SESSION_SHIFTS)
 @timed
-async def test_a_small_put_begins_again_after_a_lost_session_but_not_after_it_was_abandoned():
+async def test_a_small_put_begins_again_after_a_lost_session_but_not_after_it_was_abandoned(shift):
     cluster = TimedCluster()
-    cluster.after = once(StoreSmall, lambda _server, _message: cluster.end_sessions())
+    cluster.after = once(StoreSmall, lambda _server, _message: end_sessions(cluster, shift))
     await cluster.files.put(b"1", "/a")
     assert (len(cluster.sent(StoreSmall)), await cluster.files.read("/a")) == (2, b"1")
 

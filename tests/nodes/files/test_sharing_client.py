@@ -173,7 +173,8 @@ async def test_a_reader_goes_on_where_it_was_when_it_meets_merged_parts(m, start
 @pytest.mark.parametrize(("level", "rounds"), [("linearizable", 2), ("eventual", 4)])
 @with_mounts
 async def test_a_small_log_is_read_although_each_attempt_meets_an_append_and_a_merge(m, level, rounds):
-    await write_log(m)
+    for half in (LOG[:9], LOG[9:]):
+        await m.files.append(half, "/log")
     reading = FilesClient(m.cluster, Ref("metadata"), level=level)
     ask = m.cluster.ask
     ends = []
