@@ -40,7 +40,7 @@ BENCHES = {
     "balancer": NamedBench(balancer.BENCH, 13, 1),
     "durable": NamedBench(durable.BENCH, 3, 1),
     "entities": NamedBench(entities.BENCH, 27, 5),
-    "files": NamedBench(files.BENCH, 25, 1.5),
+    "files": NamedBench(files.BENCH, 40, 1.5),
     "gateway": NamedBench(gateway.BENCH, 9, 2),
     "idle": NamedBench(idle.BENCH, 4.5, 1),
     "kernel": NamedBench(kernel.BENCH, 11, 1.5),

@@ -30,6 +30,15 @@ def test_the_entries_that_stay_have_just_more_than_keep_bytes(keep_bytes: int, f
     assert (raft.log.first_index, paxos.slots.collected + 1) == (first_index, first_index)
 
 
+def test_a_snapshot_right_after_an_installed_one_finds_no_entry_to_keep() -> None:
+    raft = follower()
+    assert raft.install(raft.log.members, 4, 1)
+
+    RaftSnapshots(member(raft, 0), None).compact(4)
+
+    assert (raft.log.first_index, raft.log.last_index) == (5, 4)
+
+
 def test_a_replica_beside_separate_acceptors_keeps_the_slots_that_are_not_covered() -> None:
     paxos = in_role(is_acceptor=False)
     paxos.receive("p1", accept(1, *[b"x"] * 5), 0)

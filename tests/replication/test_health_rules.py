@@ -353,15 +353,15 @@ def test_a_digest_that_is_found_unstable_is_said_once_and_taken_no_more(group_of
     ("costs_ms", "took"),
     [
         ([300, 0, 600, 150, 150, 151, 0], ""),
-        ([301], "301ms"),
+        ([300.000001], "300ms"),
         ([151, 152], "152ms"),
-        ([0, 601], "601ms"),
+        ([0, 600.000001], "600ms"),
         ([0, 151, 152], "152ms"),
     ],
 )
 def test_a_digest_is_too_slow_at_the_start_twice_in_a_row_or_for_a_whole_timeout(group_of, monkeypatch, costs_ms, took):
     calls = []
-    monkeypatch.setattr(ClusterClock, "raw_ns", lambda _clock: sum(costs_ms[: len(calls)]) * (MS))
+    monkeypatch.setattr(ClusterClock, "raw_ns", lambda _clock: round(sum(costs_ms[: len(calls)]) * MS))
     group = group_of(tally(digest=lambda self: calls.append(self) or 1), count=1)
     group.lead()
 
