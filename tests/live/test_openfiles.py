@@ -9,7 +9,9 @@ import resource
 import socket
 import subprocess
 import sys
+import time
 from collections import Counter
+from contextlib import ExitStack
 from pathlib import Path
 from subprocess import PIPE
 
@@ -132,13 +134,15 @@ def test_whoever_comes_while_a_handler_is_busy_cannot_use_up_all_files(runtime: 
     with subprocess.Popen((sys.executable, "-c", BUSY, path, what), stdin=PIPE, stdout=PIPE, text=True) as busy:
         assert busy.stdout is not None
         assert busy.stdout.readline() == "bound\n"
-        strangers: list[socket.socket] = []
-        # A port hides its file. An inbox leaves them in the system's queue.
-        while os.path.exists(path) and (what == "port" or len(strangers) < 600):
-            strangers.append(socket.socket(socket.AF_UNIX))
-            strangers[-1].connect_ex(path)
-        for stranger in strangers:
-            stranger.close()
+        with ExitStack() as strangers:
+            # A port hides its file. An inbox leaves the connections in the system's queue.
+            for count in range(600):
+                if not os.path.exists(path):
+                    break
+                strangers.enter_context(socket.socket(socket.AF_UNIX)).connect_ex(path)
+                if what == "port" and count > 400:  # on a busy computer, the thread that hides the file needs its turn
+                    time.sleep(0.01)
+            assert os.path.exists(path) == (what == "world")
         eventually(lambda: os.path.exists(path))
         said, _ = busy.communicate("go on\n", timeout=PATIENCE_S)
     assert said == "still there\n"

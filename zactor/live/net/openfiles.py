@@ -3,6 +3,8 @@
 New clients are refused some way below the limit, by an error that names the limit. The socket files of gateways need
 more care: libzmq's I/O thread accepts every connection, also while a handler is busy, and aborts the process when no
 descriptor is left. So a thread renames these files for a moment. Clients that find no socket retry by themselves.
+That thread races with libzmq: if it gets no CPU while a burst takes the last sixth of the limit, the process aborts and
+is restarted. With a limit of `PLENTY`, such a burst needs thousands of connections.
 """
 
 from __future__ import annotations
