@@ -75,12 +75,13 @@ def test_large_values_and_snapshots_pass_between_0_5_0_and_this_version(
 
         def catch_up(peer: str, code: Path) -> None:
             zactor(f"stop {peer}")
-            fill()
+            for _ in range(3):  # a snapshot waits until the journal is large compared with the state
+                fill()
             installation.install(code)
             zactor(f"start {peer}")
             fill()
+            eventually(lambda: f"{peer} " in zactor("logs --event snapshot_installed").out)
             eventually(lambda: len(set(re.findall(r'"applied": ?(\d+)', zactor(f"{protocol} status --json").out))) == 1)
-            assert f"{peer} " in zactor("logs --event snapshot_installed").out
 
         zactor("up -d mixed.yaml --timeout 60s")
         catch_up("kv/0", ROOT)  # the leader is old
