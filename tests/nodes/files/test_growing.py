@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.running import Launched, eventually, private_runtime, zactor
+from tests.live.running import Launched, eventually, private_runtime, tried, zactor
 from zactor.live.statenote import inherit, prepare_folder
 
 pytestmark = pytest.mark.live
@@ -58,6 +58,7 @@ def test_names_survive_that_their_server_gets_replicas_and_that_two_of_three_dis
             shutil.rmtree(launched.home.state / name)
         for name in lost:
             run("start", name)
+        eventually(lambda: tried("raft", "status", folder=tmp_path).returncode)  # until the leader has stepped down
         eventually(lambda: "nobody leads" in run("raft", "status", code=1))
         assert "metadata/1 goes on; its last command is of 20" in run("raft", "recover", "metadata/1", "--yes")
 
