@@ -254,7 +254,8 @@ def test_each_example_starts_from_a_wheel(tmp_path):
         said(place, "zactor new configs --examples")
         copies = {path.relative_to(place.folder) for path in example_files(place.folder / "configs")}
         assert copies == {path.relative_to(ROOT) for path in example_files(ROOT / "configs")}
-        for topology in sorted(path for path in copies if path.suffix == ".yaml"):
+        included = "bounds"  # the files of that folder are parts of the trials
+        for topology in sorted(path for path in copies if path.suffix == ".yaml" and path.parent.name != included):
             if topology.parent.name == "trials":  # they are for `sim` and `chaos`
                 said(place, f"zactor check {topology}")
                 continue
