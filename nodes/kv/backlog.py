@@ -52,6 +52,11 @@ class Backlog:
         """The number of all changes since the store began, including the dropped changes."""
         return self.first + len(self.changes)
 
+    @property
+    def is_overfull(self) -> bool:
+        """Whether the changes are too many or too large, so that `trim` drops some."""
+        return self.size > CHANGES_SIZE_MAX or len(self.changes) > CHANGES_MAX
+
     def add(self, item: Item) -> None:
         """Append the new item or the tombstone of a key."""
         self.changes.append(item)
@@ -62,7 +67,7 @@ class Backlog:
 
         Every replica calls this between the same batches.
         """
-        if self.size <= CHANGES_SIZE_MAX and len(self.changes) <= CHANGES_MAX:
+        if not self.is_overfull:
             return
         size_max = CHANGES_SIZE_MAX - CHANGES_SIZE_MAX // KEEP_SHARE
         count_max = CHANGES_MAX - CHANGES_MAX // KEEP_SHARE

@@ -74,7 +74,9 @@ class Store:
 
         First the oldest changes are dropped from a full backlog, and expired leases end with their keys.
         """
-        self.backlog.trim()
+        if self.backlog.is_overfull:
+            self._watches.before_compaction(self.revision)
+            self.backlog.trim()
         if entries:
             self._advance_time(entries[0])
         return [self._apply(entry) for entry in entries]

@@ -5,7 +5,8 @@ revision of that answer. So a replica keeps nothing that a failover could lose.
 
 A waiting watch has seen all changes so far, and no change has matched. Watches of the same range form a *group*. After
 a batch, the new changes are matched once for each group, and groups of a single key are found by a lookup. So a batch
-that nobody watches costs next to nothing.
+that nobody watches costs next to nothing. A replica that catches up applies many batches before it asks for the
+answers, so the changes are also matched before each compaction: a dropped change could no longer be matched.
 
 While a range is quiet, the backlog could compact the revision from which its watches have started. So a quiet watch
 gets an answer without changes in time, like etcd's progress notification.
@@ -63,7 +64,7 @@ class Watches:
         self._ranges: dict[Group, None] = {}  # the groups that a lookup of a key does not find
         self._waiting: dict[int, tuple[Group, int]] = {}  # by token, oldest first: the group, and `Backlog.end` then
         self._matched_end = backlog.end  # all earlier changes were matched with the watches
-        self._reset_answers: list[WatchAnswer] = []  # from `start_anew`
+        self._held_answers: list[WatchAnswer] = []  # for the next `told`; their watches wait no more
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -103,7 +104,11 @@ class Watches:
         self._matched_end = backlog.end
         for token in list(self._waiting):
             self.remove(token)
-            self._reset_answers.append(WatchAnswer(token, b""))
+            self._held_answers.append(WatchAnswer(token, b""))
+
+    def before_compaction(self, revision: int) -> None:
+        """Match the new changes while the backlog still has them, and hold the answers for the next `told`."""
+        self._held_answers = self.told(revision)
 
     def _search_backlog(self, watch: WatchFrom, revision: int) -> Changes | RevisionPart | None:
         """Answer a watch from the past changes. Return None if none matches. Raises `Compacted`.
@@ -145,9 +150,9 @@ class Watches:
         self._matched_end = backlog.end
         answers = self._matched(new, revision) if new else []
         answers += self._notify_quiet(revision)
-        if self._reset_answers:
-            answers += self._reset_answers
-            self._reset_answers = []
+        if self._held_answers:
+            answers += self._held_answers
+            self._held_answers = []
         return answers
 
     def _matched(self, new: list[Item], revision: int) -> list[WatchAnswer]:

@@ -24,7 +24,14 @@ class Machine:
         self.told: dict[int, op.Changes] = {}
 
     def batch(self, *operations: op.Operation | bytes) -> list[Any]:
-        """Make changes in one batch. Returns their outcomes."""
+        """Make changes in one batch, and collect the answers to watches. Returns their outcomes."""
+        outcomes = self.apply(*operations)
+        for told in self.store.events():
+            self.told[told.token] = op.decode_changes(told.answer)
+        return outcomes
+
+    def apply(self, *operations: op.Operation | bytes) -> list[Any]:
+        """Make changes in one batch that is not the last of its turn, as in a replica that catches up."""
         entries = []
         for operation in operations:
             self.index += 3
@@ -32,8 +39,6 @@ class Machine:
             entries.append(Entry(self.index, self.time_ns, 1, body))
         self.batches.append(entries)
         answers = self.store.apply(entries)
-        for told in self.store.events():
-            self.told[told.token] = op.decode_changes(told.answer)
         return [op.decode_outcome(answer) if answer else None for answer in answers]
 
     def do(self, operation: op.Operation | bytes) -> Any:

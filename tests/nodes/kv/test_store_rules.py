@@ -95,6 +95,36 @@ def test_a_revision_of_over_half_the_backlog_can_be_watched_after_its_compaction
         assert small.watch(1, b"z", start=1) == op.Changes(revision)
 
 
+@pytest.mark.parametrize("later", [0, 16, 17, 60])
+def test_a_waiting_watch_gets_a_change_that_is_compacted_in_the_same_turn(small: Machine, later: int) -> None:
+    assert small.watch(1, b"a", start=1) is None
+    assert small.watch(2, b"a", b"c", start=1) is None
+    assert small.watch(3, b"quiet", start=1) is None
+
+    small.apply(op.Put(b"a", b"123"))
+    for _ in range(later):
+        small.apply(op.Put(b"z", b"123"))
+    last = small.put(b"quiet")
+
+    seen = {token: [(item.key, item.modified) for item in told.items] for token, told in small.told.items()}
+    assert seen == {1: [(b"a", 3)], 2: [(b"a", 3)], 3: [(b"quiet", last)]}
+    assert small.store.events() == []
+
+
+def test_a_waiting_watch_gets_its_change_from_a_replica_that_catches_up_on_more_than_a_real_backlog() -> None:
+    machine = Machine()
+    assert machine.watch(1, b"a", start=1) is None
+    large = bytes(op.VALUE_SIZE_MAX)
+
+    machine.apply(op.Put(b"a", b""))
+    for _ in range(backlog.CHANGES_SIZE_MAX // len(large)):
+        machine.apply(op.Put(b"z", large))
+    machine.wait(0)
+
+    assert machine.ask(op.GetStatus()).compacted >= 3
+    assert [(item.key, item.modified) for item in machine.told[1].items] == [(b"a", 3)]
+
+
 @pytest.mark.parametrize(
     ("sizes", "kept", "is_spilled"),
     [
