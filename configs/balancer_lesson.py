@@ -59,6 +59,6 @@ class Report(Workload):
 
     async def run(self) -> None:
         counts = {worker.name: await self.ask(worker, CountRequests(), timeout_s=30.0) for worker in self.workers}
-        total = sum(counts.values())
+        total = max(1, sum(counts.values()))  # faults may have let no request through
         shares = [f"{name} {count} ({100 * count / total:.0f} %)" for name, count in counts.items()]
         print("requests:", ", ".join(shares))
