@@ -524,7 +524,8 @@ class FuseCalls:
             await self._names.set(call.node, Settings(mode & ~dropped))
         thread = call.request.thread
         descriptor = self._files.descriptors[handle]
-        descriptor.is_synchronous = is_synchronous = bool(flags & os.O_DSYNC)  # `O_SYNC` has this bit, too
+        is_synchronous = bool(flags & os.O_DSYNC)  # `O_SYNC` has this bit, too
+        descriptor.is_synchronous = is_synchronous
         start = None if flags & os.O_APPEND else offset
         goes_on = size == self._piece_size and start is None
         written = await self._files.write(handle, content, start, thread, goes_on=goes_on)
