@@ -163,7 +163,7 @@ def test_the_bundle_of_a_stale_read_has_the_level_that_was_set(simulate: Simulat
     again = place.shell(forking("zactor sim configs/.zactor/consistency-lesson/sim/seed-1.json --record off"))
 
     stale_read(again)
-    assert "the trace differs" not in again.err
+    assert "the run differs" not in again.err
 
 
 @pytest.mark.extra

@@ -70,7 +70,7 @@ def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path
     kept = bundles_of(topology, folder) / f"{path.stem}-{bundle.result.trace[:8].encode().hex()}"
     say(f"seed {bundle.plan.seed} is simulated again, with the present code")
     if run_recorded(topology, bundle.plan, kept).trace != bundle.result.trace:
-        say(f"the trace differs from that of {shown(path)}: the code, its settings or a model have changed since then")
+        say(f"the run differs from that of {shown(path)}: the code, its settings or a model have changed since then")
     return kept
 
 

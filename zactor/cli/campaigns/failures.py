@@ -177,7 +177,7 @@ def run_again(
         _print_story(topology, plan, result, changes=changes)
     print_result(result, as_json=as_json)
     if result.trace != bundle.result.trace:
-        say(f"the trace differs from that of {shown(path)}: the code, its settings or a model have changed since then")
+        say(f"the run differs from that of {shown(path)}: the code, its settings or a model have changed since then")
     say(_recurrence_text(result, bundle, path))
     if is_shrinking:
 
