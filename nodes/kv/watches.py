@@ -63,7 +63,8 @@ class Watches:
         self._groups: dict[Group, dict[int, None]] = {}  # the tokens of each group
         self._ranges: dict[Group, None] = {}  # the groups that a lookup of a key does not find
         self._waiting: dict[int, tuple[Group, int]] = {}  # by token, oldest first: the group, and `Backlog.end` then
-        self._matched_end = backlog.end  # all earlier changes were matched with the watches
+        # All changes before this one were matched with the watches. Invariant: backlog.first <= _matched_end.
+        self._matched_end = backlog.end
         self._held_answers: list[WatchAnswer] = []  # for the next `told`; their watches wait no more
 
     def __len__(self) -> int:
@@ -146,7 +147,7 @@ class Watches:
         A watch that was quiet for long, or was ended by a rewind, gets an answer without changes.
         """
         backlog = self._backlog
-        new = backlog.changes[max(0, self._matched_end - backlog.first) :] if self._waiting else []
+        new = backlog.changes[self._matched_end - backlog.first :] if self._waiting else []
         self._matched_end = backlog.end
         answers = self._matched(new, revision) if new else []
         answers += self._notify_quiet(revision)

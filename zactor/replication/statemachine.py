@@ -59,7 +59,10 @@ class StateMachine(Protocol):
         ...
 
     def events(self) -> list[Any]:
-        """Return the events that followed from the entries since the last call. Events are no part of the state."""
+        """Return the events that followed from the entries since the last call. Events are no part of the state.
+
+        A replica that catches up calls `apply` many times before it calls this, so keep all events until then.
+        """
         ...
 
     def snapshot(self) -> Iterator[bytes]:
