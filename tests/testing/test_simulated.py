@@ -12,8 +12,7 @@ import pytest
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskTimeout, ConnectionLost, Failure
 from zactor.message import Message, Ref
-from zactor.sim.escapes import SimulationEscape
-from zactor.testing import Simulated
+from zactor.testing import Simulated, SimulationEscape
 
 pytestmark = pytest.mark.costly
 

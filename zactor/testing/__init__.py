@@ -22,6 +22,7 @@ from zactor.testing import unasked
 from zactor.values.phrases import plural
 
 if TYPE_CHECKING:
+    from zactor.sim.escapes import SimulationEscape
     from zactor.testing.faults import Simulated
     from zactor.testing.held import HeldMessage
     from zactor.testing.probe import Answer, Probe
@@ -34,6 +35,7 @@ moved.install()  # pytest loads the modules of its plugins by a finder of its ow
 moved.lend_names(
     __name__,
     {
+        "zactor.sim.escapes": "SimulationEscape",
         "zactor.testing.faults": "Simulated",
         "zactor.testing.held": "HeldMessage",
         "zactor.testing.probe": "Answer Probe",
@@ -43,7 +45,7 @@ moved.lend_names(
     },
 )
 
-__all__ = ["Answer", "HeldMessage", "Probe", "S3Server", "Simulated", "Stage", "load"]
+__all__ = ["Answer", "HeldMessage", "Probe", "S3Server", "Simulated", "SimulationEscape", "Stage", "load"]
 
 SEED = 1
 """The seed of a test in the simulated world, unless the command line names another."""
