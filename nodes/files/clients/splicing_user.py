@@ -138,10 +138,16 @@ class SplicingUser:
 
     # --- private files
     async def _leave_file(self, path: str) -> None:
-        """Make a file with ranges that nobody touches again, unless this user has made some."""
+        """Make a file with ranges that nobody touches again, unless this user has made some.
+
+        A recovery may take back the splice, or the join that follows it, and it brings back no deleted chunk. So a copy
+        keeps the chunks of each version, and the file must then survive all that operators do.
+        """
         if self._count <= 2:
             stat = await self._files.put(self._new_content(), path)
+            await self._files.copy(path, f"{path}-whole")
             await self._draw(stat.size, [self._new_content()]).store(self._files, stat)
+            await self._files.copy(path, f"{path}-ranges")
 
     async def _story(self, path: str) -> None:
         """Splice a file a few times. A copy and a reader from the middle of that must keep their versions.

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from nodes.files.clients.client import FilesClient, IdClient
 from nodes.files.clients.sharing_user import RECORD_HEAD, SharingUser
-from nodes.files.clients.splicing_user import TEXTS, SplicingUser
+from nodes.files.clients.splicing_user import TEXTS, SplicingUser, TrialSplice
+from nodes.files.invariants import chunks_of
 from nodes.files.messages import BadCommit, NoRoom, NotFound, OtherVersion
 from tests.nodes.files.conftest import System
 from tests.nodes.files.test_rules_trial_users import Dice, Scripted
@@ -140,8 +141,26 @@ def test_a_user_leaves_only_a_few_files_for_good(trial):
     system = trial(script)
 
     shared = ["shared-0-1", "shared-0-2", "shared-0-3"]
-    assert [name for name, _ in system.listing()] == ["first", *shared, "spliced-0-1", "spliced-0-2"]
+    spliced = [f"spliced-0-{count}{copy}" for count in (1, 2) for copy in ("", "-ranges", "-whole")]
+    assert [name for name, _ in system.listing()] == ["first", *shared, *spliced]
     assert system.listing("/.snapshots/shared-0-3") == [("a", 7), ("b", 14), ("c", 14)]
+
+
+def test_the_join_of_a_file_that_is_left_for_good_frees_no_chunk_that_a_recovery_could_need(trial, monkeypatch):
+    async def script(user: User, files: FilesClient) -> None:
+        splicing = SplicingUser(user, files, lambda: b"content" * 100)
+        monkeypatch.setattr(splicing, "_draw", lambda size, _pieces: TrialSplice(size, size, [(1, b"x" * 600)]))
+        await splicing.do_one(is_judged=False)
+
+    def chunks() -> set[int]:
+        return {each.chunk for each in chunks_of(system.actors()["metadata"].namespace)}
+
+    system = trial(script)
+    before = chunks()
+    system.run(10)
+
+    assert system.events("parts_merged")
+    assert before < chunks()
 
 
 @pytest.mark.parametrize(
@@ -162,7 +181,8 @@ def test_a_splicing_user_reports_what_no_failure_and_no_restore_explains(trial, 
     async def script(user: User, files: FilesClient) -> None:
         monkeypatch.setattr(IdClient, "store", tampered(IdClient.store, files, *faults))
         files.put = tampered(files.put, files, lambda stat: replace(stat, origin=-1))
-        files.copy = tampered(files.copy, files, NoRoom)  # ends the story after its first splice
+        if is_judged:
+            files.copy = tampered(files.copy, files, NoRoom)  # ends the story after its first splice
         user.throw(3, 0)
         await SplicingUser(user, files, lambda: b"content").do_one(is_judged=is_judged)
 
