@@ -116,6 +116,7 @@ def program(seed: int) -> list[Line]:
     lines = [
         Line(node, statements(node, n, 0), rng.choice(crashes), rng.random() < 0.5) for n, node in enumerate(nodes)
     ]
+    lines.append(Line(NODES[0], [["add", "x", 1]], 0, False))  # the drawn crashes may all miss the writes
     return lines + [Line(node, [], "before", False) for node in NODES * 3]
 
 
