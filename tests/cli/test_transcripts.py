@@ -13,8 +13,15 @@ pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TRANSCRIPTS = sorted((Path(__file__).parent / "transcripts").glob("*.txt"))
 
+WITH_PLATFORM = ("completion", "kinds", "state", "workflow", "zactor")
+"""The transcripts that use or list the commands and kinds of the platform."""
 
-@pytest.mark.parametrize("path", TRANSCRIPTS, ids=[path.stem for path in TRANSCRIPTS])
+
+def case(path: Path):
+    return pytest.param(path, id=path.stem, marks=[pytest.mark.platform] if path.stem in WITH_PLATFORM else [])
+
+
+@pytest.mark.parametrize("path", [case(path) for path in TRANSCRIPTS])
 def test_the_command_line_says_what_the_transcript_says(
     path: Path, stage: Place, alone: Place, golden: Callable[[Path, str], None]
 ) -> None:
