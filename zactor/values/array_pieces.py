@@ -104,7 +104,11 @@ def view_of(array: Any) -> bytes | memoryview:
 
 def own_copy(content: bytes | memoryview) -> bytes:
     """Return a copy that nobody else holds. `bytes(content)` would make none of `bytes`."""
-    return content if isinstance(content, StandInBytes) else as_bytes(memoryview(content))
+    if isinstance(content, StandInBytes):
+        return content
+    view = memoryview(content)
+    # Python keeps one shared object for each single byte, and from 3.15 on `bytes(view)` returns that object.
+    return b"".join([view]) if len(view) == 1 else as_bytes(view)
 
 
 def as_bytes(piece: bytes | memoryview) -> bytes:
