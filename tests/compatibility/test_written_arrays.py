@@ -15,6 +15,7 @@ pytestmark = [pytest.mark.live, pytest.mark.costly]
 PROGRAM = """
 import numpy as np
 
+from tests.support.arrays import unguarded
 from zactor import Actor, Message, launch, on
 
 
@@ -25,7 +26,7 @@ class Tally(Message[np.ndarray]):
 class Teller(Actor):
     @on
     def tally(self, message: Tally) -> np.ndarray:
-        np.add.at(message.votes, [1, 1, -1], 1)
+        np.add.at(unguarded(message.votes), [1, 1, -1], 1)
         return message.votes
 
 
@@ -33,7 +34,7 @@ if __name__ == "__main__":
     with launch(__file__) as client:
         for start in range(6):
             votes = client.ask("teller", Tally(votes=np.full(150_000, start)), timeout_s=60)
-            np.add.at(votes, [2], 4)
+            np.add.at(unguarded(votes), [2], 4)
             print(int(votes.sum()) - 150_000 * start, votes.flags.writeable)
             del votes
 """

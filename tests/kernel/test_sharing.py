@@ -37,6 +37,7 @@ from tests.kernel.large import (
     noise,
 )
 from tests.kernel.raw import RawClient
+from tests.support.arrays import unguarded
 from zactor import ConnectionLost, Message, NotBegun
 from zactor.debug.replay import Replay
 from zactor.kernel.connections.loans import SHARED, SharedHead
@@ -359,7 +360,7 @@ def test_whatever_happens_each_kept_array_stays(seed: int, monkeypatch: pytest.M
 
 # --- a write by C code harms nobody
 def scribble(array: np.ndarray, places: Any = (0, 70_000, -1)) -> None:
-    np.add.at(array, np.array(places, int), 1)  # it ignores the flag
+    np.add.at(unguarded(array), np.array(places, int), 1)
 
 
 @pytest.mark.parametrize("pagemap", ["/proc/self/pagemap", "/no/such/file", "/dev/zero", "/dev/null"])

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import numpy as np
 
+from tests.support.arrays import unguarded
 from zactor import Actor, Message, Topic, on
 from zactor.system.checksum import crc32c
 
@@ -75,7 +76,7 @@ class Viewer(Actor):
         self._note(f"frame by {way}", crc32c(message.pixels.data) == message.checksum)
         if self.writes and self.rng.random() < 0.7:  # else a frame that nobody writes follows a written one
             places = tuple([self.rng.randrange(length) for _ in range(200)] for length in SHAPE)
-            np.add.at(message.pixels, places, 1)  # C code, which ignores the flag
+            np.add.at(unguarded(message.pixels), places, 1)
             self._note(f"write into a frame by {way}", crc32c(message.pixels.data) != message.checksum)
         if self.rng.random() < 0.3:
             part = message.pixels[self.rng.randrange(100) :: self.rng.randrange(50, 500), ::7]

@@ -6,6 +6,7 @@ import zlib
 
 import numpy as np
 
+from tests.support.arrays import unguarded
 from zactor import Actor, Bulk, Message, on
 
 
@@ -59,7 +60,7 @@ class Gallery(Actor):
     @on
     def sum_and_write(self, message: Sum) -> int:
         total = int(message.pixels.sum())
-        np.add.at(message.pixels, [0, -1], 1)
+        np.add.at(unguarded(message.pixels), [0, -1], 1)
         return total
 
     @on

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from tests.support.arrays import unguarded
 from zactor import Actor, Message, Ref, TooLarge, Topic, on
 from zactor.debug.replay import Replay
 from zactor.message import Opaque
@@ -53,7 +54,7 @@ def firsts_before_a_write(parts: Parts) -> list[int]:
     firsts = []
     for array in parts.arrays():
         firsts.append(int(array[0]))
-        np.add.at(array, [0], 1)
+        unguarded(array)[0] += 1
     return firsts
 
 
