@@ -55,7 +55,12 @@ _SHIELD = asyncio.shield.__code__
 
 _GATHERING_INIT = Gathering.__init__.__code__
 
-_WAITS_FOR_THREAD = ("run_sync_in_worker_thread", "wrap_future")
+_WAITS_FOR_THREAD = (
+    "wrap_future",
+    "run_sync_in_worker_thread",  # anyio 3
+    "AsyncIOBackend.run_sync_in_worker_thread",  # anyio 4.0 to 4.16
+    "WorkerThreadPool.submit",  # anyio 4.17
+)
 """The functions of anyio and asyncio that make a future for a thread, without `run_in_executor`."""
 
 _OUTSIDE = {
@@ -315,7 +320,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
     def create_future(self) -> LoopFuture:
         """Make a future that hashes by number."""
         caller = sys._getframe(1)
-        if caller.f_code.co_name in _WAITS_FOR_THREAD:
+        if caller.f_code.co_qualname in _WAITS_FOR_THREAD:
             raise self.refusal("a thread")
         self.check_new_future(caller)
         if caller.f_code is _SHIELD:
@@ -337,7 +342,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
             gathering = caller.f_locals["self"]
             gathering.__class__ = NumberedGathering  # `gather` has no hook for the class of its future
             gathering.number = self._next_future()
-        elif caller.f_code.co_name in _WAITS_FOR_THREAD:
+        elif caller.f_code.co_qualname in _WAITS_FOR_THREAD:
             raise self.refusal("a thread")
         return False
 
