@@ -25,6 +25,14 @@ class ZactorTransaction(Transaction):
 
     has_removals = False
 
+    def complete(self, commit: bool = True) -> None:
+        """Commit or discard all that waits. If a commit fails, discard the rest, and still end the transaction."""
+        try:
+            super().complete(commit)
+        finally:
+            if self.fs is not None:  # fsspec 2025.3 stays in the transaction, and would never store a later write
+                super().complete(commit=False)
+
 
 class _DeferredCall(msgspec.Struct, frozen=True):
     """A call that waits in a transaction's list of files, with the paths that the call writes and removes."""
