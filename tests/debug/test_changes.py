@@ -151,7 +151,7 @@ def stored(**rows):
         ({1000: [1.5, 1000]}, "x = eval(repr(x))", []),
         (1, "x = True", ["x: 1 -> True"]),
         ([0.0, (1, 2)], "x[:] = -0.0, (1.0, 2)", ["x[0]: 0.0 -> -0.0", "x[1]: (1, 2) -> (1.0, 2)"]),
-        (np.float32("nan"), "x = x + 1", []),
+        (np.float32("nan"), "x = x + x", []),
         (Lease("a", 1), "x = Lease('a', 2)", ["x.until: 1 -> 2"]),
         ((1, 2), "x = Point(1, 2)", ["x: (1, 2) -> Point(x=1, y=2)"]),
         (ValueError("a"), "x = ValueError('b')", ["x.args: ('a',) -> ('b',)"]),
@@ -191,7 +191,7 @@ def stored(**rows):
         (np.zeros(2), "x = np.zeros(2, int)", ["x: array([0., 0.]) -> array([0, 0])"]),
         (np.zeros(2), "x = x.reshape(1, 2)", ["x: array([0., 0.]) -> array([[0., 0.]])"]),
         (0, "x = np.zeros(2)", ["x: 0 -> array([0., 0.])"]),
-        (np.int64(1), "x = x + 1", ["x: np.int64(1) -> np.int64(2)"]),
+        (np.int64(1), "x = x + 1", [f"x: {np.int64(1)!r} -> {np.int64(2)!r}"]),
         (np.array(1), "x += 1", ["x: 1 -> 2"]),
     ],
 )
