@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -85,3 +86,17 @@ def test_only_a_plain_command_that_repeats_a_run_starts_again(
     fix_hash_seed()
 
     assert starts == ([([sys.executable, *words], "0")] if starts_again else [])
+
+
+def test_a_python_that_ignores_variables_does_not_start_again_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    starts = []
+    monkeypatch.setattr(sys, "orig_argv", ["python3", "-I", "-m", "zactor", "sim"])
+    monkeypatch.setattr(sys, "argv", ["zactor", "sim"])
+    monkeypatch.setenv("PYTHONHASHSEED", "")
+    monkeypatch.setattr(os, "execve", lambda *values: starts.append(values))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "flags", SimpleNamespace(ignore_environment=1))
+        fix_hash_seed()
+
+    assert starts == []

@@ -208,6 +208,7 @@ def test_a_state_that_is_being_read_back_does_not_stop_the_replay(till, replay):
     assert "the expression never held, in " in printed.err
     assert " inputs of a from " in printed.err
     assert "raised" not in printed.err  # although the first input has no `old.accounts`
+    assert "no attribute" not in printed.err
 
 
 def test_an_expression_may_call_a_method_that_calls_super():
@@ -387,6 +388,7 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
         (["--stop-when", "self.payments > 2 and self.accounts['eve']"], 1, "made it false at times: KeyError: 'eve'"),
         (["--stop-when", "payments"], 1, "write self.NAME or old.NAME"),
         (["--stop-when", "self.lock.locked()"], 1, "lock is not followed"),
+        (["--stop-when", "self.payments.size"], 1, "'int' object has no attribute 'size'"),
         (["--stop-when", "self.now_ns()"], 1, "the expression raised each time"),
         (["--stop-when", "self.a ="], 2, "invalid syntax at column 8"),
         (["--stop-when", "await self.a"], 2, "'await' outside function at column 1"),

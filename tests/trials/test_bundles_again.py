@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -68,6 +69,13 @@ def test_a_short_run_passes_after_the_fix_and_leaves_the_recordings_of_the_failu
     assert f"stay in {RECORDED}\n" in said.err
     assert recordings() == before != {}
     assert zactor(["replay", "tank", "-r", f"{RECORDED}-again"]) == 0
+
+
+def test_no_recordings_are_said_to_stay_beside_a_bundle_that_came_alone(sim):
+    shutil.rmtree(RECORDED)
+    change_topology("rusts: true", "rusts: false")
+
+    assert "stay in" not in sim(BUNDLE, code=0).err
 
 
 def test_the_json_of_a_fixed_failure_has_the_verdict_ok(sim):

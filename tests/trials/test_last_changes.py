@@ -117,6 +117,13 @@ def test_a_rare_word_of_the_sentence_is_not_crowded_out_by_a_common_one(tmp_path
     assert [line[5:7] for line in found] == ["t0", "t5", "t6", "t7"]
 
 
+@pytest.mark.parametrize(("count", "shown"), [(changes.RARE, changes.NAMED_LINES), (changes.RARE + 1, 0)])
+def test_a_word_of_the_sentence_that_is_routine_selects_no_change(tmp_path, count, shown):
+    inputs = [Change(("log", f"t{number}"), MISSING, "aborted") for number in range(count)]
+
+    assert len(selected(tmp_path, "it was aborted", inputs)) == shown
+
+
 def test_only_the_first_failure_and_some_actors_are_replayed(sim, monkeypatch):
     monkeypatch.setattr(changes, "ACTORS_MAX", 1)
     said = sim("tanks.yaml", "--seeds", "1..2", **RUSTY)
