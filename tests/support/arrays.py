@@ -1,4 +1,4 @@
-"""Writes into read-only arrays, as C code makes them that ignores numpy's flag."""
+"""Lets a test write into a read-only array, as C code can."""
 
 from __future__ import annotations
 

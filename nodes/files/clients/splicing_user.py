@@ -140,8 +140,8 @@ class SplicingUser:
     async def _leave_file(self, path: str) -> None:
         """Make a file with ranges that nobody touches again, unless this user has made some.
 
-        A recovery may take back the splice, or the join that follows it, and it brings back no deleted chunk. So a copy
-        keeps the chunks of each version, and the file must then survive all that operators do.
+        A recovery may roll back the splice, or the join after it. The file then needs its old chunks again. So the user
+        copies each version, which keeps those chunks from being deleted.
         """
         if self._count <= 2:
             stat = await self._files.put(self._new_content(), path)
