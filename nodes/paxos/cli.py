@@ -172,18 +172,18 @@ def _dict(peer: PaxosStatus) -> dict[str, object]:
 
 def _row(whole_peers: Collection[str], peer: PaxosStatus) -> tuple[object, ...]:
     slots = f"{peer.first_slot}..{peer.last_slot}"
-    roles = roles_of(peer.role, has_all_roles=peer.name in whole_peers)
+    roles = roles_of(peer.role, has_all_roles=peer.name in whole_peers, is_acceptor=peer.is_acceptor)
     return (roles, shown(peer.ballot), peer.leader or "-", peer.chosen, slots, peer.applied)
 
 
-def roles_of(role: str, *, has_all_roles: bool) -> str:
+def roles_of(role: str, *, has_all_roles: bool, is_acceptor: bool | None = None) -> str:
     """Return the roles of a member in the words of "Paxos Made Simple". `role` is the one word of its status.
 
     `has_all_roles`: the member is a `paxos.peer`. Such a member has the role `replica` while not counted as an
-    acceptor.
+    acceptor, unless it leads or runs for leader. Then only `is_acceptor` tells.
     """
     if has_all_roles:
-        roles = "proposer, learner" if role == "replica" else "proposer, acceptor, learner"
+        roles = "proposer, learner" if role == "replica" or is_acceptor is False else "proposer, acceptor, learner"
     else:
         roles = role if role in ("acceptor", "learner") else "proposer"
     return roles + _DOING.get(role, "")

@@ -356,6 +356,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             lineage=self.lineage,
             trouble="; ".join(filter(None, (paxos.lost_writes, self._member_parts.group_health.trouble))),
             machine_state=self._member_parts.machine_health.state,
+            is_acceptor=paxos.identity in paxos.quorums.acceptors,
         )
 
     @on

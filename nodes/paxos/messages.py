@@ -198,12 +198,15 @@ class ReadIndex(Message[int], repeated=True):
 class Hello(Message[PeerIdentity], repeated=True):
     """Asks a peer for its identity and its group. A peer asks all others when it starts."""
 
+    _former_answer_mark: ClassVar[str] = "#f21b3810"  # without `followed_since`, for recordings of 0.5.0 and earlier
+
 
 class PaxosStatus(msgspec.Struct, frozen=True, array_like=True):
     """The status of a peer. `applied` counts commands, and `digest` stands for the state after them.
 
     `trouble` says why the peer has no leader, or promises nothing, and what is wrong with its state machine.
-    `machine_state` is "halted", "differs" or "".
+    `machine_state` is "halted", "differs" or "". `is_acceptor` says whether the peer counts in quorums, which `role`
+    does not say of a leader or a scout; it is None at a peer of zactor 0.5.0.
     """
 
     name: str
@@ -218,12 +221,14 @@ class PaxosStatus(msgspec.Struct, frozen=True, array_like=True):
     lineage: Lineage = ()
     trouble: str = ""
     machine_state: str = ""
+    is_acceptor: bool | None = None
 
 
 class Status(Message[PaxosStatus]):
     """Asks any peer for its status."""
 
-    _former_answer_mark: ClassVar[str] = "#37e3e7a8"  # without `machine_state`, for recordings of 0.3.0
+    # Without `is_acceptor`, for recordings of 0.4.0 and 0.5.0; and also without `machine_state`, for those of 0.3.0.
+    _former_answer_mark: ClassVar[str] = "#b4722475 #37e3e7a8"
 
 
 class Reconfigure(Message[tuple[str, ...]]):

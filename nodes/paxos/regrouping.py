@@ -66,6 +66,10 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         return paxos.configs.last_slot(paxos.slots.chosen + 1) is None
 
     @property
+    def _commit_index(self) -> int:
+        return self._actor.core.slots.chosen
+
+    @property
     def _followers(self) -> dict[str, AcceptorProgress]:
         """The leader's progress with each other node; empty at a follower."""
         leadership = self._actor.core.leadership

@@ -186,6 +186,8 @@ class SnapshotChunk(Message[int], repeated=True):
 class Hello(Message[PeerIdentity], repeated=True):
     """Asks a peer for its identity and its group. A peer asks all others when it starts."""
 
+    _former_answer_mark: ClassVar[str] = "#f21b3810"  # without `followed_since`, for recordings of 0.5.0 and earlier
+
 
 class Joined(msgspec.Struct, frozen=True, array_like=True):
     """The answer to `Join`. The new peer begins in `term`, and so refuses the leaders of earlier terms."""

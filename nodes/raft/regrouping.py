@@ -39,6 +39,10 @@ class RaftRegrouping(Regrouping["Member[Raft]"]):
         return not raft.members.is_joint and raft.log.members_index <= raft.commit_index
 
     @property
+    def _commit_index(self) -> int:
+        return self._actor.core.commit_index
+
+    @property
     def _followers(self) -> dict[str, Progress]:
         """The leader's progress with each other node; empty at a follower."""
         leadership = self._actor.core.leadership

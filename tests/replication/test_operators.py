@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from nodes.paxos.messages import Resign
 from tests.nodes.paxos.peers import Peers as PaxosPeers
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
@@ -14,6 +15,7 @@ from zactor.kernel.queries.inspection import early_warnings
 from zactor.replication.identity import renamed
 from zactor.replication.lineage import FLOOR_MAX, floor_above, next_lineage
 from zactor.replication.messages import Recover
+from zactor.replication.regrouping import COMPARE_NS, LEAVING_NS
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome, decide
 from zactor.replication.sessions import SKIPPED
 from zactor.sim.disk import Files
@@ -41,6 +43,14 @@ def stage() -> Iterator[Simulated]:
 @pytest.fixture(params=[Peers, PaxosPeers], ids=["raft", "paxos"])
 def peers(stage: Simulated, request: pytest.FixtureRequest) -> Peers:
     found = request.param(stage, **SLOW)
+    found.do(b"a")
+    found.until_equal()
+    return found
+
+
+@pytest.fixture(params=[Peers, PaxosPeers], ids=["raft", "paxos"])
+def five(stage: Simulated, request: pytest.FixtureRequest) -> Peers:
+    found = request.param(stage, 5, **SLOW)
     found.do(b"a")
     found.until_equal()
     return found
@@ -99,10 +109,32 @@ def agree(peers: Peers, message: MayGo | LetGo | Welcome) -> ResizeVerdict:
     raise AssertionError(verdict)
 
 
-def relink(peers: Peers, names: list[str]) -> None:
+def relink(peers: Peers, names: list[str], unaware: str = "") -> None:
     peers.names = names
     for name in names:
-        peers.stage.kernel(name).following.change(name, "peers", [other for other in names if other != name])
+        if name != unaware:
+            peers.stage.kernel(name).following.change(name, "peers", [other for other in names if other != name])
+
+
+def drop(peers: Peers, name: str, unaware: str = "") -> None:
+    """Take a peer out of the topology as Kubernetes does, and wait until the group has followed."""
+    stop(peers, name)
+    relink(peers, [each for each in peers.names if each != name], unaware)
+    peers.stage.until(lambda: name not in peers.peer(peers.leader()).voters)
+    peers.stage.run(1.0)
+
+
+def make_leader(peers: Peers, name: str) -> None:
+    peers.stage.run(1.0)  # it catches up
+    for _ in range(40):
+        if peers.leader() == name:
+            return
+        if isinstance(peers, PaxosPeers):
+            peers.stage.ask(peers.leader(), Resign())
+        else:
+            peers.operate("transfer", name)
+        peers.stage.run(0.2)
+    raise AssertionError(f"{name} never leads")
 
 
 def recover_without_the_others(peers: Peers) -> tuple[str, list[str]]:
@@ -235,6 +267,71 @@ def test_a_peer_that_an_operator_has_removed_stays_out_when_it_starts_again(peer
     peers.stage.run(12.0)
 
     assert name not in peers.peer(peers.leader()).voters
+
+
+@pytest.mark.parametrize("is_down", [True, False], ids=["down", "links-unchanged"])
+def test_a_leader_that_never_saw_a_peer_leave_the_topology_adds_it_when_it_returns(five: Peers, is_down: bool) -> None:
+    names, (unaware, returning, *_) = five.names, followers(five)
+    if is_down:
+        stop(five, unaware)
+    drop(five, returning, unaware)
+    if is_down:
+        start(five, unaware)
+    make_leader(five, unaware)
+
+    start(five, returning)
+    relink(five, names)  # nobody says `Welcome`
+    five.stage.run(COMPARE_NS / 1e9 + 2)
+
+    assert (five.leader(), five.peer(unaware).voters) == (unaware, {*names})
+
+
+def test_a_paxos_peer_that_returns_and_leads_at_once_becomes_an_acceptor_again(stage: Simulated) -> None:
+    peers = PaxosPeers(stage, **SLOW)
+    names, returning = peers.names, followers(peers)[0]
+    drop(peers, returning)
+
+    start(peers, returning)
+    for name in peers.names:  # they neither add the returning peer, nor run for leader
+        peers.peer(name).regrouping._change = peers.peer(name).core._stand = lambda *args, **named: None
+    relink(peers, names)
+    stage.run(1.0)
+    stage.ask(peers.leader(), Resign())
+    stage.run(3.0)
+
+    assert (peers.leader(), peers.peer(returning).voters) == (returning, {*names})
+
+
+def test_a_leader_that_never_saw_a_peer_join_does_not_undo_its_removal_by_an_operator(five: Peers) -> None:
+    names, (unaware, removed, *_) = five.names, followers(five)
+    drop(five, removed)
+    stop(five, unaware)
+    start(five, removed)
+    relink(five, names, unaware)
+    five.stage.until(lambda: removed in five.peer(five.leader()).voters)
+    five.stage.run(1.0)
+    assert agree(five, LetGo(going=(removed,))).word == "yes"
+    five.stage.run(LEAVING_NS / 1e9 + 1)
+
+    start(five, unaware)
+    five.stage.run(2 * COMPARE_NS / 1e9)
+    assert removed not in five.peer(five.leader()).regrouping.members
+    make_leader(five, unaware)
+    five.stage.run(2.0)
+
+    assert removed not in five.peer(unaware).regrouping.members
+
+
+def test_a_peer_that_returns_to_the_topology_during_its_removal_is_added_again(peers: Peers) -> None:
+    names, leader, (returning, _) = peers.names, peers.peer(peers.leader()), followers(peers)
+    peers.stage.run(1.0)
+    relink(peers, [each for each in names if each != returning])
+    peers.stage.until(lambda: not leader.regrouping._is_settled)
+
+    relink(peers, names)
+    peers.stage.run(3.0)
+
+    assert peers.peer(peers.leader()).voters == {*names}
 
 
 def test_a_member_that_leaves_the_links_unasked_is_removed(peers: Peers) -> None:

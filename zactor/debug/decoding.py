@@ -101,7 +101,7 @@ class InputDecoder:
         if kind is Opaque:
             content, blobs = opaque_parts(wait.cell.kind, Raw(body), blobs)
             return Opaque(name="", body=content, blobs=blobs, load=load), None
-        if mark == getattr(kind, "_former_answer_mark", None):
+        if mark in getattr(kind, "_former_answer_mark", "").split():
             mark = ""  # the answer has only grown by a field with a default
         try:
             return read_answer(kind, Raw(body), tuple(blobs), mark, None), None

@@ -13,7 +13,7 @@ promised nothing, and begins again.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from msgspec.structs import replace
@@ -133,9 +133,15 @@ class Founding(Generic[A, R]):
         known = self._known
         if not actor.has_group:
             return PeerIdentity(known.token, known.genesis, known.lineage, founders=known.founders)
-        leads = actor.core.leadership is not None
         return PeerIdentity(
-            known.token, known.genesis, known.lineage, known.followed, actor.progress, leads, self._is_older
+            known.token,
+            known.genesis,
+            known.lineage,
+            known.followed,
+            actor.progress,
+            leads=actor.core.leadership is not None,
+            is_older=self._is_older,
+            followed_since=known.followed_since,
         )
 
     @property
@@ -194,10 +200,10 @@ class Founding(Generic[A, R]):
         finally:
             self._is_writing = False
 
-    async def remember_followed(self, nodes: tuple[str, ...]) -> None:
+    async def remember_followed(self, nodes: tuple[str, ...], since: Mapping[str, int] | None = None) -> None:
         """Write down the nodes that the group has followed, unless the group is changing. Raises `DiskFull`."""
         if self._actor.has_group and not self._is_writing and not self._is_recovering:
-            await self.remember(followed=nodes)
+            await self.remember(followed=nodes, followed_since=dict(since or {}))
 
     async def _lock_identity_file(self) -> None:
         while self._is_writing:
@@ -214,7 +220,7 @@ class Founding(Generic[A, R]):
         return bool(doubt.favoured and doubt.because) and not self._actor.may_accept(candidate)
 
     def suspect(self) -> None:
-        """Ask the peers soon whether the log here still counts, unless that is in progress."""
+        """Ask the peers soon whether the log here still counts, and what they have followed, unless in progress."""
         if not self._is_inquiring and not self._is_recovering and (self._parts.roster.others or self._is_older):
             self._is_inquiring = True
             self._actor.after(0.0, Inquire())
@@ -241,7 +247,11 @@ class Founding(Generic[A, R]):
             heard = await self._ask_all()
             if self.doubt is _RECOVERING:
                 return None
-            replaced = successor(self.here, heard)
+            me = self.here
+            ours = [peer for peer in heard.values() if peer and is_related(me, peer) and peer.lineage == me.lineage]
+            if actor.has_group:
+                actor.regrouping.on_peers_heard(ours)
+            replaced = successor(me, heard)
             if replaced is not None or self.doubt is None:
                 return replaced
             if self._parts.log_files.doubt is EndDoubt.TORN and actor.now_ns() > patient_ns:
@@ -334,7 +344,7 @@ class Founding(Generic[A, R]):
         try:
             lineage = next_lineage(self._known.lineage, actor.wall_ns(), actor.applied)
             await self._parts.lineage_guard.leave()
-            await self.remember(lineage=lineage, followed=(actor.ref.name,))
+            await self.remember(lineage=lineage, followed=(actor.ref.name,), followed_since={})
             await stand_alone()
         finally:
             self._is_recovering = False
@@ -427,7 +437,13 @@ class Founding(Generic[A, R]):
         if self._found is None:
             self._found = await make()  # kept if `remember` fails, so the next attempt creates no second journal
         joined = self._joined
-        await self.remember(identity=identity, genesis=first, lineage=joined.lineage, followed=joined.followed)
+        await self.remember(
+            identity=identity,
+            genesis=first,
+            lineage=joined.lineage,
+            followed=joined.followed,
+            followed_since=joined.followed_since,
+        )
         self._take_part(self._found)
 
     async def meet(self, heard: Heard) -> None:

@@ -47,6 +47,7 @@ class PeerIdentity(msgspec.Struct, frozen=True, array_like=True):
     leads: bool = False
     is_older: bool = False  # the folder is known to be an older one, and the peer has not caught up
     founders: tuple[str, ...] = ()
+    followed_since: dict[str, int] = {}
 
     @property
     def has_empty_log(self) -> bool:
@@ -65,6 +66,7 @@ class PeerMemory(msgspec.Struct, frozen=True, array_like=True):
     followed: tuple[str, ...] = ()  # see `regrouping.py`; empty stands for the first members
     aside: str = ""  # the folder into which a log that was given up is being moved
     founders: tuple[str, ...] = ()  # the peers with which this token may form a group; empty stands for all
+    followed_since: dict[str, int] = {}  # the log index at which a node last entered or left `followed`
 
 
 Heard: TypeAlias = Mapping[str, PeerIdentity | None]

@@ -268,7 +268,7 @@ class Member(Actor, Generic[C]):
                 await self._member_parts.founding.inquire()
             case FollowNodes():
                 with suppress(DiskFull):  # the next look at the group tries again
-                    await self._member_parts.founding.remember_followed(message.nodes)
+                    await self._member_parts.founding.remember_followed(message.nodes, message.since)
             case FetchIndex():
                 await self._member_parts.log_service.reads.fetch()
             case TakeSnapshot():

@@ -3,7 +3,7 @@
 The leader could simply make the members equal to its links. But then the leader would add again each node that an
 operator has removed. So each member remembers the nodes of the last topology that the group has *followed*, and the
 leader acts only on the difference: it adds new links, and removes links that have gone. Any later leader can finish the
-change.
+change. While a node of the topology is not in the group, the members compare what they remember (`followed.py`).
 
 A configuration whose quorum is down can commit nothing, not even its own reversal. So each removal passes `check`, and
 `zactor up` asks before it stops a node (`resizing.py`). A subclass says how Raft or Paxos changes its members.
@@ -12,14 +12,15 @@ A configuration whose quorum is down can commit nothing, not even its own revers
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, ClassVar, Generic, TypeVar
 
 import msgspec
 
 from zactor.message import Message
 from zactor.replication.resizing import ResizeVerdict
 
-from .identity import without_number
+from .followed import Followed
+from .identity import PeerIdentity, PeerMemory, without_number
 
 if TYPE_CHECKING:
     from .member import Member
@@ -31,6 +32,9 @@ SILENT_TIMEOUTS = 10
 LEAVING_NS = 10 * 10**9
 """The time for which a node counts as leaving after `up` has last said so. `up` may have been killed."""
 
+COMPARE_NS = 5 * 10**9
+"""The time between two comparisons of `followed` with the peers. Most new nodes are members before the first one."""
+
 A = TypeVar("A", bound="Member[Core]")
 
 
@@ -38,6 +42,9 @@ class FollowNodes(Message[None]):
     """A timer message: write down the nodes of the topology that the group has followed."""
 
     nodes: tuple[str, ...]
+    since: dict[str, int] = {}  # noqa: RUF012 - msgspec copies it
+
+    _former_mark: ClassVar[str] = "#c108839b"  # without `since`, for recordings of 0.5.0 and earlier
 
 
 class Contact(msgspec.Struct, frozen=True):
@@ -56,6 +63,7 @@ class Regrouping(Generic[A]):
         self._parts = actor._member_parts
         self._down_ns: dict[str, int] = {}
         self._leaving_ns = 0
+        self._compare_ns = 0  # when to compare `followed` with the peers; 0 while the group has all nodes
         self._welcomed: set[str] = set()  # nodes that are to be added, even if `followed` has them
         self.leaving: set[str] = set()
 
@@ -161,16 +169,37 @@ class Regrouping(Generic[A]):
     @property
     def followed(self) -> set[str]:
         """The nodes of the last topology that the group has followed."""
-        known = self._parts.founding.known
-        return set(map(self._parts.roster.node_of, known.followed or known.genesis))
+        return set(self._followed_by(self._parts.founding.known).nodes)
+
+    def _followed_by(self, member: PeerMemory | PeerIdentity) -> Followed:
+        """Return what a member remembers, with today's names of the nodes."""
+        node_of = self._parts.roster.node_of
+        since = {node_of(node): index for node, index in member.followed_since.items()}
+        return Followed(frozenset(map(node_of, member.followed or member.genesis)), since)
 
     def follow_nodes(self, nodes: Iterable[str]) -> None:
         """Write down soon that the group has followed the topology to these nodes."""
-        self._actor.after(0.0, FollowNodes(nodes=tuple(sorted(nodes))))
+        self._write_down(self._followed_by(self._parts.founding.known).changed_to(nodes, self._commit_index))
+
+    def on_peers_heard(self, peers: Iterable[PeerIdentity]) -> None:
+        """Take over the changes of `followed` that these members of the group have seen, and this member has missed."""
+        followed = self._followed_by(self._parts.founding.known)
+        for peer in peers:
+            followed = followed.updated_by(self._followed_by(peer), among=self.eligible)
+        self._write_down(followed)
+
+    def _write_down(self, followed: Followed) -> None:
+        if followed != self._followed_by(self._parts.founding.known):
+            self._actor.after(0.0, FollowNodes(nodes=tuple(sorted(followed.nodes)), since=dict(followed.since)))
 
     def on_linked(self, nodes: set[str]) -> None:
         """Note new nodes of the topology. A node is awaited even if still in `followed` after a brief absence."""
-        self._welcomed |= (nodes & self.eligible & self.followed) - self.members
+        returned = nodes & self.eligible & self.followed
+        if self._is_settled:  # otherwise the change in progress may be the removal of such a node
+            returned -= self.members
+        if returned:
+            self._welcomed |= returned  # in case the disk is full
+            self.follow_nodes(self.followed - returned)
 
     @property
     def awaited(self) -> set[str]:
@@ -206,6 +235,17 @@ class Regrouping(Generic[A]):
             self.follow_nodes(carried_out)
         if actor.is_serving:
             self._change(self.awaited - members, dropped)
+        self._compare_while(is_any_out=bool(eligible - members - self.leaving))
+
+    def _compare_while(self, *, is_any_out: bool) -> None:
+        """Ask the peers regularly while a node is not in the group. They may know better whether it should be."""
+        now_ns = self._actor.now_ns()
+        if not is_any_out:
+            self._compare_ns = 0
+        elif now_ns >= self._compare_ns:
+            if self._compare_ns:
+                self._parts.founding.suspect()
+            self._compare_ns = now_ns + COMPARE_NS
 
     def warnings(self) -> dict[str, str]:
         """At the leader: name the nodes that should count in quorums, and do not yet, and those that stay behind."""
@@ -232,6 +272,11 @@ class Regrouping(Generic[A]):
     @property
     def _is_settled(self) -> bool:
         """Whether no change of the members is in progress."""
+        raise NotImplementedError
+
+    @property
+    def _commit_index(self) -> int:
+        """The last index of the log that this peer knows to be committed."""
         raise NotImplementedError
 
     def _heard(self) -> list[Contact]:

@@ -118,6 +118,23 @@ def test_the_table_has_the_roles_of_the_paper(role: str, of_a_peer: str, alone: 
     assert (roles_of(role, has_all_roles=True), roles_of(role, has_all_roles=False)) == (of_a_peer, alone)
 
 
+def test_a_leader_that_reconfigure_has_left_out_is_not_listed_as_an_acceptor(group: Launched) -> None:
+    name = leader(group)
+    assert status(group)[name]["is_acceptor"] is True
+    others = [each for each in NAMES if each != name]
+
+    run(group, "paxos", "reconfigure", *others)
+
+    eventually(lambda: [each for each, peer in status(group).items() if peer["is_acceptor"]] == others)
+    [row] = [line for line in run(group, "paxos", "status").splitlines() if line.startswith(name)]
+    assert "proposer, learner" in row
+
+
+@pytest.mark.parametrize(("role", "doing"), [("leader", "leader"), ("scout", "candidate")])
+def test_a_leader_or_scout_need_not_be_an_acceptor(role: str, doing: str) -> None:
+    assert roles_of(role, has_all_roles=True, is_acceptor=False) == f"proposer, learner ({doing})"
+
+
 def test_a_proposer_has_the_state_and_the_saves_of_its_former_name(tmp_path: Path) -> None:
     topology = """
         name: roles
