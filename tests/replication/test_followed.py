@@ -6,7 +6,10 @@ from random import Random
 
 import pytest
 
+from tests.nodes.raft.disks import StepDisk, run
 from zactor.replication.followed import Followed
+from zactor.replication.identity import IDENTITY, PeerMemory, recall, write_down
+from zactor.storage.journal import record
 
 FIRST = Followed(frozenset("abc"), {})
 
@@ -30,6 +33,20 @@ def test_a_change_is_taken_over_only_if_it_is_later_and_its_node_is_known() -> N
     assert left.updated_by(returned, among="abc") == Followed(frozenset("abc"), {"c": 9})
     assert returned.updated_by(left, among="abcd") == returned.updated_by(FIRST, among="abcd") == returned
     assert left.updated_by(left.changed_to("abc", 0), among="abc") == left
+
+
+def test_the_indices_are_stored_and_a_file_without_any_has_the_bytes_of_0_5_0() -> None:
+    disk = StepDisk()
+    known = PeerMemory(1, followed=("a",), followed_since={"b": 7})
+    run(write_down(disk, known))
+    assert run(recall(disk, Random(1), has_log=False)) == known
+
+    run(write_down(disk, PeerMemory(1)))
+
+    async def stored() -> bytes:
+        return await disk.read(IDENTITY)
+
+    assert run(stored()) == record(bytes.fromhex("9801a080900090a090"))
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -167,7 +167,7 @@ async def set_aside(disk: Disk, old: PeerMemory, new: PeerMemory) -> None:
     """Give up the log in this folder, durably. `finish_setting_aside` moves its files. Raises `DiskFull`."""
     kept = f"{new.aside}/{IDENTITY}"
     await disk.remove(kept)
-    await disk.append(kept, record(encode(old)))
+    await disk.append(kept, _record_of(old))
     await write_down(disk, new)
 
 
@@ -198,10 +198,15 @@ async def _read(disk: Disk) -> PeerMemory | None:
 async def write_down(disk: Disk, known: PeerMemory) -> None:
     """Replace the file `identity`, atomically and durably. Raises `DiskFull`."""
     await disk.remove(f"{IDENTITY}.new")
-    await disk.append(f"{IDENTITY}.new", record(encode(known)))
+    await disk.append(f"{IDENTITY}.new", _record_of(known))
     await disk.synced()
     await disk.rename(f"{IDENTITY}.new", IDENTITY)
     await disk.sync_folder()
+
+
+def _record_of(known: PeerMemory) -> bytes:
+    """Return the file's content. An empty last field is left out, so that a peer's recording of 0.5.0 still replays."""
+    return record(encode(known if known.followed_since else msgspec.structs.astuple(known)[:-1]))
 
 
 _decode = decoder(PeerMemory)
