@@ -70,6 +70,12 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         return self._actor.core.slots.chosen
 
     @property
+    def _change_index(self) -> int:
+        leadership = self._actor.core.leadership
+        assert leadership is not None, "only a leader changes the acceptors"
+        return leadership.end or 0
+
+    @property
     def _followers(self) -> dict[str, AcceptorProgress]:
         """The leader's progress with each other node; empty at a follower."""
         leadership = self._actor.core.leadership

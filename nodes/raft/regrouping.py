@@ -43,6 +43,10 @@ class RaftRegrouping(Regrouping["Member[Raft]"]):
         return self._actor.core.commit_index
 
     @property
+    def _change_index(self) -> int:
+        return self._actor.core.log.members_index
+
+    @property
     def _followers(self) -> dict[str, Progress]:
         """The leader's progress with each other node; empty at a follower."""
         leadership = self._actor.core.leadership

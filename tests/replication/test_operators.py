@@ -113,7 +113,7 @@ def relink(peers: Peers, names: list[str], unaware: str = "") -> None:
     peers.names = names
     for name in names:
         if name != unaware:
-            peers.stage.kernel(name).following.change(name, "peers", [other for other in names if other != name])
+            link_to(peers, name, names)
 
 
 def drop(peers: Peers, name: str, unaware: str = "") -> None:
@@ -122,6 +122,10 @@ def drop(peers: Peers, name: str, unaware: str = "") -> None:
     relink(peers, [each for each in peers.names if each != name], unaware)
     peers.stage.until(lambda: name not in peers.peer(peers.leader()).voters)
     peers.stage.run(1.0)
+
+
+def link_to(peers: Peers, name: str, names: list[str]) -> None:
+    peers.stage.kernel(name).following.change(name, "peers", [other for other in names if other != name])
 
 
 def make_leader(peers: Peers, name: str) -> None:
@@ -332,6 +336,78 @@ def test_a_peer_that_returns_to_the_topology_during_its_removal_is_added_again(p
     peers.stage.run(3.0)
 
     assert peers.peer(peers.leader()).voters == {*names}
+
+
+def test_a_follower_whose_links_lag_does_not_undo_a_removal_by_an_operator(five: Peers) -> None:
+    lagging, removed, *_ = followers(five)
+    link_to(five, lagging, [each for each in five.names if each != removed])
+    assert agree(five, LetGo(going=(removed,))).word == "yes"
+    five.stage.run(LEAVING_NS / 1e9 + 1)
+
+    link_to(five, lagging, five.names)
+    five.stage.run(3 * COMPARE_NS / 1e9)
+
+    assert five.leader() != lagging
+    assert removed not in five.peer(five.leader()).regrouping.members
+
+
+def test_the_next_leader_removes_a_peer_that_a_leader_with_lagging_links_has_added_again(five: Peers) -> None:
+    first, (lagging, gone, *_) = five.leader(), followers(five)
+    drop(five, gone, lagging)
+    start(five, gone)
+    make_leader(five, lagging)
+    five.stage.until(lambda: gone in five.peer(first).regrouping.members, within=20.0)
+
+    stop(five, gone)
+    make_leader(five, first)
+    five.stage.run(2.0)
+
+    assert five.peer(first).regrouping.members == {*five.names}
+
+
+def test_a_new_peer_that_a_leader_with_lagging_links_removes_is_added_by_the_next_leader(five: Peers) -> None:
+    names, first, (lagging, new, *_) = five.names, five.leader(), followers(five)
+    drop(five, new)
+    start(five, new)
+    relink(five, names, lagging)
+    five.stage.until(lambda: new in five.peer(first).voters)
+    make_leader(five, lagging)
+    five.stage.until(lambda: new not in five.peer(lagging).voters)
+    five.stage.run(0.05)
+
+    five.stage.pause(lagging, for_s=1.0)  # before it looks at the group again
+    five.stage.run(2 * COMPARE_NS / 1e9)
+
+    assert five.leader() != lagging
+    assert five.peer(five.leader()).voters == {*names}
+
+
+def test_the_followers_learn_from_the_leader_when_a_peer_has_left_and_then_ask_no_more(peers: Peers) -> None:
+    leader, (staying, gone) = peers.leader(), followers(peers)
+    drop(peers, gone)
+
+    peers.stage.run(COMPARE_NS / 1e9 + 1)
+
+    first, second = (peers.peer(name)._member_parts.founding.known.followed_since for name in (leader, staying))
+    assert first == second
+    assert first[gone] > 0
+    assert not peers.peer(staying).regrouping._compare_ns
+
+
+def test_no_peer_gives_up_its_log_for_a_removed_peer_that_leads_a_group_of_its_own(stage: Simulated) -> None:
+    peers = Peers(stage, **SLOW)
+    name = followers(peers)[0]
+    assert agree(peers, LetGo(going=(name,))).word == "yes"
+    stop(peers, name)
+    put_back(peers, name, {})
+    stage.start(name)
+    stage.until(lambda: name in peers.here())
+    link_to(peers, name, [])
+
+    stage.run(LEAVING_NS / 1e9 + 3 * COMPARE_NS / 1e9)
+
+    assert len(peers.leaders()) == 2
+    assert not peers.stage.logged("log_given_up")
 
 
 def test_a_member_that_leaves_the_links_unasked_is_removed(peers: Peers) -> None:

@@ -128,7 +128,7 @@ def test_a_node_that_left_the_topology_is_removed_only_if_a_live_majority_stays(
     for _ in range(2):
         leader.regrouping.look()
 
-    assert (leader.core.members.voters, leader.followed) == (voters, [])
+    assert (leader.core.members.voters, leader.followed) == (voters, [voters] if answering else [])
 
 
 def test_a_new_node_is_written_down_when_it_is_a_committed_learner_and_welcome_only_as_a_voter() -> None:

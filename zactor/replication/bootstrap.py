@@ -205,6 +205,16 @@ class Founding(Generic[A, R]):
         if self._actor.has_group and not self._is_writing and not self._is_recovering:
             await self.remember(followed=nodes, followed_since=dict(since or {}))
 
+    async def compare_followed(self) -> None:
+        """Ask the peers which nodes the group has followed. Unlike `inquire`, this never gives up the log."""
+        self._take_over_followed(await self._ask_all())
+
+    def _take_over_followed(self, heard: Heard) -> None:
+        me = self.here
+        ours = [peer for peer in heard.values() if peer and is_related(me, peer) and peer.lineage == me.lineage]
+        if self._actor.has_group:
+            self._actor.regrouping.on_peers_heard(ours)
+
     async def _lock_identity_file(self) -> None:
         while self._is_writing:
             await self._actor.sleep(LOOK_S)
@@ -220,7 +230,7 @@ class Founding(Generic[A, R]):
         return bool(doubt.favoured and doubt.because) and not self._actor.may_accept(candidate)
 
     def suspect(self) -> None:
-        """Ask the peers soon whether the log here still counts, and what they have followed, unless in progress."""
+        """Ask the peers soon whether the log here still counts, unless that is in progress."""
         if not self._is_inquiring and not self._is_recovering and (self._parts.roster.others or self._is_older):
             self._is_inquiring = True
             self._actor.after(0.0, Inquire())
@@ -247,11 +257,8 @@ class Founding(Generic[A, R]):
             heard = await self._ask_all()
             if self.doubt is _RECOVERING:
                 return None
-            me = self.here
-            ours = [peer for peer in heard.values() if peer and is_related(me, peer) and peer.lineage == me.lineage]
-            if actor.has_group:
-                actor.regrouping.on_peers_heard(ours)
-            replaced = successor(me, heard)
+            self._take_over_followed(heard)
+            replaced = successor(self.here, heard)
             if replaced is not None or self.doubt is None:
                 return replaced
             if self._parts.log_files.doubt is EndDoubt.TORN and actor.now_ns() > patient_ns:

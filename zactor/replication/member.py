@@ -55,7 +55,7 @@ from .messages import (
 )
 from .protocols import Core
 from .reads import FetchIndex
-from .regrouping import FollowNodes, Regrouping
+from .regrouping import CompareFollowed, FollowNodes, Regrouping
 from .replica import Beat
 from .saving import Full, Retry, Saving
 from .service import Service
@@ -258,7 +258,7 @@ class Member(Actor, Generic[C]):
 
     @on(interleave=True)
     async def _work_of_member_parts(
-        self, message: Seek | Inquire | FollowNodes | FetchIndex | TakeSnapshot | SendSnapshot
+        self, message: Seek | Inquire | CompareFollowed | FollowNodes | FetchIndex | TakeSnapshot | SendSnapshot
     ) -> None:
         """Do work that waits for peers or for the disk, beside all other handlers. A part's timer starts the work."""
         match message:
@@ -266,6 +266,8 @@ class Member(Actor, Generic[C]):
                 await self._member_parts.founding.seek()
             case Inquire():
                 await self._member_parts.founding.inquire()
+            case CompareFollowed():
+                await self._member_parts.founding.compare_followed()
             case FollowNodes():
                 with suppress(DiskFull):  # the next look at the group tries again
                     await self._member_parts.founding.remember_followed(message.nodes, message.since)

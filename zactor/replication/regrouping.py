@@ -2,8 +2,9 @@
 
 The leader could simply make the members equal to its links. But then the leader would add again each node that an
 operator has removed. So each member remembers the nodes of the last topology that the group has *followed*, and the
-leader acts only on the difference: it adds new links, and removes links that have gone. Any later leader can finish the
-change. While a node of the topology is not in the group, the members compare what they remember (`followed.py`).
+leader adds only the links that are new. It removes each member that it does not link. Any later leader can finish the
+change. After a change, and while a linked node is not in the group, the members compare what they remember
+(`followed.py`).
 
 A configuration whose quorum is down can commit nothing, not even its own reversal. So each removal passes `check`, and
 `zactor up` asks before it stops a node (`resizing.py`). A subclass says how Raft or Paxos changes its members.
@@ -19,7 +20,7 @@ import msgspec
 from zactor.message import Message
 from zactor.replication.resizing import ResizeVerdict
 
-from .followed import Followed
+from .followed import UNCONFIRMED, Followed
 from .identity import PeerIdentity, PeerMemory, without_number
 
 if TYPE_CHECKING:
@@ -33,7 +34,7 @@ LEAVING_NS = 10 * 10**9
 """The time for which a node counts as leaving after `up` has last said so. `up` may have been killed."""
 
 COMPARE_NS = 5 * 10**9
-"""The time between two comparisons of `followed` with the peers. Most new nodes are members before the first one."""
+"""The time after which a member compares `followed` with its peers, and between two comparisons."""
 
 A = TypeVar("A", bound="Member[Core]")
 
@@ -45,6 +46,10 @@ class FollowNodes(Message[None]):
     since: dict[str, int] = {}  # noqa: RUF012 - msgspec copies it
 
     _former_mark: ClassVar[str] = "#c108839b"  # without `since`, for recordings of 0.5.0 and earlier
+
+
+class CompareFollowed(Message[None]):
+    """A timer message: ask the peers which nodes the group has followed."""
 
 
 class Contact(msgspec.Struct, frozen=True):
@@ -63,7 +68,7 @@ class Regrouping(Generic[A]):
         self._parts = actor._member_parts
         self._down_ns: dict[str, int] = {}
         self._leaving_ns = 0
-        self._compare_ns = 0  # when to compare `followed` with the peers; 0 while the group has all nodes
+        self._compare_ns = 0  # when to compare `followed` with the peers; 0 while there is no reason to
         self._welcomed: set[str] = set()  # nodes that are to be added, even if `followed` has them
         self.leaving: set[str] = set()
 
@@ -179,13 +184,14 @@ class Regrouping(Generic[A]):
 
     def follow_nodes(self, nodes: Iterable[str]) -> None:
         """Write down soon that the group has followed the topology to these nodes."""
-        self._write_down(self._followed_by(self._parts.founding.known).changed_to(nodes, self._commit_index))
+        followed = self._followed_by(self._parts.founding.known).changed_to(nodes, self._commit_index)
+        self._write_down(followed.confirmed(self._commit_index) if self._actor.is_serving else followed)
 
     def on_peers_heard(self, peers: Iterable[PeerIdentity]) -> None:
         """Take over the changes of `followed` that these members of the group have seen, and this member has missed."""
         followed = self._followed_by(self._parts.founding.known)
         for peer in peers:
-            followed = followed.updated_by(self._followed_by(peer), among=self.eligible)
+            followed = followed.updated_by(self._followed_by(peer), self.eligible)
         self._write_down(followed)
 
     def _write_down(self, followed: Followed) -> None:
@@ -194,10 +200,7 @@ class Regrouping(Generic[A]):
 
     def on_linked(self, nodes: set[str]) -> None:
         """Note new nodes of the topology. A node is awaited even if still in `followed` after a brief absence."""
-        returned = nodes & self.eligible & self.followed
-        if self._is_settled:  # otherwise the change in progress may be the removal of such a node
-            returned -= self.members
-        if returned:
+        if returned := (nodes & self.eligible & self.followed) - self.members:
             self._welcomed |= returned  # in case the disk is full
             self.follow_nodes(self.followed - returned)
 
@@ -229,22 +232,27 @@ class Regrouping(Generic[A]):
             self.leaving.clear()
         self.leaving &= self._parts.roster.nodes
         self._welcomed &= eligible - members
-        dropped = (followed - eligible) & members
-        carried_out = (eligible & (followed | members)) | dropped
-        if carried_out != followed and self._is_settled:
-            self.follow_nodes(carried_out)
+        dropped = members - eligible
+        carried_out = (eligible & (followed | members)) | (followed & dropped)
+        known = self._parts.founding.known
+        can_confirm = actor.is_serving and UNCONFIRMED in known.followed_since.values()
+        was_settled = self._is_settled
         if actor.is_serving:
             self._change(self.awaited - members, dropped)
-        self._compare_while(is_any_out=bool(eligible - members - self.leaving))
+        if was_settled and dropped and not self._is_settled:
+            # The leader has just proposed the removal. It may no longer lead at its next look, so it writes at once.
+            self._write_down(self._followed_by(known).confirmed(self._change_index, removing=dropped))
+        elif was_settled and (carried_out != followed or can_confirm):
+            self.follow_nodes(carried_out)
+        self._compare_in_time(has_reason=carried_out != followed or eligible != members)
 
-    def _compare_while(self, *, is_any_out: bool) -> None:
-        """Ask the peers regularly while a node is not in the group. They may know better whether it should be."""
+    def _compare_in_time(self, *, has_reason: bool) -> None:
+        """Ask the peers `COMPARE_NS` after there was a reason. They may know better who belongs in the group."""
         now_ns = self._actor.now_ns()
-        if not is_any_out:
+        if self._compare_ns and now_ns >= self._compare_ns:
             self._compare_ns = 0
-        elif now_ns >= self._compare_ns:
-            if self._compare_ns:
-                self._parts.founding.suspect()
+            self._actor.after(0.0, CompareFollowed())
+        if has_reason and not self._compare_ns:
             self._compare_ns = now_ns + COMPARE_NS
 
     def warnings(self) -> dict[str, str]:
@@ -277,6 +285,11 @@ class Regrouping(Generic[A]):
     @property
     def _commit_index(self) -> int:
         """The last index of the log that this peer knows to be committed."""
+        raise NotImplementedError
+
+    @property
+    def _change_index(self) -> int:
+        """At a leader with a change in progress: the index from which on no peer is settled with the former members."""
         raise NotImplementedError
 
     def _heard(self) -> list[Contact]:
