@@ -127,6 +127,16 @@ def test_an_answer_that_nobody_awaits_changes_nothing(kind: str) -> None:
     assert (made.ours, made.theirs, made.session) == (CLOSED, NEW, 1)
 
 
+def test_a_welcome_by_another_connection_than_the_hello_ends_the_session() -> None:
+    made = link()
+    made.hear_hello("b#1#control#old", 4, 0)
+
+    events = made.hear_answer("b#1#control#new", "$welcome", 4, WELCOME, "", 0)
+
+    assert [type(event) for event in events or ()] == [SessionLost]
+    assert (made.ours, made.theirs, made.session) == (CLOSED, LOST, 5)
+
+
 # --- two face to face
 class Way:
     """The frames from one end to the other: in order on each lane, unless a test disturbs them."""
@@ -360,6 +370,10 @@ def run_all(seeds: Iterable[int]) -> None:
 @pytest.mark.parametrize("seed", range(2))
 def test_two_links_agree_and_deliver_in_order_and_once_whatever_goes_wrong(seed: int) -> None:
     run_all(range(20 * seed, 20 * seed + 20))
+
+
+def test_frames_for_a_predecessor_do_not_make_later_ones_pass_for_repeats() -> None:
+    run(7865205836)
 
 
 def test_greetings_that_were_lost_on_both_ways_are_said_again() -> None:

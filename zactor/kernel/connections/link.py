@@ -326,6 +326,10 @@ class PeerLink:
             return [] if session < self.session else None
         if welcome is None:
             return None
+        if is_answer and self.is_welcome and not is_own and source not in self.sources:
+            # The HELLO of this session was meant for our predecessor. The other side has begun again since, and has
+            # come to the same session number. Its first frames would pass for repeats of the earlier ones.
+            return [self._end("lost", f"{self.process} opened a new connection")]
         if is_answer:
             self.life = welcome.life
             self.protocol = welcome.protocol
