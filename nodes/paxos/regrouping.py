@@ -184,6 +184,7 @@ class Reconfiguring:
             because = actor.core.reconfigure(quorums)
             if because:
                 raise Refused(f"the acceptors cannot be changed now: {because}")
+            actor.regrouping.keep_out(actor.regrouping.voters.difference(nodes))
             self._parts.core_driver.go_on()
         while not self._are_there(quorums):
             if actor.now_ns() > until_ns:

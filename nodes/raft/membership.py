@@ -154,6 +154,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         if node in self._actor.regrouping.members:
             self._check_removal(node)
             self._change(raft, *without_node(raft.members, node, self._parts.roster.node_of))
+            self._actor.regrouping.keep_out({node})
         else:
             self._parts.roster.ref_of(node)  # refuses a node that the topology does not have
         return self._when_settled()

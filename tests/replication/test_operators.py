@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from nodes.paxos.messages import Resign
+from nodes.paxos.messages import Reconfigure, Resign
 from tests.nodes.paxos.peers import Peers as PaxosPeers
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
@@ -380,6 +380,24 @@ def test_a_new_peer_that_a_leader_with_lagging_links_removes_is_added_by_the_nex
 
     assert five.leader() != lagging
     assert five.peer(five.leader()).voters == {*names}
+
+
+def test_a_peer_that_an_operator_removes_just_after_it_has_joined_stays_out(peers: Peers) -> None:
+    names, leader, (staying, new) = peers.names, peers.peer(peers.leader()), followers(peers)
+    drop(peers, new)
+    start(peers, new)
+    relink(peers, names)
+    peers.stage.until(lambda: new in leader.regrouping.members and leader.regrouping._is_settled)
+    assert new not in leader.regrouping.followed
+
+    if isinstance(peers, PaxosPeers):
+        peers.stage.until(lambda: leader.is_serving)
+        peers.stage.ask(leader.own_name, Reconfigure(acceptors=(leader.own_name, staying)))
+    else:
+        peers.operate("remove", new)
+    peers.stage.run(2 * COMPARE_NS / 1e9)
+
+    assert new not in peers.peer(peers.leader()).regrouping.members
 
 
 def test_the_followers_learn_from_the_leader_when_a_peer_has_left_and_then_ask_no_more(peers: Peers) -> None:

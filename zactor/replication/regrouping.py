@@ -204,6 +204,12 @@ class Regrouping(Generic[A]):
             self._welcomed |= returned  # in case the disk is full
             self.follow_nodes(self.followed - returned)
 
+    def keep_out(self, nodes: set[str]) -> None:
+        """Note that an operator removes these members. They may have joined only since the last look."""
+        self._welcomed -= nodes
+        if not nodes <= self.followed:
+            self.follow_nodes(self.followed | nodes)
+
     @property
     def awaited(self) -> set[str]:
         """The nodes that are to become members."""
