@@ -446,8 +446,15 @@ def test_replicas_and_clients_are_drawn_from_their_ranges() -> None:
     assert {plan.replicas["store"] for plan in plans} == {3, 4, 5}
     assert {len(plan.clients) for plan in plans} == {4, 5, 6, 7}
     assert len({msgspec.json.encode(plan.knobs) for plan in plans}) > 30
-    kinds = [{fault.do for fault in plan.faults} for plan in plans]
+    kinds = [{fault.do for fault in plan.faults if fault.at_ns < 7 * plan.for_ns} for plan in plans]
     assert min(map(len, kinds)) < 6 < 12 < max(map(len, kinds))
+
+
+def test_a_seed_that_does_not_count_for_long_gets_the_kinds_of_faults_that_it_has_not_drawn() -> None:
+    plans = [runner.plan_of(load(TRIAL), seed) for seed in range(20)]
+
+    assert all({"kill", "pause", "cut", "slow"} <= {fault.do for fault in plan.faults} for plan in plans)
+    assert all(plan.faults[-1].at_ns < runner.LONGEST * plan.for_ns for plan in plans)
 
 
 @pytest.mark.extra

@@ -116,7 +116,8 @@ def draw_faults(
     """Draw a schedule for `span_ns`, from a random subset of `kinds`, on the nodes and the paths between processes.
 
     For a further `more_ns`, faults are rare. With too many faults no operation succeeds; with too few, nothing is
-    tested.
+    tested. The subset may have too few kinds that act, as when no node has a disk. So the other kinds come once each
+    near the end of `more_ns`, which a run reaches only if it does not count yet.
     """
     rng = IntegerRng(stream)
     lasting = [kind for kind in LASTING if kind in kinds]
@@ -133,6 +134,9 @@ def draw_faults(
         faults.append(draw_fault(rng, rng.pick(chosen), at_ns, nodes, clients, clocks or Clocks(nodes)))
     for kind in lasting:
         faults += _draw_lasting(rng, kind, nodes, span_ns)
+    for kind in sorted(set(kinds) - set(chosen)) if more_ns else ():
+        at_ns = span_ns + more_ns - rng.between(more_ns // 8, more_ns // 4)
+        faults.append(draw_fault(rng, kind, at_ns, nodes, clients, clocks or Clocks(nodes)))
     return tuple(sorted(faults, key=lambda fault: fault.at_ns))
 
 
