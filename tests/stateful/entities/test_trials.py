@@ -44,6 +44,7 @@ def test_one_damaged_disk_costs_three_copies_nothing(seed: int) -> None:
     faults = [f"{{at: {at_ms}ms, do: rot, host: b}}" for at_ms in moments_ms]
     faults += ["{at: 10s, do: kill, host: b}", "{at: 17s, do: power, host: a}"]
     faults += ["{at: 2s, do: slow, host: c, for: 16s, by: 20ms}"]  # so that calls are long in flight
+    faults += ["{at: 90s, do: slow, host: c, for: 1s, by: 20ms}"]  # a run with few operations goes on until it counts
     topology = changed("sim:\n", f"nemesis: [{', '.join(faults)}]\nsim:\n  damage: 1\n")
 
     result = run(topology, plan_of(topology, seed))
