@@ -39,14 +39,18 @@ class Member:
         self.committed: Any = None
         self.core = SimpleNamespace(leader="kv/1", read_barrier=self._begin_round)
         self.health = SimpleNamespace(hears_leader=True)
-        self.lineage = SimpleNamespace(floor=0)
+        self.floor = 0
         roster = SimpleNamespace(ref_of=str, node_of=str, stamped=str)
-        self._member_parts = SimpleNamespace(lineage_guard=self.lineage, group_health=self.health, roster=roster)
+        self._member_parts = SimpleNamespace(group_health=self.health, roster=roster)
         self._member_parts.log_service = self
         self.sessions = self
         self._requests = 0
         self.ledger = Ledger()
         self.reads = Reads(self, self.ledger)
+
+    @property
+    def is_before_jump(self) -> bool:
+        return self.applied < self.floor
 
     def _begin_round(self, token: int) -> bool:
         self.rounds.append(token)
@@ -211,7 +215,7 @@ def test_a_watch_ends_once_and_sends_its_client_on(cause: str) -> None:
 def test_a_restored_member_shows_its_state_only_to_eventual_queries_until_it_is_at_its_floor(floor: int) -> None:
     member = Member(is_serving=True)
     member.apply()
-    member.lineage.floor = floor
+    member.floor = floor
 
     for level in ("linearizable", "bounded", "session"):
         with pytest.raises(Unavailable):

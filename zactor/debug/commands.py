@@ -132,7 +132,7 @@ def _record_commands(record: bytes, machine: MachineShapes) -> list[Any]:
             return [NamedValue("SkipIndices", {"count": count})]
         case [5, origin]:
             return [NamedValue("FoundGroup", {"origin": origin})]
-        case [6, sure, floor]:
+        case [6, sure, floor, *_]:
             return [NamedValue("Renumber", {"after": sure, "first": floor})]
     raise ValueError("the log entry has a record of an unknown form")
 

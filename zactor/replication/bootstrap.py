@@ -14,11 +14,12 @@ promised nothing, and begins again.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Container, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from zactor.errors import DiskFull, Failure, Refused
+from zactor.errors import DiskFull, Failure, Refused, Unhandled
 from zactor.message import Message
 from zactor.storage.length import EndDoubt
 from zactor.storage.setbacks import clear_setback, read_setback
@@ -39,7 +40,7 @@ from .identity import (
     set_aside,
     write_down,
 )
-from .lineage import floor_of, next_lineage
+from .lineage import HasJumped, floor_of, next_lineage
 from .messages import Unavailable
 from .origin import origin_of
 
@@ -66,6 +67,10 @@ class Seek(Message[None]):
 
 class Inquire(Message[None]):
     """A timer message: ask the peers whether the log here still counts."""
+
+
+class ConfirmJump(Message[None]):
+    """A timer message: find out whether the jump that the folder owes is made."""
 
 
 A = TypeVar("A", bound="Member[Core]")
@@ -176,7 +181,8 @@ class Founding(Generic[A, R]):
         if setback.cause == "restored" and setback.wall_ns != known.restored_ns:
             lineage = next_lineage(known.lineage, setback.wall_ns)
             end = None if self._found is None else self.saved_end(self._found, floor_of(lineage))
-            await self.remember(lineage=lineage, restored_ns=setback.wall_ns, saved_end=end)
+            owed_floor = known.owed_floor or floor_of(lineage)
+            await self.remember(lineage=lineage, restored_ns=setback.wall_ns, saved_end=end, owed_floor=owed_floor)
             actor.log.warning("state_restored", floor=floor_of(self._known.lineage), because="a save was restored")
         if setback.cause == "new" and self._found is None and actor.regrouping.may_found(setback.founders):
             await self.remember(token=draw_token(actor.rng), founders=setback.founders)
@@ -193,6 +199,37 @@ class Founding(Generic[A, R]):
         self._joined = PeerIdentity(0, {})
         self._parts.lineage_guard.enter(self._known.lineage)
         self.take_part(found, self._known)
+        if self._known.owed_floor:
+            self._actor.after(0.0, ConfirmJump())
+
+    async def confirm_jump(self) -> None:
+        """Wait until the lineage's jump is committed, and write down that none is owed (`lineage.py`)."""
+        while self._known.owed_floor:
+            lineage = self._known.lineage
+            is_made = self._actor.sessions.jumped_for >= floor_of(lineage) or await self._hear_of_jump()
+            if is_made and lineage == self._known.lineage and not self._is_writing and not self._is_recovering:
+                with suppress(DiskFull):  # the next round tries again
+                    await self.remember(owed_floor=0)
+                    self._parts.log_service.look_for_jump()
+                    self._parts.log_service.reads.on_applied()
+                    return
+            await self._actor.sleep(ASK_S)
+
+    async def _hear_of_jump(self) -> bool:
+        """Return whether a peer owes no jump, or the leader is of a version whose jumps name no floor."""
+        actor = self._actor
+        question = HasJumped(lineage=self._known.lineage)
+        asked = [(ref.name, actor.ask(ref, question, timeout_s=ASK_S)) for ref in self._parts.roster.others]
+        is_made = False
+        for name, answer in asked:
+            try:
+                is_made |= await answer
+            except Unhandled:
+                leader = actor.core.leader if actor.has_group else ""
+                is_made |= bool(leader) and self._parts.roster.node_of(leader) == name
+            except Failure:
+                continue  # the next round asks again
+        return is_made
 
     async def remember(self, **changes: object) -> None:
         """Change fields of `known`, durably. Raises `DiskFull`."""
@@ -360,7 +397,9 @@ class Founding(Generic[A, R]):
         try:
             lineage = next_lineage(self._known.lineage, actor.wall_ns(), actor.applied)
             await self._parts.lineage_guard.leave()
-            await self.remember(lineage=lineage, followed=(actor.ref.name,), followed_since={})
+            owed_floor = self._known.owed_floor or floor_of(lineage)
+            await self.remember(lineage=lineage, followed=(actor.ref.name,), followed_since={}, owed_floor=owed_floor)
+            actor.after(ASK_S, ConfirmJump())
             survived = await stand_alone()
         finally:
             self._is_recovering = False
@@ -461,6 +500,7 @@ class Founding(Generic[A, R]):
             lineage=joined.lineage,
             followed=joined.followed,
             followed_since=joined.followed_since,
+            owed_floor=floor_of(joined.lineage),
         )
         self._take_part(self._found)
 

@@ -85,6 +85,7 @@ class PeerMemory(msgspec.Struct, frozen=True, array_like=True):
     founders: tuple[str, ...] = ()  # the peers with which this token may form a group; empty stands for all
     followed_since: dict[str, int] = {}  # the log index at which a node last entered or left `followed`
     saved_end: SavedEnd | None = None  # of the last `zactor restore`
+    owed_floor: int = 0  # the earliest floor of the lineage whose jump may be missing from the log (`lineage.py`)
 
 
 Heard: TypeAlias = Mapping[str, PeerIdentity | None]
@@ -225,8 +226,10 @@ async def write_down(disk: Disk, known: PeerMemory) -> None:
 def _record_of(known: PeerMemory) -> bytes:
     """Return the file's content. Empty new fields are left out, so that recordings of earlier versions replay."""
     fields = msgspec.structs.astuple(known)
-    if known.saved_end is None:
-        fields = fields[:-1] if known.followed_since else fields[:-2]
+    for new_field in (known.owed_floor, known.saved_end, known.followed_since):
+        if new_field:
+            break
+        fields = fields[:-1]
     return record(encode(fields))
 
 

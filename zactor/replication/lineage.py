@@ -6,6 +6,12 @@ peers and the former peers, so the two sets must never work together (`lineage_g
 Clients, too, may hold revisions and fencing tokens of the lost log, and nobody knows the highest. So the count of
 commands jumps to a *floor*: the time of day in microseconds. No group makes a million changes a second, so the floor is
 above each number that the lost log gave.
+
+All peers of a restore must find the same floor, although their logs differ. So the floor cannot depend on a log, and a
+count may be above the floor from the start: `kv restore` has raised the count, or the clock is behind. Such a count
+jumps by `SKIPPED`. The count alone then does not show whether it has jumped, so the record of a jump names its floor
+(`Sessions.jumped_for`). Versions up to 0.6.0 name none. So a member looks for that name only while its folder says
+that a jump is owed (`PeerMemory.owed_floor`).
 """
 
 from __future__ import annotations
@@ -28,6 +34,12 @@ FLOOR_MAX = (1 << 53) - (1 << 48)
 
 class Superseded(Message[None], repeated=True):
     """Tells a peer that its message was of an earlier lineage."""
+
+    lineage: Lineage
+
+
+class HasJumped(Message[bool]):
+    """Asks a peer whether it is in this lineage, and owes no jump."""
 
     lineage: Lineage
 

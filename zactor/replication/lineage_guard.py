@@ -39,6 +39,7 @@ class LineageGuard:
         self.current = lineage
         self.floor = floor_of(lineage)
         self._parts.log_service.floor = self.floor
+        self._parts.log_service.look_for_jump()
         self._parts.group_health.led_ns = member.now_ns()
 
     async def leave(self) -> None:

@@ -31,11 +31,11 @@ from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
 
-from .bootstrap import LOOK_S, Founding, Inquire, Seek
+from .bootstrap import LOOK_S, ConfirmJump, Founding, Inquire, Seek
 from .coretimer import Tick
 from .health import wrong_settings
 from .identity import SavedEnd
-from .lineage import Lineage, Superseded
+from .lineage import HasJumped, Lineage, Superseded
 from .logfiles import LogFiles
 from .machine_guard import async_methods
 from .member_parts import MemberParts
@@ -239,6 +239,11 @@ class Member(Actor, Generic[C]):
         """Tell the first leader after a restore how far the log here had come in the save."""
         return self._member_parts.log_service.restored_log.saved_end(message.lineage)
 
+    @on
+    def _has_jumped_by_member_parts(self, message: HasJumped) -> bool:
+        """Tell a peer whether the jump of a restore or a recovery is known to be committed."""
+        return self.has_group and self.lineage == message.lineage and not self._member_parts.founding.known.owed_floor
+
     # --- questions of `zactor up`
     @on
     def may_go(self, message: MayGo) -> ResizeVerdict:
@@ -275,7 +280,15 @@ class Member(Actor, Generic[C]):
     async def _work_of_member_parts(
         self,
         message: (
-            Seek | Inquire | CollectSavedEnds | CompareFollowed | FollowNodes | FetchIndex | TakeSnapshot | SendSnapshot
+            Seek
+            | Inquire
+            | ConfirmJump
+            | CollectSavedEnds
+            | CompareFollowed
+            | FollowNodes
+            | FetchIndex
+            | TakeSnapshot
+            | SendSnapshot
         ),
     ) -> None:
         """Do work that waits for peers or for the disk, beside all other handlers. A part's timer starts the work."""
@@ -284,6 +297,8 @@ class Member(Actor, Generic[C]):
                 await self._member_parts.founding.seek()
             case Inquire():
                 await self._member_parts.founding.inquire()
+            case ConfirmJump():
+                await self._member_parts.founding.confirm_jump()
             case CollectSavedEnds():
                 await self._member_parts.log_service.restored_log.collect()
             case CompareFollowed():

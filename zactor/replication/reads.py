@@ -140,7 +140,7 @@ class Reads:
             raise self._actor.not_leader()
         if self._guard.halt is not None:
             raise self._guard.unavailable()
-        if self._actor.applied < self._parts.lineage_guard.floor and message.level != "eventual":
+        if self._parts.log_service.is_before_jump and message.level != "eventual":
             raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and waits for its first leader")
         later: Later[bytes] = self._actor.later()
         if message.level == "session" and self._actor.applied < message.at_least:
@@ -297,7 +297,9 @@ class Reads:
 
     def on_applied(self) -> None:
         """Answer the queries that waited for the entries just applied."""
-        waited = self._for_index.take(self._actor.applied_index) + self._for_commands.take(self._actor.applied)
+        waited = self._for_index.take(self._actor.applied_index)
+        if not self._parts.log_service.is_before_jump:
+            waited = waited + self._for_commands.take(self._actor.applied)
         for parked in waited:
             if isinstance(parked.message, Query):
                 self._answer(parked.message, parked.later)
@@ -331,18 +333,17 @@ class Reads:
         service.check_origin(message.origin)
         later: Later[bytes] = self._actor.later()
         until_ns = self._actor.now_ns() + message.wait_ns
-        floor = self._parts.lineage_guard.floor
         if not isinstance(self._machine, Watched):
             later.fail(Refused("this state machine has nothing that can be watched"))
         elif len(self._watches) + len(self._for_commands) >= WAITING_MAX:
             later.fail(Overloaded(f"{WAITING_MAX} watches wait here already"))
-        elif service.applied >= max(message.at_least, floor):
+        elif service.applied >= message.at_least and not service.is_before_jump:
             self._watch(message, until_ns, later)
-        elif message.origin is None and service.origin and service.applied >= floor and self._former_watch:
+        elif message.origin is None and service.origin and not service.is_before_jump and self._former_watch:
             # A client of 0.4.0 is ahead of this member. The leader's index shows whether it has seen another group.
             self._confirm(message, later)
         else:
-            self._for_commands.add(max(message.at_least, floor), self._park(until_ns, message, later))
+            self._for_commands.add(message.at_least, self._park(until_ns, message, later))
         return later
 
     @property

@@ -60,7 +60,7 @@ class RestoredLog:
     def __init__(self, member: Member[Core]) -> None:
         self._member = member
         self._parts = member._member_parts
-        self._indices = array("q")  # of the entries and snapshots that were applied below the floor, ascending
+        self._indices = array("q")  # of the entries and snapshots that were applied before the jump, ascending
         self._counts = array("q")  # the number of commands up to each of these indices
         self._is_asking = False  # a `CollectSavedEnds` is on its way, or `collect` runs
         self._found: tuple[object, int] | None = None  # a leadership, and the result of `collect` for it
@@ -89,8 +89,9 @@ class RestoredLog:
     def sure_count_alone(self) -> int:
         """At a recovery: return the number of commands that keep their numbers. A restore may be unfinished."""
         end = self._parts.founding.known.saved_end
-        applied = self._member.applied
-        return applied if end is None or applied >= end.floor else self._count_up_to(end.committed)
+        if end is None or self._parts.log_service.has_jumped_for(end.floor):
+            return self._member.applied
+        return self._count_up_to(end.committed)
 
     def sure_count(self) -> int | None:
         """At the leader: return the number of commands that keep their numbers; None while the peers are asked."""
@@ -154,6 +155,4 @@ class RestoredLog:
         ends = [end for end in answers.values() if end is not None]
         if not ends:
             return self._member.applied  # a recovery has begun this lineage
-        count = self._count_up_to(last_committed(ends, self._parts.founding.is_quorum_at))
-        # The save may be from just after an earlier restore, when a doubtful end was committed and not renumbered.
-        return count if count >= floor_of(self._member.lineage[1:]) else 0
+        return self._count_up_to(last_committed(ends, self._parts.founding.is_quorum_at))

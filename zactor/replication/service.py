@@ -28,7 +28,7 @@ from .protocols import InstalledHead
 from .reads import NEVER_NS, Reads
 from .replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
 from .restoring import RestoredLog
-from .sessions import Sessions, encode_founding, encode_recovery, encode_skip, is_recovery
+from .sessions import SKIPPED, Sessions, encode_founding, encode_recovery, encode_skip, is_recovery
 
 if TYPE_CHECKING:
     from .member import Member
@@ -73,6 +73,8 @@ class Service:
         self._clock = LogClock(0)
         self.floor = 0
         """`applied` has to jump to this count before the next change; see `lineage.py`."""
+        self.is_before_jump = False
+        """The state still lacks the jump with which the lineage begins."""
         self._rewinds: list[AnswerReceiver] = []  # these wait for the jump
         # Other machines may take each empty entry for "due", so only one that asks for early entries gets them.
         self._stamps_time = getattr_static(machine, "takes_early_entries", False) is True
@@ -122,15 +124,29 @@ class Service:
         self._guard.events()  # the events of loading are no news
         self.reads.restart()
 
-    # --- below the floor, after a restore or a recovery
+    # --- before the jump, after a restore or a recovery
+    def has_jumped_for(self, floor: int) -> bool:
+        """Return whether the state has the jump of the lineage with this floor. The floor 0 needs none."""
+        if not floor:
+            return True
+        is_owed = 0 < self._parts.founding.known.owed_floor <= floor
+        return self.sessions.jumped_for >= floor if is_owed else self.applied >= floor
+
+    def look_for_jump(self) -> None:
+        """Bring `is_before_jump` up to date."""
+        self.is_before_jump = not self.has_jumped_for(self._parts.lineage_guard.floor)
+
     def _may_renumber(self) -> bool:
         """Return whether the jump to the floor is still to come, and may give keys new revisions."""
-        return self.applied < self._parts.lineage_guard.floor and self.sessions.renumbers
+        return self.is_before_jump and self.sessions.renumbers
 
     def _note_progress(self, index: int, records: Sequence[bytes] = ()) -> None:
         """Note that a snapshot, or the entry with these `records`, has brought the state to `index`."""
+        self.look_for_jump()
         if self._may_renumber():
-            self.restored_log.note_applied(index, self.applied)
+            # The save may be from just after an earlier restore, when a doubtful end was committed and not renumbered.
+            is_sure = self.has_jumped_for(floor_of(self._actor.lineage[1:]))
+            self.restored_log.note_applied(index, self.applied if is_sure else 0)
             return
         self.restored_log.forget_applied()
         if any(map(is_recovery, records)) and self.restored_log.saved_end(self._actor.lineage) is not None:
@@ -176,7 +192,7 @@ class Service:
         if no_space is not None:
             self._refuse_all(no_space)
             return
-        if self.applied < self.floor:
+        if self.is_before_jump or self.applied < self.floor:
             self._skip(order)
             return
         if replica.waiting < max(1, OVERLAP * self._proposed.count):
@@ -205,10 +221,13 @@ class Service:
         sure = self.restored_log.sure_count() if self._may_renumber() else self.applied
         if sure is None:
             return
+        owed_floor = self._parts.lineage_guard.floor if self.is_before_jump else 0
         if sure < self.applied:
-            record = encode_recovery(sure, self.floor)
+            record = encode_recovery(sure, owed_floor)
+        elif self.applied < self.floor:
+            record = encode_skip(self.floor - self.applied - 1, owed_floor)
         else:
-            record = encode_skip(self.floor - self.applied - 1)
+            record = encode_skip(SKIPPED, owed_floor)
         self._order(order, [PendingChange(record, CallbackAnswer(_nothing))])
 
     def rewind(self, given: int, answer: AnswerReceiver) -> None:
@@ -268,6 +287,7 @@ class Service:
         self.sessions.behind_ns = batch.time_ns + batch.behind_ns - time_ns
         if time_ns >= self.digest_due_ns:
             self.digest_due_ns = self._parts.digests.on_period(index, time_ns)
+        jumped_for = self.sessions.jumped_for
         try:
             answers, following = self.sessions.apply(self.applied + 1, time_ns, batch.records)
         except MachineBug as bug:
@@ -275,9 +295,8 @@ class Service:
             # The entry is committed, and corrected code will apply it.
             self.replica.refuse(changes or (), Deposed(f"{self._actor.own_name}: {self._parts.machine_health.trouble}"))
             return
-        was_below_floor = self.applied < self.floor
         self.applied = following - 1
-        if was_below_floor:
+        if self.is_before_jump or self.sessions.jumped_for != jumped_for:
             self._note_progress(index, batch.records)
         if changes is not None:
             self.replica.settle(changes, answers)

@@ -71,11 +71,12 @@ class Own(msgspec.Struct, frozen=True, array_like=True, tag=3):
 class Skipped(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Leaves out `count` indices, which a lost log may have used. The answer is None.
 
-    With `is_rewind`, a machine that is `Rewindable` is told.
+    With `is_rewind`, a machine that is `Rewindable` is told. `floor` names the lineage that owed this jump, or is 0.
     """
 
     count: int
     is_rewind: bool = False
+    floor: int = 0
 
 
 class Founded(msgspec.Struct, frozen=True, array_like=True, tag=5):
@@ -93,10 +94,13 @@ class Recovered(msgspec.Struct, frozen=True, array_like=True, tag=6):
     A machine that `renumbers` replaces the later indices in its state and in the stored answers by indices from `floor`
     on. The record is then a rewind, as `Skipped` is. The answer is None. Versions up to 0.6.0 refuse this record, so a
     snapshot replaces it at once.
+
+    With `always_jumps`, a count that is beyond `floor` leaves out `SKIPPED` indices first.
     """
 
     sure: int
     floor: int
+    always_jumps: bool = False
 
 
 SKIPPED = 1 << 36
@@ -132,14 +136,20 @@ def encode_own(body: bytes) -> bytes:
     return encode(Own(body))
 
 
-def encode_skip(count: int = SKIPPED) -> bytes:
+def encode_skip(count: int = SKIPPED, floor: int = 0) -> bytes:
     """Return the record that skips so many indices, since the state went back in time."""
-    return encode(Skipped(count, is_rewind=True))
+    record = Skipped(count, is_rewind=True, floor=floor)
+    return encode(record) if floor else _without_last_field(record)
+
+
+def _without_last_field(value: msgspec.Struct) -> bytes:
+    """Encode a record or a part as versions up to 0.6.0 do, so that their recordings replay."""
+    return encode((value.__struct_config__.tag, *msgspec.structs.astuple(value)[:-1]))
 
 
 def encode_recovery(sure: int, floor: int) -> bytes:
     """Return the record that gives new numbers to the results of the commands after `sure`."""
-    return encode(Recovered(sure, floor))
+    return encode(Recovered(sure, floor, always_jumps=True))
 
 
 def is_recovery(record: bytes) -> bool:
@@ -174,10 +184,11 @@ class Rest(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class SealedRest(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """`Rest` with the seal of the machine's parts, and `Sessions.behind_ns`. Older versions read what they know."""
+    """`Rest` with the seal of the machine's parts, and fields of `Sessions`. Older versions read what they know."""
 
     seal: Seal | None = None
     behind_ns: int = 0
+    jumped_for: int = 0
 
 
 _decode_record = decoder(Record)
@@ -250,10 +261,12 @@ class Sessions:
     """A state machine whose changes happen exactly once. All calls of the `machine` pass its `guard`.
 
     `origin` is the origin of the group, or 0. `behind_ns` is that of the last `CommandBatch`; it is only shown.
+    `jumped_for` is the last floor that the record of a jump has named (`lineage.py`).
     """
 
     origin = 0
     behind_ns = 0
+    jumped_for = 0
 
     def __init__(self, machine: StateMachine) -> None:
         self.machine = machine
@@ -328,11 +341,15 @@ class Sessions:
                 entries.append(Entry(index, time_ns, LEADER_SESSION, record.body))
             elif isinstance(record, Skipped):
                 index += record.count
+                self.jumped_for = max(self.jumped_for, record.floor)
                 if record.is_rewind and isinstance(self.machine, Rewindable):
                     self._make(gathered, entries, answers)
                     self.guard.change("rewound", index)
             elif isinstance(record, Recovered):
                 self._make(gathered, entries, answers)
+                if record.always_jumps and index > record.floor:
+                    index += SKIPPED
+                self.jumped_for = max(self.jumped_for, record.floor)
                 index = self._renumber(record.sure, max(index, record.floor))
                 self.guard.change("rewound", index)
             else:
@@ -416,7 +433,8 @@ class Sessions:
             SessionPart(number, known.acknowledged_below, dict(known.answers))
             for number, known in self._sessions.items()
         ]
-        rest = SealedRest(seal, self.behind_ns) if seal or self.behind_ns else Rest()
+        sealed = SealedRest(seal, self.behind_ns, self.jumped_for)
+        rest = Rest() if sealed == SealedRest() else sealed
         parts = self._parts(_encode_sessions(self.origin, held, rest), of_machine)
         next(parts)  # a generator that has not begun would not run its `finally` when it is closed
         return parts
@@ -445,6 +463,7 @@ class Sessions:
                 session.answers.update(part.answers)
         self.origin = origin
         self.behind_ns = part.behind_ns
+        self.jumped_for = part.jumped_for
         self.guard.restore(remaining, part.seal, origin)
         self._sessions = sessions
 
@@ -475,4 +494,4 @@ def _encode_sessions(origin: int, held: list[SessionPart], rest: Rest | SealedRe
             part[sequence] = some if some_size <= ANSWERS_SIZE_MAX else ()
             size += some_size
         yield encode(SessionPart(whole.session, whole.acknowledged_below, part))
-    yield encode(rest)
+    yield _without_last_field(rest) if isinstance(rest, SealedRest) and not rest.jumped_for else encode(rest)

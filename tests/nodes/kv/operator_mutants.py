@@ -44,8 +44,8 @@ SHARED = (
     Mutant(
         "restore: watchers are not told",
         SESSIONS,
-        "Skipped(count, is_rewind=True)",
-        "Skipped(count)",
+        "Skipped(count, is_rewind=True, floor=floor)",
+        "Skipped(count, floor=floor)",
     ),
 )
 

@@ -14,6 +14,7 @@ from tests.nodes.kv.machine import Machine, denied, restored
 from zactor.errors import Failure
 from zactor.message import encode
 from zactor.replication.messages import Recover
+from zactor.replication.sessions import SKIPPED, Sessions, encode_recovery
 from zactor.testing.faults import Simulated
 
 FIRST = 10**15
@@ -49,6 +50,13 @@ def test_only_the_revisions_after_the_sure_one_change_and_they_keep_their_order(
             op.Item(b"rewritten", b"later", first, FIRST + 1, 2),
         ),
     )
+
+
+@pytest.mark.parametrize(
+    ("record", "index"), [(encode((6, 0, 50)), 100), (encode_recovery(0, 50), 100 + SKIPPED)], ids=["stored", "new"]
+)
+def test_only_a_record_that_says_so_makes_a_count_above_its_floor_jump(record: bytes, index: int) -> None:
+    assert Sessions(Machine().store).apply(100, 0, [record]) == ([None], index + 1)
 
 
 def test_a_doubtful_lease_gets_another_id_and_keeps_its_keys_and_its_end() -> None:

@@ -15,9 +15,12 @@ from nodes.raft.messages import EntryType, LogEntry
 from nodes.raft.storage import RaftDiskState
 from tests.nodes.kv.cluster import KINDS, Town, User
 from tests.nodes.kv.test_recovering import recover
+from zactor.errors import Failure
 from zactor.message import Message
 from zactor.replication.identity import AcknowledgedEntries, SavedEnd
 from zactor.replication.restoring import last_committed
+from zactor.replication.service import Service
+from zactor.replication.sessions import encode_skip
 from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking
 from zactor.testing.faults import Simulated
@@ -58,6 +61,16 @@ def restore(town: Town, saved: Save, away: Collection[str] = ()) -> None:
 
 def read(town: Town, key: bytes) -> Any:
     return town.get(lambda kv: kv.get(key), "second")
+
+
+def write(town: Town) -> int:
+    return town.get(lambda kv: kv.put(b"key", b""), "second").revision
+
+
+def get_ahead_of_the_clock(town: Town) -> None:
+    """Do what `kv restore` does with a file from a computer whose clock is an hour ahead."""
+    town.run(lambda kv: kv.rewind(WALL_NS // 1000 + 3600 * 10**6), "second")
+    town.stage.run(0.2)
 
 
 class Deposed:
@@ -118,8 +131,11 @@ def test_a_change_that_only_a_deposed_leader_had_gets_a_new_revision(town: Town,
     assert len({store.digest() for store in town.stores()}) == 1
 
 
+@pytest.mark.parametrize("is_ahead", [False, True], ids=["in time", "ahead of the clock"])
 @pytest.mark.parametrize("event", ["restart", "recover", "restore"])
-def test_a_restore_that_is_interrupted_before_the_jump_still_renumbers(town: Town, event: str) -> None:
+def test_a_restore_that_is_interrupted_before_the_jump_still_renumbers(town: Town, event: str, is_ahead: bool) -> None:
+    if is_ahead:
+        get_ahead_of_the_clock(town)
     story = Deposed(town)
     story.restore_up_to_the_jump()
 
@@ -169,6 +185,54 @@ def test_acceptors_without_a_state_machine_vouch_for_the_last_change() -> None:
 
 class UnknownQuestion(Message[None]):
     lineage: tuple[int, ...]
+
+
+@pytest.mark.parametrize("story", ["in the log", "in snapshots", "a peer lags", "a peer is left out", "recover"])
+def test_revisions_that_are_ahead_of_the_clock_jump_once(town: Town, story: str) -> None:
+    follower = next(name for name in town.names if name != town.leader())
+    lagging = save(town)[follower]
+    get_ahead_of_the_clock(town)
+    if story == "in snapshots":
+        town.snapshot_and_restart()
+    kept = write(town)
+    town.stores()
+    saved = save(town) | {"a peer lags": {follower: lagging}, "a peer is left out": {follower: {}}}.get(story, {})
+    town.stage.partition(follower, "second", *{*town.names} - {follower})
+    lost = max(write(town) for _ in range(5))
+
+    if story == "recover":
+        recover(town, follower, is_restarted=True)
+        town.restart(lambda _name: None)
+    else:
+        restore(town, saved)
+        assert read(town, b"key").modified == kept
+
+    first = write(town)
+    assert first > lost + 10**9
+    with pytest.raises(Failure, match="restored or recovered"):
+        town.run(lambda kv: anext(aiter(kv.watch(b"key", start=lost))), "second")
+    town.snapshot_and_restart()
+    assert first < write(town) < first + 10
+    town.stage.run(2.0)
+    assert [town.stage.actor(name)._member_parts.founding.known.owed_floor for name in town.names] == [0, 0, 0]
+
+
+def test_followers_of_a_leader_whose_jump_names_no_floor_owe_no_second_jump(town: Town, monkeypatch) -> None:
+    monkeypatch.setattr("zactor.replication.bootstrap.HasJumped", UnknownQuestion)
+    monkeypatch.setattr("zactor.replication.service.encode_skip", lambda count, _floor: encode_skip(count))
+    has_jumped_for = Service.has_jumped_for
+
+    def as_0_6_0_at_the_leader(service: Service, floor: int) -> bool:
+        return service.applied >= floor if service.is_serving else has_jumped_for(service, floor)
+
+    with monkeypatch.context() as older:
+        older.setattr(Service, "has_jumped_for", as_0_6_0_at_the_leader)
+        restore(town, save(town))
+        first = write(town)
+        town.stage.run(2.5)
+        town.stage.launcher.stop(town.leader())
+
+    assert 10**9 < first < write(town) < first + 10
 
 
 def test_beside_a_peer_that_cannot_renumber_the_leader_only_warns(town: Town, monkeypatch) -> None:
