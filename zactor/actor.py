@@ -570,8 +570,6 @@ class Actor:
 
             The function runs at least once, and only after the changes of this handler are committed.
 
-            The function runs at least once, and only after this turn is committed.
-
                 self.step(charge, message.cents, then=Charged(order=17), retries=5)
 
             A `def` runs in a thread, and an `async def` on the event loop of the process. The function must be defined
@@ -581,8 +579,9 @@ class Actor:
             If the handler raises, the step does not run. The arguments are stored in the attribute `_steps`. A failed
             step may be *parked*: zactor keeps it, and runs it again when you call `zactor lost retry`.
 
-            While a step may be unfinished, new code must keep the handler of `then`, and must keep the function's name
-            or declare it `renamed`. A deploy refuses code that does not; for entities, it checks only a sample.
+            As long as a step may be unfinished, new code must keep the handler of `then`. It must also keep the
+            function's name, or declare the function `renamed`. A deploy refuses code that breaks these rules. In a
+            keyed node, the deploy checks only a sample of the entities.
 
             If a handler calls `self.erase()`, its steps still get all their attempts, but their `then` is not sent. If
             such a step fails, it is parked. The unfinished steps of earlier handlers are cancelled, with the warning

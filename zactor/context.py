@@ -89,8 +89,8 @@ class Later(Generic[A]):
         or if this actor restarts or stops first.
 
         Returns:
-            True, unless a balancer has forwarded the job and waits for its end. In that case the balancer reports the
-            job if it is lost.
+            Normally True. The result is False if the job comes from a balancer, which has already accepted it and waits
+            for its end. If such a job is lost, the balancer reports the loss.
 
         Raises:
             Overloaded: The node is stopping. Give that error to `fail`.

@@ -165,8 +165,8 @@ class TooMany(Refused):
 class BadCommit(Refused):
     """A file cannot be made of these chunks or parts.
 
-    After `put`: the chunks differ from those that were allocated, or are stored on too few servers. After `compose`: a
-    part is listed twice, or is itself the result of `compose`.
+    If `put` raises this, the chunks differ from those that were allocated, or are stored on too few servers. If
+    `compose` raises it, a part is listed twice, or is itself the result of `compose`.
     """
 
 

@@ -22,7 +22,7 @@ class TopologyFlags(NamedTuple):
 
 
 ONLY = TopologyFlags()
-"""The default of `TopologyFlags`: the only running topology."""
+"""The default value for a `TopologyFlags` parameter. It sets no flag, so the command uses the only running topology."""
 
 
 class Commands(typer.Typer):

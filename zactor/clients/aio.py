@@ -251,12 +251,12 @@ class AsyncClient(AsyncRunCalls):
                 `IdempotencyKeyReused`.
 
         Raises:
-            UserError: At once. The topology has no such node, the entity's key is wrong, or an idempotency key was
-                given for a node that is not durable and a message that is not `idempotent`.
-            TypeError: At once. `message` is not a message.
-            Forbidden: At once. The client's key does not allow the ask.
-            Failure: At the await, as `Client.ask` lists. After `ConnectionLost`, `AskTimeout` and `OutcomeUnknown`
-                the node may have handled the message.
+            UserError: At once, if the topology has no such node, or if the entity's key is wrong. You also get this
+                error if you pass an idempotency key to a node that is not durable, unless the message is `idempotent`.
+            TypeError: At once, if `message` is not a message.
+            Forbidden: At once, if the client's key does not allow the ask.
+            Failure: At the await. `Client.ask` lists the possible failures. After `ConnectionLost`, `AskTimeout` and
+                `OutcomeUnknown` the node may have handled the message.
         """
         connection, target, routed = self._resolve(node, message, "ask")
         trace = caller_trace()
@@ -431,8 +431,9 @@ class AsyncClient(AsyncRunCalls):
         """Report when a node goes `Down` and is `Up` again: `async for notice in client.watch("store/1")`.
 
         The watch begins with this call, and ends when the program no longer refers to it or the client is closed. The
-        first notice is always `Down`, and comes at once if the node is already down. `Down.final` applies only until
-        the topology is started again. Raises UserError for an unknown node, and `Forbidden` without the right `watch`.
+        first notice is always `Down`, and comes at once if the node is already down. Even after a `Down` with `final`,
+        the node can come back if the topology is started again. Raises UserError for an unknown node, and `Forbidden`
+        without the right `watch`.
         """
         connection = self._fresh_connection()
         name = self._name(node)
@@ -507,8 +508,8 @@ class AsyncClient(AsyncRunCalls):
         Args:
             entities: Their addresses, as `NODE:KEY`. Give many in one call: a purge rewrites each shard once.
             purge: Return only when their data is gone from the disk of every copy. This also removes all recordings of
-                their nodes, and the failed messages that are kept for a retry (parked) for them. It works for entities
-                that were erased before, too.
+                their nodes, and their parked messages (failed messages that are kept for a retry). It works for
+                entities that were erased before, too.
             timeout_s: The time for each answer, and for the copies to rewrite their files.
 
         Raises:
@@ -537,8 +538,9 @@ class AsyncClient(AsyncRunCalls):
 
         Args:
             sql: One `select` statement in the SQL of SQLite.
-            parameters: A list with a value for each `?`, or a dict with one for each `:name`. They are converted as
-                stored values are, so a list is JSON: `key in (select value from json_each(?))`.
+            parameters: A list with a value for each `?`, or a dict with one for each `:name`. The values are converted
+                in the same way as stored values, so a list becomes JSON. To use a list, write
+                `key in (select value from json_each(?))`.
             timeout_s: The time for the whole query. A shard has at most 30 seconds for each answer.
 
         Raises:

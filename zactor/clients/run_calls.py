@@ -72,9 +72,10 @@ class RunCalls:
         The call returns when the start is committed. After any error you may make the same call again.
 
         A run that you start with `again` has new idempotency keys for its steps, and `result` then waits for this
-        newest run. A caller that was already waiting for the old run gets the old result, or `NoSuchEntity` if the new
-        run has replaced that result first. (It may get the new result if the key is started, erased and started again
-        within one tick of the node's clock.) Like `retry`, this call needs only the right `ask`.
+        newest run. A caller that was already waiting for the old run gets the old result. If the new run has already
+        replaced that result, the caller gets `NoSuchEntity`. In one rare case the caller may get the new result: if a
+        run is started, erased and started again within one tick of the node's clock. Like `retry`, this call needs only
+        the right `ask`.
 
         Args:
             again: Also start a run if the key's last run has ended. The new run replaces the old result.

@@ -67,13 +67,14 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     - The library cronsim reads the line, and names such as `@daily` work. A `Cron` can be a setting, which
       `zactor check` then checks. In the topology file, write `{line: "0 6 * * *", zone: Europe/Berlin}`.
     - As in any cron, `*/45` begins again in each hour, and so means the minutes 0 and 45. `*/90` is refused.
-    - Leave `due` None: a value of your own raises ValueError. If times were missed, `due` gets the last of them.
-    - When summer time begins, 02:30 fires at 03:00. When it ends, the first 02:30 fires. The library croniter fires at
-      both, and otherwise gives the same times for Berlin, New York and Lord Howe. A line for all hours, such as
-      `*/5 * * * *`, just goes on through both changes.
-    - When the clock is changed, a schedule follows within an hour. If the clock goes back by up to three hours, no time
-      fires twice. If it goes back further, restart the durable actors that are not replicated with `copies`, because
-      their time never goes back within a process.
+    - Do not set `due` yourself, or you get a ValueError. If times were missed, `due` gets the last of them.
+    - Suppose that the line says 02:30. When daylight saving time begins and skips that time, the schedule fires at
+      03:00. When it ends, 02:30 occurs twice, and the schedule fires only the first time. A line for all hours, such as
+      `*/5 * * * *`, just goes on through both changes. The library croniter would fire both times at 02:30. Apart from
+      that, it gives the same times as zactor in the time zones of Berlin, New York and Lord Howe.
+    - When somebody sets the system clock, a schedule adapts within an hour. If the clock goes back by up to three
+      hours, no time fires twice. If it goes back further, restart the durable actors that are not replicated with
+      `copies`. The time that these actors see cannot go back until their process restarts.
     - An actor that is replicated with `copies` still gets one message for each scheduled time. The schedule of an
       entity begins when the entity is first stored. The entity picks up a changed line at its next message or timer.
 

@@ -66,8 +66,8 @@ class CallFacts(NamedTuple):
     - `guards`: for a call, a function that says whether the call may come next. It gets the state and the ids of the
       calls so far.
     - `needs`: for a write, the only state in which the write can have been done.
-    - `makes`: for a write, the resulting states that some call has seen. This replaces the result of the model's
-      `states`.
+    - `makes`: for a write, the states that the write can produce and that some call has seen. This replaces the result
+      of the model's `states`.
     - `alike`: for a call, another call with the same visible effect, which the search uses instead.
     """
 

@@ -319,8 +319,9 @@ class SessionClient:
     ) -> A:
         """Ask the leader, and repeat the request until an answer comes. Use this only for idempotent requests.
 
-        `target` is asked first. `attempt_s` replaces the usual timeout of an attempt. `first` is a first attempt that
-        is already in flight. `budget` is the time that is left, if the request has waited before.
+        `target` is asked first. `attempt_s` replaces the usual timeout of an attempt. If you have already sent the
+        first attempt, pass its awaitable as `first`. If the request has already used some of its time for retries, pass
+        the remaining time as `budget`.
         """
         backoff = budget or self._new_backoff()
         number = 0

@@ -164,8 +164,8 @@ class LogFiles(Generic[H]):
     def advising(self) -> Iterator[None]:
         """Return a context manager that changes the advice in errors about damaged files, if this member has no peers.
 
-        The usual error advises to remove the folder. This member has the only copy of the data, so its error advises to
-        restore a backup instead.
+        Such an error normally tells the operator to remove the folder. A member without peers has the only copy of the
+        data, so its error tells the operator to restore a backup instead.
         """
         try:
             yield

@@ -197,7 +197,11 @@ class Member(Actor, Generic[C]):
         self._member_parts.disk_space.on_own_disk_full(error)
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
-        """Warn when the group has no quorum, would have none after one more failure, or lacks this member."""
+        """Return this member's warnings for the operator.
+
+        For example, it warns if the group has no quorum, or would lose its quorum with one more failure. It also warns
+        while it is kept waiting to join a group.
+        """
         return self._member_parts.group_health.warnings(down)
 
     def _lags_of_member_parts(self) -> dict[str, int]:
@@ -464,9 +468,11 @@ class ServingMember(Member[C]):
 
     @on
     def rewind(self, message: Rewind) -> Later[None]:
-        """Make the indices of later commands jump ahead, before a client loads old data into the state machine.
+        """Give all later commands an index above `message.given`.
 
-        No index from the time of that data is then used again. Raises `NotLeader` or `NoSpace`.
+        A client sends this message before it loads an export into the state machine, as `kv restore` does. `given` is
+        the index that the export had reached, so none of the export's indices is used again. Raises `NotLeader` or
+        `NoSpace`.
         """
         self._member_parts.log_service.check_writable()
         later: Later[None] = self.later()

@@ -51,10 +51,11 @@ class OutOfWindow(Refused):
 
 
 class OtherGroup(Refused):
-    """The request was not carried out, because its cluster id (`origin`) is not that of the running group.
+    """The request was not carried out, because it was meant for a group with a different cluster id (`origin`).
 
-    A group gets a new id when its state is deleted. A `SessionClient` learns the current id from this error, and raises
-    the error only for a watch that began in the old group. `detail` has the values of `origin` and `index`.
+    A group gets a new id when its state is deleted. A `SessionClient` normally handles this error itself, and continues
+    with the new id. You get the error from that client only if you began a watch in the old group. The text in `detail`
+    consists of two numbers, which you can read as `origin` and `index`.
     """
 
     @property

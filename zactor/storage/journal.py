@@ -359,10 +359,11 @@ class Journal:
         return [self._without_writer(each) for each in found.records]
 
     async def salvage(self, known_size: int = 0) -> list[bytes | Hole]:
-        """Recover the journal as `recover` does, but skip damaged parts. The result has a `Hole` for each such part.
+        """Recover the journal as `recover` does, but skip damaged parts.
 
-        Damage can be skipped only if it is a partly written last record, or if a valid record follows at its correct
-        offset. Other damage raises `Corrupt`.
+        A damaged part can be skipped if a valid record follows it, and that record is at the offset where it was
+        written. The result then has a `Hole` in place of the damaged part. A partly written last record is removed, and
+        leaves no `Hole`. Any other damage raises `Corrupt`.
         """
         self._reset()
         salvaged: list[bytes | Hole] = []

@@ -355,12 +355,12 @@ class Stage(RunCalls):
         or the node's process does. Tokens and origins are not checked, and httpx has no WebSockets.
 
         From this call until the test ends, the variables of the node's `env` and `env_file` are set, unless the test's
-        process has them already. A module that was imported before has not seen them.
+        process has them already. A module that was imported earlier did not see these variables during its import.
 
-        Sleeps and timeouts of asyncio take virtual time, and so does the `timeout` of httpx: 120 s by default. Time
-        stands still while a thread of a pool works, for 5 real seconds at most. While a request waits, and the app has
-        sockets or threads of its own, virtual time passes at the real pace. `time.time()` and `random` are real in an
-        app, so the same seed gives the same result only if the app's messages do not depend on them.
+        Sleeps and timeouts of asyncio take virtual time, and so does the `timeout` of httpx: 120 s by default. While a
+        thread of a thread pool works, virtual time stands still, for at most 5 real seconds. If the app has sockets or
+        threads of its own, virtual time passes at the real pace while a request waits. `time.time()` and `random` are
+        real in an app, so the same seed gives the same result only if the app's messages do not depend on them.
 
         Raises:
             ValueError: The node is not a `gateway.asgi`, or another app of this stage needs different values for the
@@ -615,7 +615,7 @@ class Stage(RunCalls):
         return staged_entities().stored_keys(partial(self.ask, timeout_s=timeout_s), name, prefix, after)
 
     def leader(self, entity: Any) -> str:
-        """Return the name of the replica, such as `carts/1`, that now leads for an entity or for a node with `copies`.
+        """Return the name of the current leader, such as `carts/1`, of an entity's shard or of a node with `copies`.
 
         Time passes while the shard has no leader. Raises ValueError if the shard gets none.
         """
@@ -676,8 +676,6 @@ class Stage(RunCalls):
 
     def expect_failure(self, kind: FailureKind = Exception, node: Any = None, within: TimeSpan = 3.0) -> str:
         """Wait until a handler fails while nobody waits for its answer, as after `tell`. Return the failure's text.
-
-        Return the failure's text.
 
             virtual.tell(shop, Sell(item="unknown"))
             assert "unknown" in virtual.expect_failure(KeyError, shop)

@@ -60,9 +60,9 @@ class Secret:
         may be split between two pieces, and the part in the second piece is recorded. Recordings also have checksums of
         writes and of the arguments of calls, which an attacker could use to guess a weak password.
 
-        Since a replay lacks the real text, it cannot check outputs that differ after this call, and says so. A replayed
-        actor also finds a wrong checksum if it reads stored bytes that contained a secret, from its journal or by
-        `state restore`.
+        A replay does not have the real text. So if an output differs after this call, the replay says that it cannot
+        check that output. The text is also missing from the stored bytes that a replayed actor reads, from its journal
+        or by `state restore`. If those bytes contained a secret, the actor finds that their checksum is wrong.
         """
         digits = self._digits()
         if digits[0] == "*":

@@ -107,15 +107,17 @@ class FilesClient:
     Args:
         door: The actor, or an `AsyncClient`.
         metadata: The metadata server, or all of its replicas.
-        level: The consistency of metadata: `linearizable`, `bounded`, `session` or `eventual`. With the last three, a
-            read may raise `Replaced`, since the servers do not keep (pin) the file's version for the reader. `session`
-            and `eventual` work without a leader, and `bounded` does so for at most `bound_s`.
+        level: How fresh the metadata must be: `linearizable`, `bounded`, `session` or `eventual`. Only at
+            `linearizable` do the servers keep (pin) the version of a file while you read it. At the other levels, a
+            read may therefore raise `Replaced`. If the metadata servers have no leader, reads at `session` and
+            `eventual` keep working, and reads at `bounded` keep working for at most `bound_s`.
         bound_s: How many seconds out of date the metadata may be at the level `bounded`.
 
     Raises:
-        BadPath: From any method, for a path that no file can have.
-        NotFound: From any method, for a missing name. `NotAFolder` if a file is in the place of a folder.
-        OutcomeUnknown: From a change that got no answer, and may have been made.
+        BadPath: The path is not valid. Any method can raise this.
+        NotFound: A name does not exist. Any method can raise this. If the path has a file where it needs a folder, you
+            get `NotAFolder` instead.
+        OutcomeUnknown: A change got no answer, and may have been made.
         Failure: The failure of the last attempt, such as `ConnectionLost` or `Unavailable`.
     """
 
@@ -163,14 +165,14 @@ class FilesClient:
         The put survives the loss of file servers while a copy of each chunk is left, or while `source` can `seek`.
 
         Args:
-            source: Bytes, a binary file, or a plain or async iterator of bytes. An async iterator that has nothing for
-                seconds must yield `b""` now and then, which keeps the put alive.
+            source: Bytes, a binary file, or a plain or async iterator of bytes. If an async iterator has to wait
+                seconds for its data, it must yield `b""` now and then, to keep the put alive.
             path: The name of the file.
             size: The number of bytes, if it is known. A file that does not fit is then refused before it is sent.
             mode: The permissions. None: those of the replaced file, or 0o644.
             replace: Whether an existing file is replaced.
-            attributes: Up to 4 KiB of names and values, which `stat` returns. They are read after the end of `source`,
-                so the source may still add one, such as a hash.
+            attributes: Up to 4 KiB of names and values, which `stat` returns. The client reads this mapping only after
+                the end of `source`. So your source can still add an attribute, such as a hash of the content.
             expected: The `inode` of the version that is to be replaced.
             parents: True makes missing folders; such a folder disappears with its last entry. If you give the path of
                 an existing folder instead, missing folders are made only below it.
@@ -295,7 +297,7 @@ class FilesClient:
         of the parts are removed. One of the parts may be `path` itself. The other arguments are those of `put`.
 
         Raises:
-            BadCommit: A file is named twice, or one of several parts is composed itself.
+            BadCommit: A file is named twice. Or you join several parts, and one of them was itself made by `compose`.
             FileTooLarge: The parts have too many chunks.
             OtherVersion: A part, or `path`, has another version than the expected one.
         """
@@ -313,7 +315,7 @@ class FilesClient:
 
         Raises:
             IsAFolder: The path is a folder.
-            Corrupt: No copy of a chunk is right. `MissingChunk` if no server has it.
+            Corrupt: No copy of a chunk is intact. If no server has the chunk at all, you get `MissingChunk`.
             Replaced: The file was replaced or removed during the read, and was not pinned (see `open`).
         """
         small = await self._read_small(path)
@@ -388,7 +390,10 @@ class FilesClient:
         return await self._metadata.content(path)
 
     async def held(self, chunk: Chunk) -> dict[str, int | Failure]:
-        """Ask each server of a chunk for the checksum of its copy. Return the checksum or the failure, by server."""
+        """Ask each server of a chunk for the checksum of its copy.
+
+        The result maps each server to its checksum, or to the failure of that request.
+        """
         message = ReadChecksums(chunk=chunk.chunk)
         asked = [(each, self._caller.ask(Ref(each), message, CHECKSUMS_TIMEOUT_S)) for each in chunk.servers]
         held: dict[str, int | Failure] = {}
@@ -400,7 +405,10 @@ class FilesClient:
         return held
 
     async def read_copies(self, chunk: Chunk) -> dict[str, int | Failure]:
-        """Read every copy of a chunk completely. Return the checksum of the bytes read, or the failure, by server."""
+        """Read every copy of a chunk completely.
+
+        The result maps each server to the checksum of the bytes that were read, or to the failure of that read.
+        """
         return {server: await self._read_copy(chunk, server) for server in chunk.servers}
 
     async def _read_copy(self, chunk: Chunk, server: str) -> int | Failure:
@@ -482,7 +490,7 @@ class FilesClient:
 
         Raises:
             AlreadyExists: `to` exists, and `replace` is False.
-            IsAFolder: A file would replace a folder. `NotAFolder` for the reverse.
+            IsAFolder: A file would replace a folder. If a folder would replace a file, you get `NotAFolder`.
             NotEmpty: A folder would replace a folder that has entries.
             Loop: A folder would move below itself.
         """
@@ -524,10 +532,11 @@ class FilesClient:
         return await self._metadata.change(file.create(), Stat)
 
     def change(self, operations: Sequence[Operation]) -> Awaitable[Outcomes]:
-        """Make up to 1,024 changes of `nodes.files.operations` in one request, in order, each exactly once.
+        """Make up to 1,024 changes in one request. They are made in order, and each exactly once.
 
-        The request is sent at once. Await the result, which has an outcome for each change: `Denied` for a refused
-        change. A refusal does not stop the later changes.
+        The classes for `operations` are in `nodes.files.operations`. The request is sent at once. Await the result to
+        get one outcome for each change. The outcome of a refused change is `Denied`. A refusal does not stop the later
+        changes.
         """
         return self._metadata.change_all(operations)
 
@@ -581,9 +590,10 @@ class FilesClient:
             return None
 
     async def shares(self, path: str) -> Shares:
-        """Return how much content a file shares with other files. For a folder, count the files directly in it.
+        """Return how many bytes of a file belong to it alone, and how many it shares with other files, such as copies.
 
-        In the result, `own` is the number of bytes that are not shared. `shared` has the size of the rest, by inode.
+        In the result, `own` is the number of bytes that are not shared. `shared` is a dict that maps the inode of each
+        shared content to its size. If `path` is a folder, the result covers the files directly in that folder.
         """
         own = 0
         shared: dict[int, int] = {}

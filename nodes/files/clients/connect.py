@@ -93,9 +93,9 @@ class Files:
             files.put(b"hello", "/notes/a.txt", parents=True)
             print(files.read("/notes/a.txt"), [item.name for item in files.list("/notes")])
 
-    Several threads may use the client at once. Sources, sinks and `progress` are called in the client's own thread. A
-    method with the name of a method of `FilesClient` has the same arguments and errors. The attribute `topology` is the
-    name of the topology.
+    Several threads may use the client at once. Sources, sinks and `progress` are called in the client's own thread.
+    Where `FilesClient` has a method of the same name, the two have the same arguments and errors. The attribute
+    `topology` is the name of the topology.
 
     Args:
         topology: The name or the file of the topology. None: the only topology that runs.
@@ -232,7 +232,10 @@ class Files:
         return self.run(lambda files: files.content(path))
 
     def held(self, chunk: Chunk) -> dict[str, int | Failure]:
-        """Ask each server of a chunk for the checksum of its copy. Return the checksum or the failure, by server."""
+        """Ask each server of a chunk for the checksum of its copy.
+
+        The result maps each server to its checksum, or to the failure of that request.
+        """
         return self.run(lambda files: files.held(chunk))
 
     # --- names
@@ -348,8 +351,9 @@ class Files:
     def copy_tree(self, source: str, to: str, *, progress: trees.TreeProgress | None = None) -> trees.TreeReport:
         """Copy a file, or a folder with its whole content, to the name `to`. Links are copied as links.
 
-        The report has the failure of each name in `problems`; a failure does not stop the other files. `progress` gets
-        the numbers of files and bytes so far. Raises `BadPath` for a copy into the source itself.
+        The result is a report, whose attribute `problems` has the error of each name that failed. A failure does not
+        stop the other files. `progress` gets the numbers of files and bytes so far. Raises `BadPath` for a copy into
+        the source itself.
         """
         return self.run(lambda files: trees.copy_tree(files, source, to, progress=progress))
 
@@ -376,7 +380,10 @@ class Files:
         return self.run(lambda files: trees.remove_tree(files, path))
 
     def walk(self, path: str) -> Iterator[tuple[str, Stat]]:
-        """Yield `path` and all paths below it, each with its `Stat`, a folder first. Links are not followed."""
+        """Yield `path` and all paths below it, each with its `Stat`.
+
+        A folder comes before its entries. Links are not followed.
+        """
         return self._iterate(lambda files: trees.walk(files, path))
 
     def _iterate(self, begin: Callable[[FilesClient], AsyncIterator[A]]) -> Iterator[A]:

@@ -33,9 +33,10 @@ class IdempotencyKey(NamedTuple):
     These rules hold for every idempotency key, also for a `str` and for the header `Idempotency-Key`:
 
     - It has 1 to 255 bytes, and expires by the wall clock of the node.
-    - It belongs to one node or entity, and to the token or key file of its caller. Callers without either share their
-      idempotency keys.
-    - The node writes it, a hash of the message and the answer in the same record as the changes of the handler.
+    - It belongs to one node or entity, and to the token or key file of its caller. All callers that have neither a
+      token nor a key file share their idempotency keys.
+    - The node stores the key together with the answer and a hash of the message. All three go into the same record as
+      the changes of the handler.
     - `Refused` and `ActorFailed` count as answers, so a repeated ask gets them again. `Overloaded` does not use up the
       idempotency key.
     - If the key was used for another message, the ask raises `IdempotencyKeyReused`, and a gateway answers 422.

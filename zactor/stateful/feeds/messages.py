@@ -41,10 +41,12 @@ class Reset:
 
         shown = {offset: item for offset, item in shown.items() if not reset.takes_back(offset)}
 
-    `ranges` has the first and the last offset of each unbroken series of those items. The stored list of items (the
-    feed) drops its oldest items, and remembers only a little about them: 256 ranges for each attempt, and the last 256
-    resets, up to 256 KiB. If that is too little to give the exact ranges, `is_complete` is False, and `step` may be
-    empty. `ranges` then also covers unrelated items, but only ones that the feed has dropped.
+    Those items need not be consecutive, so `ranges` has the first and the last offset of each unbroken series.
+
+    The stored list of items (the feed) drops its oldest items. About the dropped items, it remembers only 256 ranges
+    for each attempt, and the last 256 resets, up to 256 KiB. So the feed may no longer know the exact ranges. In that
+    case `is_complete` is False, `step` may be empty, and `ranges` also covers unrelated items. It never covers an
+    unrelated item that the feed still has.
     """
 
     step: str

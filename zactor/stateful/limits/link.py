@@ -36,9 +36,9 @@ class Limit(Ref[Any]):
     begin in that order, unless one needs over 2 s to get ready. Otherwise the order holds with these exceptions:
 
     - Attempts that get their permits together run side by side, and any of them may call the service first.
-    - Under a `rate`, an attempt may miss its start time if its process or disk is slow. It takes the next permit of its
-      own process, so attempts of other processes may overtake it. Later attempts of its own process may do so, too,
-      until its step is committed.
+    - Under a `rate`, an attempt may miss its start time if its process or disk is slow. The attempt then takes the next
+      permit that its own process gets, so attempts of other processes may overtake it. As long as its step is not
+      committed, later attempts of its own process may overtake it, too.
 
     A retry joins the queue only when its pause is over, so later jobs overtake it. Attempts on different computers are
     ordered by the clocks of these computers.
@@ -60,17 +60,18 @@ class Limit(Ref[Any]):
 
     A limit can be exceeded in these cases:
 
-    - A worker is cut off or paused for over 30 s, or its launcher gives up its host. Others get its permits while its
-      functions may still run. The limit logs `permits_expired` or `permits_freed`.
-    - A worker is busy. An attempt may begin late by a quarter of the interval (at least 20 ms). If the limit runs on
-      another computer, add one round trip and one disk write. An attempt that would be later than that gives its permit
-      back.
+    - A worker is cut off or paused for over 30 s, or its launcher gives up its host. The limit then gives the worker's
+      permits to other workers, although the worker's functions may still be running. The limit logs `permits_expired`
+      or `permits_freed`.
+    - A worker is busy. An attempt is allowed to begin late, by up to a quarter of the time between two starts at this
+      rate, or by up to 20 ms if that is more. If the limit runs on another computer, add one round trip and one disk
+      write. An attempt that would be later than that gives its permit back.
     - An `async def` reaches its `timeout_s` while it awaits `asyncio.to_thread`. That thread goes on without the
       permit, so write such a step as a `def`.
     - The state of the limit is lost or restored. The limit then forgets when the last attempts began. It learns of
       running attempts within a second, and of waiting steps within ten seconds.
-    - The limit goes on after a reboot or on another computer, whose clock is over 5 s ahead. The next start of each
-      rate may come early.
+    - The limit continues after a reboot or on another computer, and the clock is now over 5 s ahead. The next attempt
+      under each rate may then start early.
     """
 
     __slots__ = ()

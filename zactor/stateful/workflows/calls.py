@@ -104,10 +104,10 @@ def new_arguments(subject: T) -> T:
     Arguments are compared only in that check, by these rules:
 
     - If an argument differs, the check replays the run again, with another value of `time.time`. An argument that
-      differs between the two replays is not compared at all. A value that stays the same for a while, such as
-      `datetime.now().date()`, is compared: take it from `self.wall_ns()`.
-    - A fingerprint leaves out each `Secret`, and also its revealed text if the secret is a setting or a part of the
-      history.
+      differs between the two replays is not compared at all. But a value such as `datetime.now().date()` is the same in
+      both replays, so it is compared. Compute such a value from `self.wall_ns()` instead.
+    - A fingerprint leaves out each `Secret`. If the secret is a setting or a part of the history, the fingerprint also
+      leaves out the text that `reveal` returns.
     - Values that a `partial`, a lambda or a closure has captured count as arguments. So does the object of a method.
     - A global object is compared by its name, and not by its content. The content of a generator is ignored, too.
     - Any other client object is identified by where it is stored, such as `clients["eu"]`, or else by its class. Its

@@ -59,15 +59,18 @@ class Schedule:
     message has a field `due`, that field gets the time. If several times were missed, only one run starts for them: see
     `Cron`. A run starts even if the previous run has not ended. `zactor ps` shows the next time.
 
-    If `cron` is the default of a setting, the schedule follows that setting, and None turns the schedule off:
+    To let the topology choose the times, declare the `Cron` as the default of a setting, and pass it to `Schedule`. The
+    schedule then uses the value of that setting. The value None turns the schedule off:
 
         at: Cron | None = Cron("0 3 * * *")
         nightly = Schedule(at, Night())
 
-    The idempotency keys of the run's steps follow from the schedule's name, the time, the run's key and the calls. So
-    if a run is repeated after `zactor restore`, its steps get the same keys as before. Two topologies with the same
-    nodes and code get the same keys, too. The numbers of `self.rng` still differ, in this run and in the runs that it
-    starts. A schedule with a new name is a new schedule: it begins with its next time.
+    If a run is repeated after `zactor restore`, its steps get the same idempotency keys as before. That is because
+    zactor derives these keys from the schedule's name, the scheduled time, the run's key and the run's calls. For the
+    same reason, two topologies with the same nodes and code get the same keys. The random numbers of `self.rng` are not
+    repeated, neither in this run nor in the runs that it starts.
+
+    If you rename a schedule, it counts as a new schedule, and starts its first run at the next scheduled time.
 
     Raises:
         TypeError: At the definition of the class, if `run` does not take the message, or if a field does not fit.

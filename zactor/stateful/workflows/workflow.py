@@ -140,9 +140,9 @@ class Workflow(Actor):
 
     - A query gets copies of the attributes that it reads. `self.step`, `self.tell` and `self.rng` raise TypeError
       there, and `self.wall_ns()` is the time at which the run was last woken. It does not see the run's `ContextVar`s.
-    - The constants of your modules are not copied, so `self.state is IDLE` holds. Do not change them in a query. A
-      global list, tuple or dict is copied, and so is an object that only a function's cache holds: compare those by
-      `==`.
+    - The constants of your modules are not copied, so `self.state is IDLE` holds. Do not change them in a query.
+      However, a global list, tuple or dict is copied. So is an object to which only the cache of a function refers.
+      Compare such values with `==`, and not with `is`.
     - A run that is parked, has ended or is on disk is replayed for its first query. A parked run shows the state at its
       last await before the failure.
     - The run has to be replayed after a query that fails, or that reads an object which cannot be copied, such as a
@@ -253,15 +253,17 @@ class Workflow(Actor):
         If the function raises, the history stores these parts of the exception:
 
         - Its class, even a generated one such as `s3.exceptions.NoSuchKey` of boto3, or one in a table such as
-          `ERRORS[404]`. For a class that is defined inside a function, the await raises its nearest base, with the
-          warning `error_class_not_found`.
+          `ERRORS[404]`. If the class is defined inside a function, the await raises the nearest base class instead, and
+          zactor logs the warning `error_class_not_found`.
         - The arguments and attributes that can be stored. Any other argument is replaced by its text.
-        - `__cause__` and the members of an `ExceptionGroup`, 40 levels deep. A deeper group gets the leaves of its
-          inner groups. A group above 800 KiB keeps its first 1,000 members, and one of each further class.
-        - 64 KiB of each text, and 10,000 characters of `str(error)`; less in an exception above 256 KiB. Secrets are
-          masked as in the log.
-        - Status, headers and 64 KiB of the body of a `response` of httpx, httpx2 or requests, and of urllib's
-          `HTTPError`, without cookies, passwords and the query. The SDKs of OpenAI, Anthropic and Stripe were tried.
+        - `__cause__` and the members of an `ExceptionGroup`, 40 levels deep. Groups that are nested deeper are
+          flattened. If a group exceeds 800 KiB, zactor stores its first 1,000 members, and one member of each exception
+          class that is not among them.
+        - 64 KiB of each text, and 10,000 characters of `str(error)`. If the exception exceeds 256 KiB, the texts are
+          cut shorter. Secrets are masked as in the log.
+        - For an HTTP response: its status, its headers and 64 KiB of its body. Cookies, passwords and the URL's query
+          are left out. This applies to a `response` of httpx, httpx2 or requests, and to urllib's `HTTPError`. It was
+          tried with the SDKs of OpenAI, Anthropic and Stripe.
         - Status, `headers` and `request_info` of an error of aiohttp.
         - The `errors()` of pydantic's `ValidationError`, without the inputs.
 

@@ -37,10 +37,11 @@ class ApprovalNeeded(Message[None]):
     Send the run an `Approval` with this `token`.
 
     `tool` is the name of the tool, and `call` is the id of the call. `arguments` has the arguments that the model gave,
-    and the defaults from the tool's JSON schema. A default is missing if it comes from a `default_factory`, or lies in
-    a union where several members fit. It is also missing if its object has a key that the schema lacks, such as a
-    second alias. If a deploy would change the tool's arguments, the call keeps its old defaults. Where that is not
-    possible, it fails with pydantic-ai's `UserError` before the tool runs.
+    and the defaults from the tool's JSON schema. A default is left out in three cases. It comes from a
+    `default_factory`. Or it belongs to a member of a union, and the arguments fit several members. Or it belongs to an
+    object in which the model gave a key that the schema lacks, such as a second alias. If a deploy would change the
+    tool's arguments, the call keeps its old defaults. Where that is not possible, it fails with pydantic-ai's
+    `UserError` before the tool runs.
 
     `metadata` comes from pydantic-ai's exception `ApprovalRequired`. If the agent is cancelled meanwhile, a `ToolEnded`
     with the outcome "interrupted" follows.
