@@ -88,7 +88,7 @@ ROWS = {
             "bare(functools.partial(careful({})))",
         )
     ],
-    ("The code draws more or fewer numbers of `self.rng` between two awaits.", "`patched`"): [
+    ("The code takes more or fewer random numbers from `self.rng` between two awaits.", "`patched`"): [
         Case(
             f"self.rng.random()\n{BOOK}",
             (BOOK, f"self.rng.getrandbits(9)\n        {BOOK}"),
