@@ -67,6 +67,8 @@ class OrdinaryClock:
     In the methods, `source` is the actor or host that sent a message, and `message.source` is the sender's identity.
     """
 
+    _last_of_tai: Announce | None = None  # the last `Announce` of a parent with TAI, which may be gone at a leap second
+
     def __init__(self, defaults: DefaultDataSet, peers: Sequence[str], draw: Callable[[], float]) -> None:
         self.defaults = defaults
         self.state: State = "INITIALIZING"
@@ -289,12 +291,16 @@ class OrdinaryClock:
     # --- leap seconds (9.4)
     def on_leap_second(self, flag: int) -> None:
         """Note that the leap second of this flag has begun, so that the master's UTC offset must change."""
-        if self.parent is not None and self.parent.leap == flag and self.parent.utc_offset_s:
-            self._before_leap = self.parent
-            self.parent = self._after_leap(self.parent)
+        if self._last_of_tai is not None and self._last_of_tai.leap == flag:
+            self._before_leap = self._last_of_tai
+            if self.parent is not None:
+                self.parent = self._after_leap(self.parent)
 
     def _after_leap(self, announce: Announce) -> Announce:
         """Correct an `Announce` of TAI that still has the flag and the UTC offset from before the last leap second."""
+        if not announce.utc_offset_s:
+            return announce  # a master with UTC may only stand in for one with TAI
+        self._last_of_tai = announce
         before = self._before_leap
         if before is None or (announce.leap, announce.utc_offset_s) != (before.leap, before.utc_offset_s):
             self._before_leap = None

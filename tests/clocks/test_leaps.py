@@ -9,7 +9,7 @@ import pytest
 from nodes.ntp.client import NtpClient
 from nodes.ntp.server import NtpServer
 from nodes.ptp.actor import PtpClock
-from tests.clocks.trials.outside import FIRST, MIDDLE, MIDNIGHT_NS, Calendar, OutsideMaster, OutsideServer
+from tests.clocks.trials.outside import FIRST, MIDDLE, MIDNIGHT_NS, Calendar, OutsideMaster, OutsideServer, Unplugged
 from tests.support.trials import verdict_of
 from zactor.clocks.leaps import DAY_NS, DELETE, INSERT, LeapSecond, agreed_leap, end_of_day, ends_month
 from zactor.clocks.status import Status
@@ -162,6 +162,24 @@ def test_a_ptp_clock_that_takes_over_before_a_leap_second_passes_it_on(simulated
 
     assert simulated.ask("clock", Status()).source == "next"
     assert leaps(simulated, "next") == leaps(simulated, "clock") == [-1]
+
+
+@pytest.mark.parametrize("has_stand_in", [False, True])
+def test_a_ptp_clock_without_its_master_at_midnight_corrects_the_old_offset_later(
+    simulated: Simulated, has_stand_in: bool
+) -> None:
+    class AbsentMaster(OutsideMaster, Unplugged):
+        pass
+
+    simulated.add("master", AbsentMaster, by_s=-1, flag=INSERT, late="1h", priority1=1, gaps=((7, 18),), **PTP)
+    if has_stand_in:
+        simulated.add("next", PtpClock, steers=True, **PTP)
+    simulated.add("clock", PtpClock, slave_only=True, steers=True, **PTP)
+
+    pass_midnight(simulated, Calendar(FIRST, -1), "clock", until_s=13)
+
+    assert leaps(simulated, "clock") == [-1]
+    assert is_exact(simulated, "clock")
 
 
 def test_a_ptp_clock_that_starts_just_after_a_leap_second_knows_that_the_offset_is_old(simulated: Simulated) -> None:
