@@ -35,6 +35,7 @@ from zactor.errors import (
     Unhandled,
 )
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
+from zactor.kernel.connections.progress import RATE_MIN
 from zactor.message import Message, Ref
 from zactor.units import TimeSpan, to_seconds
 
@@ -56,7 +57,7 @@ from .messages import (
     Unavailable,
     Watch,
 )
-from .route import Route
+from .route import ATTEMPT_S, Route
 
 A = TypeVar("A")
 
@@ -126,6 +127,10 @@ def forget(answer: Awaitable[object] | None) -> None:
 class RetryBudget:
     """Paces the attempts of one request with growing pauses, and ends them after `give_up_s` without progress."""
 
+    # Checkpoints of 0.6.0 lack these attributes.
+    _has_timed_out = False  # the last attempt did
+    _slow_s = 0.0  # the timeout for a link that seems slow
+
     def __init__(self, door: Caller, give_up_s: float = GIVE_UP_S, pause_s_max: float = PAUSE_S_MAX) -> None:
         self._door = door
         self._give_up_ns = int(give_up_s * 1e9)
@@ -141,6 +146,24 @@ class RetryBudget:
     def left_s(self) -> float:
         """The seconds that are left for attempts."""
         return max(0.0, (self._until_ns - self._door.now_ns()) / 1e9)
+
+    def _note_failure(self, error: Failure, timeout_s: float, size: int = 0) -> None:
+        """Note that an attempt with this timeout has failed. `size` is that of the request, if it may be large.
+
+        One timeout points to a replica that hangs. A second in a row points to a slow link, on which each repetition
+        only queues behind the others. Later attempts then get the time that a large request or answer may need.
+        """
+        is_timeout = isinstance(error, AskTimeout)
+        if is_timeout and self._has_timed_out:
+            if size > GATHERED_SIZE:
+                self._slow_s = max(self._slow_s, 3 * size / RATE_MIN)  # two attempts are still in its way
+            if timeout_s >= ATTEMPT_S:
+                self._slow_s = max(self._slow_s, 2 * timeout_s)
+        self._has_timed_out = is_timeout
+
+    def _timeout_s(self, usual_s: float) -> float:
+        """Return the timeout of the next attempt: the usual one, or more on a link that seems slow."""
+        return max(usual_s, min(self._slow_s, self.left_s)) if self._slow_s else usual_s
 
     async def pause(self, error: Failure) -> None:
         """Wait before the next attempt. Raises `error` instead, if the time is used up."""
@@ -259,10 +282,11 @@ class SessionClient:
         route = self._route
         backoff = None
         failures = 0
+        timeout_s = wait_s + WATCH_S
         while True:
             target = route.watched(self._door.now_ns())
             try:
-                answer = await self._door.ask(target, message, wait_s + WATCH_S)
+                answer = await self._door.ask(target, message, timeout_s)
             except OtherGroup as error:
                 self._meet(message.origin, error.origin)
                 if not is_first:
@@ -275,6 +299,8 @@ class SessionClient:
                 if failures >= len(route):
                     backoff = backoff or self._new_backoff()
                     await backoff.pause(self._end(error))
+                    backoff._note_failure(error, timeout_s)
+                    timeout_s = backoff._timeout_s(wait_s + WATCH_S)
             else:
                 if self.origin is None:
                     self.origin = message.origin
@@ -326,10 +352,11 @@ class SessionClient:
         backoff = budget or self._new_backoff()
         number = 0
         has_failed = False
+        timeout_s = attempt_s or self._route.first_attempt_s
         while True:
             target = target or self._route.current
             try:
-                answer = first or self._door.ask(target, message, attempt_s or self._route.attempt_s(number))
+                answer = first or self._door.ask(target, message, timeout_s)
                 first = None
                 value = await answer
             except RETRIED as error:
@@ -337,6 +364,8 @@ class SessionClient:
                 if self._doubles_timeout(error):
                     number += 1
                 await self._failed(target, error, backoff)
+                backoff._note_failure(error, timeout_s)
+                timeout_s = attempt_s or backoff._timeout_s(self._route.attempt_s(number))
                 target = None
             else:
                 if has_failed:
@@ -515,12 +544,13 @@ class _Submit:
         self.may_be_done = self.may_be_done or _may_be_handled(error)
         return _unknown(error) if self.may_be_done else None
 
-    def again(self, attempt: _Attempt, *, is_longer: bool) -> None:
+    def again(self, attempt: _Attempt, error: Failure, budget: RetryBudget, *, is_longer: bool) -> None:
         """Begin the attempt after `attempt`. Each change of the submit calls this, and only the first call counts."""
         if self.attempt is attempt:
+            budget._note_failure(error, budget._timeout_s(self.route.attempt_s(self._attempts)), self._size)
             if is_longer:
                 self._attempts += 1
-            self.attempt = _Attempt(self, self.route.attempt_s(self._attempts))
+            self.attempt = _Attempt(self, budget._timeout_s(self.route.attempt_s(self._attempts)))
 
     def let_go(self) -> None:
         """Note that one of its changes is answered, or not wanted any more."""
@@ -600,7 +630,7 @@ class _Change:
                     is_longer = client._doubles_timeout(error)
                     if not is_outdated:
                         yield from client._failed(attempt.target, error, backoff, outcome).__await__()
-                    submit.again(attempt, is_longer=is_longer)
+                    submit.again(attempt, error, backoff, is_longer=is_longer)
                 except TooLarge as error:
                     if "its answer cannot be sent" not in str(error):  # the request was too large
                         raise

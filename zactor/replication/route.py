@@ -17,7 +17,7 @@ from zactor.message import Ref
 from .messages import NotLeader
 
 ATTEMPT_S = 10.0
-"""The longest timeout of an attempt, in seconds. On a busy disk, a sync may wait for many others."""
+"""The longest usual timeout of an attempt, in seconds. On a busy disk, a sync may wait for many others."""
 
 FIRST_ATTEMPT_S = 0.15
 """The first timeout if there are several replicas; it then doubles. A needless repetition does no harm."""
