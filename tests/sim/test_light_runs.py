@@ -323,8 +323,8 @@ def test_a_busy_calm_start_leaves_events_for_the_faults(written):
     assert min(short.result.simulated_s for short, _ in runs) > 0.6
 
 
-def first_find(topology):
-    plan = replace(runner.plan_of(topology, 1), faults=(), for_ns=10**9)
+def first_find(topology, **fields):
+    plan = replace(runner.plan_of(topology, 1), faults=(), for_ns=10**9, **fields)
     return search(topology, plan, replace(runner.run(topology, plan), events=100_000))
 
 
@@ -332,6 +332,16 @@ def test_a_crash_falls_between_two_syncs_of_a_late_handler_that_sends_nothing(wr
     found = first_find(load(written("Mover", "workload: ./light_kinds.py:Setter, settings: {rest_s: 2}")))
 
     assert "the mark has no data" in found.result.because
+
+
+def test_a_find_has_the_tiny_bounds_of_its_seed_but_not_those_of_the_kernel(written):
+    journal = {"zactor.storage.journal.READ_SIZE": 4096}
+    topology = load(written("Mirror", f"{MIRRORS}, settles_at_rest: true, heal: 2s"))
+
+    found = first_find(topology, bounds=journal | {"zactor.kernel.scheduler.RUN_TURNS": 1})
+
+    assert (found.result.verdict, found.plan.bounds) == ("violation", journal)
+    assert runner.run(topology, found.plan).trace == found.result.trace
 
 
 def test_a_find_shrinks_mostly_by_light_runs(tmp_path, monkeypatch):

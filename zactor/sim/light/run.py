@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from zactor.errors import UserError
@@ -39,6 +39,14 @@ def lack_of(topology: Topology) -> str:
     if len(topology.processes) > PROCESSES_MAX:
         return f"the topology has more than {PROCESSES_MAX} processes"
     return ""
+
+
+def light_bounds(bounds: Mapping[str, int]) -> dict[str, int]:
+    """Return the tiny bounds without those of the kernel.
+
+    Tiny frames, windows and passes would give the ordinary run of a plan another course, and so lose its find.
+    """
+    return {bound: value for bound, value in bounds.items() if not bound.startswith("zactor.kernel.")}
 
 
 def light_runner(topology: Topology, first: SeedPlan) -> Callable[[SeedPlan, float | None], SeedResult] | None:

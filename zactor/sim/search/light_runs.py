@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from zactor.sim import runner, swarm
 from zactor.sim.heap import MILLISECOND_NS, Heap, IntegerRng
-from zactor.sim.light.run import LightRun, UnhealedRun
+from zactor.sim.light.run import LightRun, UnhealedRun, light_bounds
 from zactor.sim.runner import SeedPlan, TrialClasses
 from zactor.sim.search.adversary import LightAdversary, opponents_in
 from zactor.sim.search.short_runs import BOOT_NS, ShortRun, slow_answers
@@ -42,14 +42,14 @@ SYNCS_NS = (500_000, 5_000_000)
 
 
 class LightRuns:
-    """Makes the light runs of a seed, with the numbers of replicas of its long run. The caller sets the bounds.
+    """Makes the light runs of a seed, with the numbers of replicas of its long run. The caller sets `light_bounds`.
 
     Each run may have `weight` times the events of its tactics. The caller may change the public fields.
     """
 
     def __init__(self, topology: Topology, long_plan: SeedPlan, weight: int = 1) -> None:
         self._weight = weight
-        self._long_plan = long_plan
+        self._long_plan = replace(long_plan, bounds=light_bounds(long_plan.bounds))
         self._classes = TrialClasses(runner.as_drawn(topology, long_plan.replicas, long_plan.sharding))
         self._trial = self._classes.trial
         self._opponents = opponents_in(self._classes.topology, self._trial)

@@ -9,7 +9,8 @@ if its check is seen not to rely on the start: if the check passes when nothing 
 late, or that one of their first requests is late, is lost, or has no answer.
 
 A schedule that is moved seldom keeps its outcome, and the deepest bugs are found by invariants and by zactor's own
-judges. So these count at once, unless they fail when all clients have a bad start.
+judges. So these count at once, unless they fail when all clients have a bad start. The same holds for `settles` in a
+run whose clients stop at the healing, since the further requests of a longer run would repair what it has found.
 """
 
 from __future__ import annotations
@@ -58,7 +59,8 @@ def counting_run(
     plan, result = failed
     trial = runner.trial_of(topology)
     is_of_clients = complaining_client(result.rule, result.because) is not None
-    may_rely = is_of_clients or result.rule in (*_users_judges(topology), *trial.settles)
+    settles = () if plan.stops_clients else trial.settles
+    may_rely = is_of_clients or result.rule in (*_users_judges(topology), *settles)
     if not (may_rely or any(run(each).rule == result.rule for each in _with_only_a_bad_start(plan))):
         return failed
     for calm in _with_calm_start(plan) if has_calm_start else (plan,):
@@ -81,7 +83,7 @@ def _relies_on_start(topology: Topology, plan: SeedPlan, run: Callable[[SeedPlan
         return True
     watcher = _FirstOperations()
     runner.run(topology, calm, adversary=watcher)
-    return any(is_find(run(replace(calm, faults=(fault, *calm.faults)))) for fault in watcher.spoiling_faults())
+    return any(is_find(run(replace(calm, faults=(*faults, *calm.faults)))) for faults in watcher.spoiling_faults())
 
 
 class _FirstOperations:
@@ -103,20 +105,29 @@ class _FirstOperations:
         elif event == INVOKED:
             self._times_ns.setdefault(node, []).append(now_ns - self._began_ns)
 
-    def spoiling_faults(self) -> Iterator[Fault]:
-        """Yield three faults for each operation: its request is late, its request is lost, its answer is lost."""
-        for client, times_ns in self._times_ns.items():
-            for at_ns in times_ns[:FIRST_OPERATIONS_MAX]:
-                late = Fault(at_ns=at_ns + 1, do="partition", nodes=(client,), others=("*",), for_ns=swarm.FIRST_NS)
-                late = replace(late, one_way=True, in_flight=True)
-                yield late
-                yield replace(late, then_cut=True)
-                yield replace(late, nodes=("*",), others=(client,), then_cut=True)
+    def spoiling_faults(self) -> Iterator[tuple[Fault, ...]]:
+        """Yield the faults of each run that spoils the first operation, the second, and so on.
+
+        That happens to each client alone, and to all together: a check may only need that any client succeeds.
+        """
+        for index in range(FIRST_OPERATIONS_MAX):
+            ways = [_spoiling(client, each[index]) for client, each in self._times_ns.items() if index < len(each)]
+            for faults in zip(*ways, strict=True):
+                yield faults
+                if len(faults) > 1:
+                    yield from ((fault,) for fault in faults)
+
+
+def _spoiling(client: str, at_ns: int) -> tuple[Fault, Fault, Fault]:
+    """Return three faults for an operation: its request is late, its request is lost, its answer is lost."""
+    late = Fault(at_ns=at_ns + 1, do="partition", nodes=(client,), others=("*",), for_ns=swarm.FIRST_NS)
+    late = replace(late, one_way=True, in_flight=True)
+    return late, replace(late, then_cut=True), replace(late, nodes=("*",), others=(client,), then_cut=True)
 
 
 def _with_only_a_bad_start(plan: SeedPlan) -> Iterator[SeedPlan]:
-    """Yield plans without faults of the nodes, for each way in which a plan's start differs from a long run's."""
-    if plan.joins_ns:
+    """Yield plans without faults of the nodes, for each way in which a plan's clients fare worse than usual."""
+    if plan.joins_ns or plan.stops_clients:
         yield replace(plan, faults=())
     if any(fault.at_ns < swarm.FIRST_NS for fault in plan.faults):
         clients = tuple(f"@client-{number}" for number in plan.clients)

@@ -16,7 +16,7 @@ from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.sim.bounds import tiny
 from zactor.sim.escapes import guarded
-from zactor.sim.light.run import lack_of
+from zactor.sim.light.run import lack_of, light_bounds
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.rule import Failed, counting_run, is_find
@@ -90,7 +90,8 @@ def search(
     warning = ""
     failed = None
     try:
-        with tiny(plan.bounds), guarded(is_on=lambda: False):  # both are too slow to be set up for each light run
+        # Both are too slow to be set up for each light run.
+        with tiny(light_bounds(plan.bounds)), guarded(is_on=lambda: False):
             while failed is None and not runs.lack and runs.has_more(budget * (light_depth or depth)):
                 failed = runs.try_light()
         while failed is None and runs.lack and runs.has_more(budget * depth):
@@ -164,9 +165,7 @@ class _ShortRuns:
             self._note_unconfirmed(short)
             return None
         trial = runner.trial_of(self._topology)
-        if plan.stops_clients and result.rule in trial.settles:
-            if trial.settles_at_rest:
-                return plan, result
+        if plan.stops_clients and result.rule in trial.settles and not trial.settles_at_rest:
             self._light.stops_clients = False
             self.doubts.setdefault(NEEDS_TRAFFIC, DoubtfulFailure(plan, result, NEEDS_TRAFFIC))
             return None
