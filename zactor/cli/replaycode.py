@@ -93,7 +93,7 @@ class Project:
                 self._choose_code(recording, instance)
                 with quietly():
                     is_of_script = instance.kind.startswith(f"{MAIN}:")
-                    kind = self._of_script(instance) if is_of_script else registry.find(*self._moved(instance))
+                    kind = self._of_script(instance) if is_of_script else self._find(recording, instance)
                 asyncio._set_running_loop(self._loop)
                 if node == instance.name:
                     return kind, None if instance.restart is None else instance.restart.supervision()
@@ -135,6 +135,12 @@ class Project:
         if kept_code.imported is not None:
             kept_imports.forget_modules(kept_code.imported)
         kept_imports.use(code)
+
+    def _find(self, recording: Recording, instance: Instance) -> type[Actor]:
+        """Import the class of a node, or that of a trial's client with the nodes that share its module."""
+        beside = recording.head[HEAD_ABOUT].get("beside", ())
+        nodes = [msgspec.structs.replace(instance, kind=kind, folder=folder) for kind, folder in beside]
+        return registry.find_beside(*self._moved(instance), map(self._moved, nodes))
 
     def _of_script(self, instance: Instance) -> type[Actor]:
         """Import a class that a script has run inline as `__main__:Class`, and give it the names of that time."""

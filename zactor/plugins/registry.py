@@ -97,6 +97,27 @@ def find(kind: str, base: Path | None) -> type[Actor]:
     return found
 
 
+def find_beside(kind: str, base: Path, nodes: Iterable[tuple[str, str | Path]]) -> type[Actor]:
+    """Do `find` for a workload, which must have the classes of `nodes`. Each node is a kind with its folder.
+
+    If the nodes import their messages from the workload's file under another name, their module stands for that file
+    from now on. A file with the kind of a node keeps its module, since the names of stored classes derive from that.
+    """
+    found = find(kind, base)
+    if not is_file(kind):
+        return found
+    kinds = [find(name, Path(folder)) for name, folder in nodes]
+    messages = [message for each in kinds for message in each._handlers]
+    if any(each.__module__ == found.__module__ for each in (*kinds, *messages)):
+        return found
+    path, _ = file_and_project(kind.rpartition(":")[0], base)
+    for name in dict.fromkeys(message.__module__ for message in messages):
+        if (module := _imported(name, path)) is not None:
+            _loaded[path] = module
+            return find(kind, base)
+    return found
+
+
 def _project_of(kind: str, base: Path | None, folder: Path | None) -> Path | None:
     """Return the folder whose modules count as code of a kind. Only a kind in a file has a `folder`."""
     if base is None or os.path.isabs(kind):

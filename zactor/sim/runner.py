@@ -29,6 +29,7 @@ from zactor.judges.workload import Workload
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, Opaque
 from zactor.plugins import registry
+from zactor.plugins.loaded_code import namesake
 from zactor.sim import swarm
 from zactor.sim.aimless import aimless_warnings
 from zactor.sim.bounds import constant_of, draw_bounds, tiny
@@ -700,12 +701,26 @@ def workload_kind(topology: Topology) -> type[Workload]:
     Raises `UserError` if the topology has no `sim`, or if the class is not found or is no `Workload`.
     """
     name = trial_of(topology).workload
-    kind = registry.find(name, Path(topology.folder))
+    nodes = dict.fromkeys((each.kind, each.folder) for each in topology.instances)
+    kind = registry.find_beside(name, Path(topology.folder), nodes)
     if not issubclass(kind, Workload):
         raise UserError(
             f"sim.workload: {name} is not a workload; expected a subclass of zactor.judges.workload.Workload"
         )
     return kind
+
+
+def client_notes(topology: Topology) -> dict[str, list[tuple[str, str]]]:
+    """Return what the head of a client's recording needs, so that a replay finds the class as `workload_kind` does.
+
+    That is the kind and the folder of a node that imports the workload's file from its package, if there is one.
+    """
+    module = workload_kind(topology).__module__
+    if "." in module and registry.is_file(trial_of(topology).workload):
+        for each in topology.instances:
+            if any(message.__module__ == module for message in _handled_by(each)):
+                return {"beside": [(each.kind, each.folder)]}
+    return {}
 
 
 def model_of(topology: Topology) -> str:
@@ -797,7 +812,10 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
         names = [each.node if each.sharding else each.name for each in fitting]
         if not names and not link.optional:
             sent = ", ".join(message.__name__ for message in link.messages)
-            raise UserError(f"sim.workload: nothing in this topology handles {sent}, which {kind.__name__} sends")
+            text = f"sim.workload: nothing in this topology handles {sent}, which {kind.__name__} sends"
+            handled = [message for each in topology.instances for message in _handled_by(each)]
+            hints = (namesake(message, handled) for message in link.messages if message not in handled)
+            raise UserError(text + next(hints, ""))
         if names:
             found[role] = tuple(dict.fromkeys(names))
     return found
@@ -822,5 +840,5 @@ def bypass_warnings(topology: Topology) -> Iterator[str]:
             )
 
 
-def _handled_by(instance: Instance) -> set[object]:
+def _handled_by(instance: Instance) -> set[type]:
     return set(describe(registry.find(instance.kind, Path(instance.folder))).messages.values())

@@ -232,8 +232,11 @@ def _node_names(names: Iterable[str]) -> list[str]:
 class _Client(LiveWorld):
     """The kernel of one client of the workload, with a log and a recording in the run's folder."""
 
-    def __init__(self, instance: Instance, book: Book, folder: Path, on_log: Callable[..., None]) -> None:
+    def __init__(
+        self, instance: Instance, book: Book, folder: Path, on_log: Callable[..., None], topology: Topology
+    ) -> None:
         self._on_log = on_log
+        notes = runner.client_notes(topology)
         super().__init__(
             instance.name,
             number=CLIENT_NUMBER,
@@ -248,7 +251,7 @@ class _Client(LiveWorld):
         self._recorder = Recorder(
             self.kernel,
             Mapped(folder / f"{instance.name}.1.rec", RING_BYTES),
-            lambda: {"run": book.run, "instances": [instance]},
+            lambda: {"run": book.run, "instances": [instance], **notes},
         )
 
     async def close(self) -> None:
@@ -344,7 +347,7 @@ class ChaosTrial:
 
     def _add_client(self, instance: Instance) -> str:
         book = self._book()
-        client = _Client(instance, book, self._folder, self._history.hear)
+        client = _Client(instance, book, self._folder, self._history.hear, self._topology)
         self._clients.append(client)
         client.use_book(book)
         client.kernel.life.start()

@@ -80,13 +80,15 @@ def _run_into(
     recordings: dict[str, MemoryRecording] = {}
     boots: list[_Boot] = []
     in_flight: dict[str, list[int]] = {}
+    client_notes = runner.client_notes(topology)
 
     def begin(kernel: Kernel, instances: Sequence[Instance]) -> None:
         assert isinstance(kernel.world, ProcessWorld)
         boots.append(_Boot(kernel.world.sim.now_ns, kernel.world))
         name = f"{file_stem(kernel.process)}.{kernel.incarnation}.rec"
         recordings[name] = MemoryRecording()
-        Recorder(kernel, recordings[name], lambda: {"run": folder.name, "instances": list(instances)})
+        notes = client_notes if kernel.process.startswith("@") else {}
+        Recorder(kernel, recordings[name], lambda: {"run": folder.name, "instances": list(instances), **notes})
 
     lines = Lines(folder / LOG)
 
