@@ -66,6 +66,11 @@ def is_own_module(module: str) -> bool:
     return module.startswith("zactor.") or (module.startswith("nodes.") and file.startswith(_SHIPPED_FOLDER))
 
 
+def is_own_file(file: str) -> bool:
+    """Return whether a source file is part of zactor or of its kinds."""
+    return file.startswith((_OWN_FOLDER, _SHIPPED_FOLDER))
+
+
 class Failure(ZactorError):
     """The base class of the errors that an asker gets in place of an answer. A failure keeps its class on the wire.
 

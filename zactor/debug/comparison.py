@@ -7,6 +7,7 @@ from typing import Any
 
 from zactor.debug.outcome import Differs
 from zactor.debug.shown import own_message, recorded_text, same_value, text_of
+from zactor.debug.wording import is_reworded
 from zactor.errors import ActorFailed, Failure, TooLarge
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.cell import Cell, Mail, RemoteAsk
@@ -163,10 +164,14 @@ class OutputComparison:
             return
         if error is None:
             raise Differs(output, recorded_text(known), text_of(value))
+        self._compare_error(output, known, error)
+
+    def _compare_error(self, output: str, known: RecordedOutput, error: BaseException) -> None:
         failure = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
         texts = (str(failure)[:10_000], str(failure).rpartition(" (in ")[0])  # earlier versions named no handler
         # The body of a recorded error begins with its wire name and its text.
-        if known.wire != "error" or known.body[0] != failure.wire or known.body[1] not in texts:
+        is_same_class = known.wire == "error" and known.body[0] == failure.wire
+        if not is_same_class or not (known.body[1] in texts or is_reworded(error, known.body[1], self._version)):
             raise Differs(output, recorded_text(known), f"{failure.wire}: {failure}")
         self.compared += 1
 

@@ -30,7 +30,8 @@ from zactor.debug.alone import IdleTap, OnLog, ReplayWorld, break_at, check_give
 from zactor.debug.outcome import Difference, Differs, Failures, ReplayOutcome, Stopped
 from zactor.debug.shown import kind_of, place_of_function, same_value, text_of
 from zactor.debug.watch import UNCHANGED, ChangeWatch, InputSort, WatchedInput
-from zactor.errors import UserError
+from zactor.debug.wording import is_reworded
+from zactor.errors import Failure, UserError
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk
 from zactor.kernel.envelopes import shown_name
@@ -341,6 +342,14 @@ class EntityReplay(EntityTap, IdleTap):
     def handling(self, *_values: object) -> None:
         """Begin to collect the outputs of a handler."""
         self.outputs = []
+
+    def failed(self, error: Failure) -> None:
+        """Add a failure. It gets the recorded text if only zactor's wording has changed since the recording."""
+        for old in self._input.outputs or ():
+            if (old.sort, old.kind) == ("error", error.wire) and is_reworded(error, old.body, self._world.version):
+                self.add(*old)
+                return
+        super().failed(error)
 
     def done(self, entity: Entity) -> None:
         """Compare the outputs."""
