@@ -269,7 +269,10 @@ class Actor:
 
     def __init_subclass__(cls, *, durable: bool | None = None, **options: Any) -> None:
         if cls._durability is not None and durable is False:
-            raise TypeError(f"{cls.__name__} has durable=False and a durable base; give both a plain base instead")
+            raise TypeError(
+                f"{cls.__name__} has durable=False, but its base class is durable; move the shared code to a base "
+                "class that is not durable"
+            )
         check_flag(cls, cls.__name__, "durable", durable)
         durable = durable or cls._durability is not None
         chosen = {name: options.pop(name) for name in options.keys() & DURABLE_OPTIONS if durable}
@@ -703,7 +706,7 @@ class Actor:
                 TypeError: The actor is not durable.
             """
             if self._durability is None:
-                raise TypeError(f"{type(self).__name__} has no feed: write durable=True at its class, or use a topic")
+                raise TypeError(f"{type(self).__name__} has no feed: add durable=True to its class, or use a topic")
             self._durability.emit(self, item)
 
         def count(self, name: str, by: float = 1) -> None:

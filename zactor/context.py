@@ -135,7 +135,7 @@ class Later(Generic[A]):
 
     def _take(self) -> Cell:
         if self._cell is None:
-            raise ReplyDropped("this Later was answered before")
+            raise ReplyDropped("this Later was already answered")
         return self._cell
 
     def __del__(self) -> None:
@@ -343,7 +343,7 @@ class ClusterClock(msgspec.Struct):
             kernel.output(self.cell, "steer", steering)
         if steering is not None and (by_ns := kernel.clock.first_step_ns(steering)):
             # The actor does not log this itself, since it would have to read the machine's clock for that.
-            step = Step(by_ns, "it has jumped from the time of this machine to that of its source")
+            step = Step(by_ns, "the clock has jumped from this machine's time to the time of its source")
             kernel.world.log("warning", self.cell.name, "clock_set", step.fields())
         kernel.clock.steer(steering, is_step=is_step)
 

@@ -334,7 +334,7 @@ def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
     sort = typing.get_origin(ref) or ref
     if isinstance(sort, type) and issubclass(sort, Ref) and sort._is_limit:
         if many or isinstance(default, _LinkOptions):
-            raise TypeError(f"the link {name} leads to one limit, and takes no options: write `{name}: Limit`")
+            raise TypeError(f"the link {name} is a Limit, which takes no options: write `{name}: Limit`")
         return ActorLink(name, (), many, optional, drop=False, limit_class=sort)
     if sort is not Ref and sort is not Keyed:
         return None

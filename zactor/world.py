@@ -322,7 +322,10 @@ def check_file_name(operation: DiskOperation) -> None:
             continue
         for part in name.split("/"):
             if part in ("", ".", "..") or part[0] == "@" or "\0" in part or len(part) > FILE_NAME_MAX:
-                raise ValueError(f"{name!r} is no name for a file here: parts must not be empty, ., .., long or @…")
+                raise ValueError(
+                    f"{name!r} is not a valid file name: no part of the path may be empty, `.`, `..` or too long, or "
+                    "begin with `@`"
+                )
 
 
 class World(Protocol):

@@ -110,7 +110,7 @@ def put(
         if each.endswith("/") and each not in local_folders:
             raise UserError(f"{each} is not a folder")
     if local_folders and not recursive:
-        raise UserError(f"{sorted(local_folders)[0]} is a folder; add -r to put it with all that is in it")
+        raise UserError(f"{sorted(local_folders)[0]} is a folder; add -r to upload it with its contents")
 
     options = CopyOptions(recursive, resume, quiet)
     transfer = cli_transfers.append if append else cli_transfers.put
@@ -218,7 +218,7 @@ def rm(
 ) -> None:
     """Remove files, and with -r folders."""
     if recursive and not yes and any(plain_path(each) == "/" for each in path):
-        raise UserError("this would remove all files; add --yes if that is meant")
+        raise UserError("this would remove all files; add --yes to confirm")
 
     _run(lambda files: cli_transfers.remove(files, path, recursive=recursive), *flags)
 

@@ -39,7 +39,7 @@ def spell(text: str) -> str:
     try:
         return _ODD.sub(lambda odd: _packed(odd[0].encode("utf-8", "surrogateescape")), text)
     except UnicodeEncodeError:
-        raise BadPath(f"{text!r} is not valid Unicode, and no name that this computer gives a file") from None
+        raise BadPath(f"{text!r} cannot be a file name, since it is not valid Unicode") from None
 
 
 def unspell(text: str) -> str:

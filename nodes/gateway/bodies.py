@@ -106,7 +106,7 @@ def unpacked(body: bytes) -> Any:
 
 
 def _no_ext(code: int, _content: bytes) -> None:
-    raise ValueError(f"it has the extension {code}")
+    raise ValueError(f"the msgpack extension type {code} is not supported")
 
 
 def _depth_of(value: Any) -> int:

@@ -192,7 +192,7 @@ def delete(
     """Delete a key or a range of keys. The exit code is 1 if no key was deleted."""
     where = _range_of(key, end, prefix)
     if not yes and (meant := cli_text.open_range(*where)):
-        raise UserError(f"{meant}; add --yes if that is meant")
+        raise UserError(f"{meant}; add --yes to confirm")
 
     async def work(kv: KvClient) -> int:
         count = 0
@@ -568,7 +568,9 @@ def restore(
     async def work(kv: KvClient) -> None:
         state = await kv.status()
         if state.keys and not merge:
-            raise UserError(f"the store has {state.keys} keys already; add --merge to put the file's keys over them")
+            raise UserError(
+                f"the store has {state.keys} keys already; add --merge to write the file's keys into it anyway"
+            )
         try:
             await kv.rewind(head.revision)
         except Unhandled:

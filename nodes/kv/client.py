@@ -451,7 +451,7 @@ def check_limits(request: Any) -> None:
         _check_transaction(request)
     elif isinstance(request, op.Grant) and not op.TTL_NS_MIN <= request.ttl_ns <= op.TTL_NS_MAX:
         least, most, found = map(format_duration, (op.TTL_NS_MIN, op.TTL_NS_MAX, request.ttl_ns))
-        raise op.TooMuch(f"a lease lives for at least {least} and at most {most}, this one for {found}")
+        raise op.TooMuch(f"the time to live of a lease must be between {least} and {most}, but is {found}")
     else:
         _check_fields(request)
 
@@ -469,14 +469,16 @@ def check_encoded(body: bytes) -> None:
     """Raise `TooMuch` for an encoded change beyond `BODY_SIZE_MAX`. Only a transaction can be so large."""
     if (size := len(body)) > BODY_SIZE_MAX:
         most = f"{format_size(BODY_SIZE_MAX)} ({BODY_SIZE_MAX} bytes)"
-        raise op.TooMuch(f"a transaction has at most {most}, this one has {size} bytes: split it")
+        raise op.TooMuch(f"a transaction may have at most {most}, but this one has {size} bytes: split it")
 
 
 def _check_transaction(transaction: op.Transaction) -> None:
     if (count := len(transaction.conditions)) > op.CONDITIONS_MAX:
-        raise op.TooMuch(f"a transaction has at most {op.CONDITIONS_MAX} conditions, this one has {count}")
+        raise op.TooMuch(f"a transaction may have at most {op.CONDITIONS_MAX} conditions, but this one has {count}")
     if (count := max(len(transaction.success), len(transaction.failure))) > op.STEPS_MAX:
-        raise op.TooMuch(f"a transaction has at most {op.STEPS_MAX} steps for each outcome, this one has {count}")
+        raise op.TooMuch(
+            f"a transaction may have at most {op.STEPS_MAX} steps for each outcome, but this one has {count}"
+        )
     for part in (*transaction.conditions, *transaction.success, *transaction.failure):
         _check_fields(part)
 
@@ -493,9 +495,9 @@ def _check_fields(request: Any) -> None:
         op.check_size(request.key, expected)
     for number in (expected, getattr(request, "start", None)):
         if isinstance(number, int) and not 0 <= number <= NUMBER_MAX:
-            raise op.TooMuch(f"a revision or a version is at least 0 and at most {NUMBER_MAX}, this one is {number}")
+            raise op.TooMuch(f"a revision or a version must be between 0 and {NUMBER_MAX}, but is {number}")
     if isinstance(request, op.Delete | op.Range) and not 0 <= request.limit <= op.PAGE_KEYS_MAX:
-        raise op.TooMuch(f"a limit is at most {op.PAGE_KEYS_MAX} keys, this one is {request.limit}")
+        raise op.TooMuch(f"the limit may be at most {op.PAGE_KEYS_MAX} keys, but is {request.limit}")
     least = 0 if isinstance(request, op.Put | op.CompareAndSet) else 1  # a put may have no lease
     if not least <= getattr(request, "lease", 1) <= NUMBER_MAX:
-        raise op.NoLease(f"there is no lease {request.lease}: it never was")
+        raise op.NoLease(f"there is no lease {request.lease}: that is not a valid lease id")

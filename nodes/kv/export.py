@@ -91,7 +91,7 @@ def read_with_head(lines: Iterable[bytes], name: str) -> tuple[FirstLine, list[E
     except UNDECODABLE as error:
         raise UserError(f"{name}:{number}: this line is not in the format of `kv save`: {error}") from None
     if head.keys != len(items):
-        raise UserError(f"{name}: it has {len(items)} keys of {head.keys}: the file is incomplete")
+        raise UserError(f"{name}: the file is incomplete: it has only {len(items)} of {head.keys} keys")
     return head, items
 
 

@@ -190,7 +190,7 @@ class KnownChanges:
         if value is not None:
             self._check_writer(name, value, read)
             if modified > revision:
-                raise Wrong(f"a value of revision {modified}, which revision {revision} cannot have", read)
+                raise Wrong(f"a read at revision {revision} returned a value from the later revision {modified}", read)
         if latest is None:  # the answers reveal only some changes, so the read may be right
             return
         if value is None:
@@ -198,7 +198,10 @@ class KnownChanges:
                 because = f"a key was missing at revision {revision}, although nobody had deleted it"
                 raise Wrong(because, read, latest.operation)
         elif latest.revision > modified or (latest.revision == modified and latest.value != value):
-            because = f"revision {revision} has {latest.value!r} of {latest.revision}, not {value!r} of {modified}"
+            because = (
+                f"a read at revision {revision} returned {value!r} (written at {modified}), but should have returned "
+                f"{latest.value!r} (written at {latest.revision})"
+            )
             raise Wrong(because, read, latest.operation)
 
     def _check_writer(self, name: Name, value: Any, reader: Operation) -> None:
@@ -207,7 +210,9 @@ class KnownChanges:
         assert reader.completed is not None, reader
         if writer is None or writer.invoked > reader.completed:
             raise Wrong(
-                f"nobody had asked to write {value!r} before it was seen", reader, *([writer] if writer else [])
+                f"a read returned {value!r} before any client had tried to write that value",
+                reader,
+                *([writer] if writer else []),
             )
 
     def _may_be_gone(self, name: Name, read: Operation, since: int) -> bool:
@@ -321,10 +326,18 @@ def _check_beginnings(operations: Sequence[Operation], own: Mapping[tuple[str, s
             continue
         first = revision_of(each)  # a `watch_now` ends at its first changes, so this is their revision
         if newest is not None and first <= revision_of(newest):
-            raise Wrong(f"a watch from now has revision {first}, which was answered before it began", each, newest)
+            raise Wrong(
+                f"a watch for new changes got revision {first}, which was acknowledged before the watch began",
+                each,
+                newest,
+            )
         for change in own.get((each.client, each.call.key), ()):
             if change.invoked > each.invoked and revision_of(change) < first:
-                raise Wrong(f"a watch from now lacks the client's later change at {revision_of(change)}", each, change)
+                raise Wrong(
+                    f"a watch for new changes missed the client's later change at revision {revision_of(change)}",
+                    each,
+                    change,
+                )
 
 
 # --- locks and counters
@@ -400,7 +413,7 @@ def _counted_once(operations: Sequence[Operation]) -> None:
         _, version = count.call.result
         least = version_before + 1
         if not least <= version <= least + doubtful[count.client]:
-            because = f"version {version} of what only {count.client} changes, where {least} was due"
+            because = f"a key that only {count.client} changes has version {version}; expected {least}"
             if doubtful[count.client]:
                 because += f", or up to {doubtful[count.client]} more"
             raise Wrong(because, count, *([before] if before else []))

@@ -92,7 +92,7 @@ class _Lease:
             numerator, denominator = SOONER
             if lived_ns * numerator < self.ttl_ns * denominator:
                 since = f"{lived_ns / 1e6:.0f} ms after it was asked for, or kept alive"
-                raise Wrong(f"lease {self.id} of {self.ttl_ns // 1_000_000} ms was over {since}", last, first)
+                raise Wrong(f"lease {self.id} of {self.ttl_ns // 1000000} ms expired {since}", last, first)
 
     def ends(self) -> Iterator[_Sighting]:
         """Yield the revisions at which the lease is known to have ended, each with its last renewal."""
@@ -144,7 +144,8 @@ def _check_order(leases: Sequence[_Lease]) -> None:
                 other = _last_before(ends, life.revision) if ttl_ns >= lease.ttl_ns else None
                 if other is not None and other.renewed >= life.renewed:
                     because = (
-                        f"lease {lease.id} is there at revision {life.revision}, when one that was due later is not"
+                        f"lease {lease.id} still exists at revision {life.revision}, although a lease with a later "
+                        "deadline has expired"
                     )
                     raise Wrong(because, life.operation, other.operation)
 

@@ -30,7 +30,7 @@ def judge_revisions(operations: Sequence[Operation]) -> Verdict:
         _check_growth([each for each in answered if each.call.function == "acquire"], "token")
         for watch in answered:
             if watch.call.function == "watch" and revision_of(watch) - watch.call.arguments[0] > GAP_MAX:
-                raise Wrong("a watch went on, though the store went back in time", watch)
+                raise Wrong("a watch continued, although the store was set back to an earlier state", watch)
     except Wrong as wrong:
         return wrong.verdict
     return Verdict("ok", f"{len(changes)} changes: nothing is wrong")
@@ -62,8 +62,12 @@ def _check_growth(operations: Iterable[Operation], what: str) -> None:
         number = revision_of(operation)
         if place == operation.invoked:
             if highest is not None and number <= revision_of(highest):
-                raise Wrong(f"{what} {number} is not above {revision_of(highest)}, given before", highest, operation)
+                raise Wrong(
+                    f"{what} {number} is not higher than {revision_of(highest)}, which was issued earlier",
+                    highest,
+                    operation,
+                )
         elif given.setdefault(number, operation) is not operation:
-            raise Wrong(f"{what} {number} is given twice", given[number], operation)
+            raise Wrong(f"{what} {number} was issued twice", given[number], operation)
         elif highest is None or number > revision_of(highest):
             highest = operation

@@ -124,12 +124,14 @@ def restore(parts: Iterable[bytes]) -> SnapshotContent:
             case ItemsPart():
                 items += part.items
             case StoreHead():
-                raise Corrupt("a snapshot has two heads")
+                raise Corrupt("a snapshot is damaged: it has two headers")
     backlog = Backlog(changes, head.compacted, head.first_change)
     restored = SnapshotContent(head, LeaseTable(held), backlog, Items(items))
     counts = (len(restored.leases.by_id), len(changes), len(restored.items.by_key))
     if counts != (head.lease_count, head.change_count, head.item_count):
-        raise Corrupt(f"a snapshot has other leases, changes and items {counts} than its head says: {head}")
+        raise Corrupt(
+            f"a snapshot is damaged: its counts of leases, changes and items are {counts}, but its header says {head}"
+        )
     _attach(restored)
     return restored
 
@@ -139,14 +141,16 @@ def _attach(restored: SnapshotContent) -> None:
     for item in restored.items.by_key.values():
         if item.lease:
             if item.lease not in restored.leases.by_id:
-                raise Corrupt(f"a snapshot has a key of lease {item.lease}, which is not in it")
+                raise Corrupt(
+                    f"a snapshot is damaged: a key refers to the lease {item.lease}, which the snapshot lacks"
+                )
             restored.leases.attach(item.key, item.lease)
 
 
 def _decode_head(part: bytes) -> StoreHead:
     head = decoded(_decode, part)
     if not isinstance(head, StoreHead):
-        raise Corrupt("a snapshot does not begin with its head")
+        raise Corrupt("a snapshot is damaged: it does not begin with a header")
     if head.format != FORMAT:
         raise Corrupt(f"a snapshot in format {head.format}; this version reads {FORMAT}")
     return head

@@ -521,7 +521,7 @@ def _idle_settings(placed: NodeConfig) -> Iterator[str]:
     hosts = [host for host in map(parse_host, settings["hosts"]) if host]
     for host, count in Counter(hosts).items():
         if count > 1:
-            yield f"its hosts name {host.host} {count} times, and it counts as one server"
+            yield f"`hosts` lists {host.host} {count} times, but it counts as only one server"
     poll_ns = settings["poll"] or (POLL_HOST_NS if hosts else POLL_NS)
     if 0 < settings["poll_max"] < poll_ns:
         yield f"its poll_max has no effect where it is below the poll of {format_duration(poll_ns)}"

@@ -223,7 +223,7 @@ class Reconfiguring:
             raise actor.not_leader()
         for node in nodes:
             if not actor.may_accept(node):
-                raise Refused(f"{node} is no acceptor of this topology")
+                raise Refused(f"{node} is not an acceptor of this topology")
             if node in self._parts.disk_space.full_nodes:
                 raise Refused(f"{node} can accept nothing, since its disk is full; free some space first")
             progress = actor.core.leadership.progress.get(node)
@@ -245,7 +245,7 @@ class Reconfiguring:
         try:
             peer = await actor.ask(self._parts.roster.ref_of(node), Hello(), timeout_s=ASK_S)
         except Failure as error:
-            raise Refused(f"{node} does not say who it is: {error}") from error
+            raise Refused(f"{node} did not report its identity: {error}") from error
         if peer.lineage != actor.lineage:
             raise Refused(f"{node} is not in this group yet")
         # The identity of a renamed node begins with its former name, which only its answers to the leader show.

@@ -136,7 +136,9 @@ class PaxosStorage(LogFiles[PaxosHead]):
         lost_end = self._lost_end()
         if not is_begun:
             if self.snapshot_number or lost_end:
-                raise UnusableLog("; ".join(filter(None, ["no journal says what this peer has promised", lost_end])))
+                raise UnusableLog(
+                    "; ".join(filter(None, ["the journal with this peer's promises is missing or empty", lost_end]))
+                )
             return None
         if lost_end and self.is_alone:
             raise Corrupt(f"{lost_end}; {choices_when_alone()}")
@@ -147,7 +149,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
         missing = [slot for slot in range(head.index + 1, chosen + 1) if slot not in accepted]
         if missing:
             cause = f": {SNAPSHOT}{self.snapshot_number} may be an older one" if self.snapshot_number else ""
-            raise UnusableLog(f"slot {missing[0]} was chosen, and is in no journal{cause}")
+            raise UnusableLog(f"slot {missing[0]} was chosen, but is missing from the journals{cause}")
         tail = tuple([each for slot, each in sorted(accepted.items()) if slot > head.index])
         self._facts = (promised.number, *_UNUSED_FACTS)
         await self._note_doubt(is_lost=bool(lost_end), is_torn=bool(torn_size))
@@ -186,13 +188,15 @@ class PaxosStorage(LogFiles[PaxosHead]):
         begin: PaxosJournalHead = self._decoded(_decode_journal_head, payloads[0], self._journal.file)
         self._check_origin(self._journal.file, begin.format, begin.machine)
         if begin.number != number:
-            raise UnusableLog(f"{self._journal.file} was written as number {begin.number}")
+            raise UnusableLog(
+                f"{self._journal.file} has the wrong name: its header says that it is journal number {begin.number}"
+            )
         if begin.phases != self._phases:
             phase1, phase2 = begin.phases
             found1, found2 = self._phases
             raise UserError(
-                f"phase1, phase2: this group began with {phase1} and {phase2}, and others might overlook what was "
-                f"chosen; expected those, found {found1} and {found2}"
+                f"phase1, phase2: this group began with {phase1} and {phase2}, but the settings are now {found1} and "
+                f"{found2}; set them back, since other quorum sizes could miss a chosen value"
             )
         return [self._decoded(_decode_record, payload, self._journal.file) for payload in payloads[1:]]
 

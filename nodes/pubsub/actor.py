@@ -26,7 +26,7 @@ def _class_of(name: str) -> type[Message[Any]]:
         registry.class_beside(name, "message", _is_message) if registry.is_file(name) else registry.load(name, None)
     )
     if not _is_message(found) or bulk_fields(found):
-        raise UserError(f"{name} is not a message class without Bulk fields")
+        raise UserError(f"{name} must be a message class, and must not have Bulk fields")
     return found
 
 
@@ -103,7 +103,7 @@ class PubSubGateway(Actor):
         """Encode a message for the subscribed clients, and queue it until the end of the turn."""
         try:
             if not self.pub:
-                raise ValueError("this gateway has no `pub`")
+                raise ValueError("this gateway cannot publish, since its setting `pub` is not set")
             self._leaving.append(tuple(frames_of(message, self._kind)))
         except Exception as problem:  # a message may check itself, with its own code and errors
             self._refuse(problem)

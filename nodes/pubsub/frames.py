@@ -44,7 +44,9 @@ def message_of(frames: Sequence[bytes], kind: Any, tolerated: list[words.WrongVa
     if unknown := fields.keys() - types.keys():
         raise ValueError(f"{kind.__name__} has no field {min(unknown)!r}")
     if any(isinstance(value, dict) and "zactor.value" in value for value in fields.values()):
-        raise ValueError("a field is plain JSON, and no stored value")  # that would import classes and skip validators
+        raise ValueError(
+            "a field must be plain JSON; the key `zactor.value` is not allowed"
+        )  # that would import classes and skip validators
     values = {name: words.typed(each, types[name], is_code=True, tolerated=tolerated) for name, each in fields.items()}
     return kind(**values)
 

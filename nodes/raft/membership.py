@@ -194,7 +194,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             planned = self._plan(coming={node}) if self._actor.takes_in_all else self._plan()
             if node in planned.adding:
                 return planned.kept_out
-        raise NotInvited(f"{node} is no member of this group; say: zactor raft add {node}")
+        raise NotInvited(f"{node} is not a member of this group; add it with: zactor raft add {node}")
 
     def add(self, node: str) -> Later[Members]:
         """Add a node as a learner, for an operator. Raises `NotLeader`, `Refused`."""

@@ -62,7 +62,7 @@ class Transfers:
         actor = self._actor
         assert raft.leadership is not None, "it serves"
         if not to:
-            raise Refused(f"{actor.own_name} goes on leading: there is no other voter with free space")
+            raise Refused(f"{actor.own_name} stays the leader: there is no other voter with free disk space")
         progress = raft.leadership.progress.get(to)
         if progress is None or to not in raft.members.voters:
             return  # the core refuses, and names the voters

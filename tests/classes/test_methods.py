@@ -287,7 +287,7 @@ REFUSED = {
         "overrides Counter.add, so it handles the same message; write `def add"
     ),
     "def add(self, amount: int = 1) -> str: ...": "overrides Counter.add",
-    "def add(self, amount: int = 2) -> int: ...": "give it the defaults of Counter.add",
+    "def add(self, amount: int = 2) -> int: ...": "use the same defaults as Counter.add",
     "@staticmethod\ndef f(a: int) -> int: ...": "a `def` that takes `self`",
     "def f(self, a: int = None) -> int: ...": r"`a` has the default None; add `\| None`",
     "def f(self, a: object = object()) -> int: ...": "the default of `a` is of the class object",

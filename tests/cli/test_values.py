@@ -109,7 +109,7 @@ def test_standard_input_in_another_encoding_is_refused(monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("field", "complaint"),
     [
-        ("count=many", "Order.count: 'many' is no int"),
+        ("count=many", "Order.count: 'many' is not a valid int"),
         ("count=-1", "Order.count: expected int >= 0"),
         ("count=1.5", "Order.count: expected int, got float"),
         ("level=middle", "Order.level: invalid enum value 'middle'"),

@@ -116,7 +116,7 @@ def test_a_node_that_does_not_exist_is_named_with_those_that_do(tmp_path: Path, 
                 match=r"no node 'serber'\. Did you mean 'server'\? The nodes are lost, many/0, many/1, server",
             ):
                 client.ask("serber", Greet(name="x"))
-            with pytest.raises(UserError, match="'many' is 2 nodes: many/0, many/1; say which one"):
+            with pytest.raises(UserError, match="'many' has 2 replicas: many/0, many/1; name one of them"):
                 client.send("many", Greet(name="x"))
             with pytest.raises(UserError, match="no process 'serber'; the processes are absent, server"):
                 client.inspect("serber")
@@ -421,9 +421,9 @@ def test_a_client_says_when_it_cannot_be_used(tmp_path: Path, runtime: Path) -> 
             async with client:
                 with pytest.raises(RuntimeError, match="in the loop in which it was entered; other threads use a Clie"):
                     await asyncio.to_thread(client.ask, "server", Greet(name="x"))
-            with pytest.raises(RuntimeError, match="the client was closed; make another one"):
+            with pytest.raises(RuntimeError, match="the client was closed; create a new client"):
                 client.names()
-            with pytest.raises(RuntimeError, match="entered before; make another one"):
+            with pytest.raises(RuntimeError, match="already used in a `with` block; create a new client"):
                 await client.__aenter__()
             await client.close()
 
@@ -593,7 +593,7 @@ def test_a_client_is_told_when_the_topology_that_it_waits_for_does_not_come_up(t
         entering = asyncio.ensure_future(AsyncClient("stillborn").__aenter__())
         await asyncio.sleep(0)
         home.release()
-        with pytest.raises(NotRunning, match="stillborn was stopped before its processes were there"):
+        with pytest.raises(NotRunning, match="stillborn was stopped before its processes had started"):
             await entering
 
     asyncio.run(main())

@@ -104,7 +104,7 @@ def test_a_client_refuses_the_wrong_sort_of_message(client: Client) -> None:
         client.ask("model", Tokens())
     with pytest.raises(TypeError, match="Tokens is a Stream"):
         client.send("model", Tokens())
-    with pytest.raises(TypeError, match="Events is no Stream"):
+    with pytest.raises(TypeError, match="Events is not a Stream"):
         client.stream("model", streaming.Events())
 
 

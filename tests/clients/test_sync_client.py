@@ -112,7 +112,7 @@ def test_a_topology_is_found_by_its_name_its_file_and_its_run(launched: Launched
 
 
 def test_what_is_not_running_is_said_with_what_is(launched: Launched, tmp_path: Path) -> None:
-    with pytest.raises(NotRunning, match="'snyc' is not running; running are: sync"):
+    with pytest.raises(NotRunning, match="'snyc' is not running; running topologies: sync"):
         Client("snyc")
     with pytest.raises(UserError, match=f"{tmp_path}: there is no book.json here; expected a topology's name or file"):
         Client(tmp_path)
@@ -146,7 +146,7 @@ def test_nodes_are_asked_told_and_looked_at_by_name(launched: Launched) -> None:
         assert client.ask(client.ref("pair/1"), word("Say")(text="by ref")) == "by ref"
         client.send("pair/0", word("Say")(text="nobody answers"))
         assert client.inspect("pair/1")["actors"][0]["name"] == "pair/1"
-        with pytest.raises(UserError, match="'pair' is 2 nodes: pair/0, pair/1; say which one"):
+        with pytest.raises(UserError, match="'pair' has 2 replicas: pair/0, pair/1; name one of them"):
             client.ask("pair", word("Say")(text="x"))
         with pytest.raises(AskTimeout):
             client.ask("pair/1", word("Hold")(), 0.01)
@@ -194,9 +194,9 @@ def test_closing_ends_what_other_threads_wait_for_and_leaves_no_thread(launched:
     assert sorted(ended, key=str) == [[], "the client was closed before the answer came"]
     assert threading.active_count() == before
     client.close()
-    with pytest.raises(RuntimeError, match="the client was closed; make another one"):
+    with pytest.raises(RuntimeError, match="the client was closed; create a new client"):
         client.ask("echo", word("Say")(text="x"))
-    with pytest.raises(RuntimeError, match="the client was closed; make another one"):
+    with pytest.raises(RuntimeError, match="the client was closed; create a new client"):
         client.names()
 
 
@@ -242,7 +242,7 @@ def test_a_forked_child_connects_by_itself_and_cannot_use_the_watch_of_its_paren
     code, lines, _warnings = outcome(program(FORKED))
 
     assert code == 0
-    assert "after a fork, make another one in the child" in lines[0]
+    assert "after a fork, create a new client in the child" in lines[0]
     assert lines[1:] == ["from the child", "from the parent"]
 
 

@@ -237,7 +237,7 @@ def client(settings: str) -> str:
         (client("hosts: [a.example], agree: -1"), "agree: expected a number from 1 to 1"),
         (client("hosts: [a.example], step_max: 0"), "step_max: expected a duration above 0"),
         (client("hosts: ['a.example iburst']"), "hosts: expected a server such as pool.example.org"),
-        (client("hosts: [a.example, 'A.example:123']"), "name a.example 2 times"),
+        (client("hosts: [a.example, 'A.example:123']"), "lists a.example 2 times"),
         (client("hosts: [a.example], poll: 1s"), "its poll has no effect on a.example"),
         (client("hosts: [localhost], poll: 1ms"), "its poll has no effect beyond"),
         (client("hosts: [a.example], poll_max: 30s"), "its poll_max has no effect"),

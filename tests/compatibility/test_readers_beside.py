@@ -49,11 +49,11 @@ def test_an_older_process_launcher_or_client_refuses_a_key_that_only_reads(
         key, asker = (json.loads((place.folder / name).read_text()) for name in ("reader.key", "asker.key"))
         (place.folder / "reader.key").write_text(json.dumps(key | {"addresses": asker["addresses"]}))  # new ports
         for command in ("zactor", older):
-            assert "does not let reader in" in refusal(f"{command} kv put greeting bye -t reader.key")
+            assert "has rejected the key reader" in refusal(f"{command} kv put greeting bye -t reader.key")
         url = f"{run('zactor ask api Endpoint')}/v1/kv/OpenSession"
         answer = httpx.post(url, headers={"authorization": f"Bearer {token}"}, timeout=PATIENCE_S, trust_env=False)
         assert answer.status_code == 401
-        assert "is too old for the right read" in refusal("zactor key new late --may read")
+        assert "is too old for the permission read" in refusal("zactor key new late --may read")
         assert not (place.folder / "late.key").exists()
         assert run("zactor kv get greeting") == "hello"
     finally:

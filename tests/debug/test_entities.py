@@ -314,7 +314,7 @@ def test_an_actor_that_talks_to_entities_is_replayed(shop, replay):
         ("carts:", "empty"),
         ("front:ada", "has no keys"),
         ("cart:ada", "Did you mean 'carts'"),
-        ("carts:nobody", "nothing of carts:nobody was recorded"),
+        ("carts:nobody", "has no recording of carts:nobody"),
     ],
 )
 def test_a_wrong_name_gets_the_fix(shop, replay, name, text):
@@ -377,7 +377,7 @@ def test_a_call_from_the_middle_of_a_bundle_is_traced_and_replayed_alone(open_sh
 def test_a_run_is_traced_by_its_address(shop, traced):
     names = [row[1] for row in traced(shop, f"checkouts:{KEY}") if row[1] != "RunAlarm"]
     assert names == ["Buy", "Place", "Approve", "StepEnded", "Add", "AskAnswered", "GetResult"]
-    with pytest.raises(UserError, match="nothing of"):
+    with pytest.raises(UserError, match="have no message of"):
         traced(shop, "checkouts:nobody")
 
 
@@ -418,7 +418,7 @@ def test_a_run_goes_on_with_another_first_message_and_makes_no_step(shop, replay
     deeds, outcome = does(shop, replay, f"checkouts:{KEY}", "Place", 'items=["tea"]')
 
     assert deeds == [
-        ("calls the step charge(1)", "other values; the entity gets the result for those, if there is one")
+        ("calls the step charge(1)", "other arguments; the entity gets the recorded result, if there is one")
     ]
     assert (json.loads(outcome["stopped_at"])["waits_for"], kinds.charges) == ("sleep", charges)
     assert "checkouts.2.rec goes on" in outcome["ended"]

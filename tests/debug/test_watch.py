@@ -395,7 +395,7 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
         (["--stop-when", "await self.a"], 2, "'await' outside function at column 1"),
         (["--changes", "log[1:3]"], 2, "takes no slice"),
         (["payments"], 2, "add --changes"),
-        (["--changes", "--from", "Pay"], 2, "take no --from"),
+        (["--changes", "--from", "Pay"], 2, "cannot be used with --from"),
     ],
 )
 def test_bad_input_gets_the_cause(till, replay, words, code, text):

@@ -49,7 +49,7 @@ def test_a_program_elsewhere_does_what_its_key_is_for_and_nothing_else(two: Lab)
         "kv/2",
     ]
     refused = two.zactor("c", "ask", "-t", "report.key", "greeter", "Greet", "name=you", check=False)
-    assert refused.stderr == "zactor: client key report is not for greeter; it is for: ask, watch kv\n"
+    assert refused.stderr == "zactor: client key report has no access to greeter; it is for: ask, watch kv\n"
 
 
 def test_another_s_key_and_none_are_refused_and_named(two: Lab) -> None:
@@ -60,7 +60,7 @@ def test_another_s_key_and_none_are_refused_and_named(two: Lab) -> None:
 
     refused = two.zactor("c", "kv", "get", "-t", "other.key", "greeting", check=False).stderr
 
-    assert refused == "zactor: other.key: two does not let other in: it does not know our key\n"
+    assert refused == "zactor: other.key: two has rejected the key other: it does not know our key\n"
     assert "key other was revoked" in two.zactor("a", "logs").stdout
 
     def is_named() -> bool:

@@ -101,7 +101,7 @@ def test_a_revoked_key_ends_its_connections_and_lets_nobody_in(two: Launched) ->
         with pytest.raises((ConnectionLost, ActorStopped)):
             client.ask("far", Greet(name="you"))
         assert member.ask("far", Greet(name="you")) == "Hello, you!"
-    with pytest.raises(UserError, match="two does not let brief in"):
+    with pytest.raises(UserError, match="two has rejected the key brief"):
         Client(file)
 
 

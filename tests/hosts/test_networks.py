@@ -175,7 +175,7 @@ def test_an_older_agent_follows_its_host_and_is_refused_behind_nat(
     assert "~ kv/1: address of host b 10.0.0.2 -> 10.0.0.22" in up(hosts, file())
     assert hosts.run("b", older, "-P", "-m", "zactor.cli.main", "kv", "get", "greeting").stdout == "hello\n"
     hosts.zactor("a", "down")
-    with pytest.raises(AssertionError, match=r"host b has zactor 0\.5\.0, which knows no `listen`"):
+    with pytest.raises(AssertionError, match=r"host b has zactor 0\.5\.0, which does not support `listen`"):
         up(hosts, file(", listen: 10.0.0.22"))
 
 

@@ -194,6 +194,6 @@ def test_after_a_rotation_the_old_key_and_its_key_files_open_nothing_and_tokens_
     assert {row["key"]: row["may"] for row in rows} == {"reader": ["read"], "page": ["read"], "asker": ["ask"]}
     new = json.loads((stores / "reader.key").read_text())
     (stores / "old.key").write_text(json.dumps(new | {"secret": old["secret"], "public": old["public"]}))
-    with pytest.raises(UserError, match="does not let reader in"):
+    with pytest.raises(UserError, match="has rejected the key reader"):
         Client(stores / "old.key")
     test_an_http_gateway_serves_a_reader_only_reads(stores)

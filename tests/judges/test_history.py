@@ -104,7 +104,7 @@ def test_a_newer_format_is_refused() -> None:
 def test_values_that_no_file_can_hold_are_refused(value: Any) -> None:
     history = History(lambda: 0)
 
-    with pytest.raises(UserError, match="give it text, or a hash as text"):
+    with pytest.raises(UserError, match="convert the value to a string, or record its hash"):
         history.invoke("a", "put", value)
     assert history.operations() == []
 
@@ -144,7 +144,9 @@ def test_every_judge_judges_an_empty_history(name: str) -> None:
 
 
 def test_an_order_without_a_model_cannot_be_judged() -> None:
-    with pytest.raises(UserError, match="'linearizable' needs a model, and the history names none: say --model"):
+    with pytest.raises(
+        UserError, match="'linearizable' needs a model, but the history names none; choose one with --model"
+    ):
         judge_named("linearizable")([], None)
 
 

@@ -82,7 +82,7 @@ def test_a_wrong_result_of_transact_is_explained(virtual: Stage, outcome: str) -
 def test_a_workload_without_transact_is_explained(virtual: Stage) -> None:
     virtual.add("client", TransactionWorkload)
 
-    assert "TransactionWorkload has no `transact`" in virtual.expect_failure(NotImplementedError)
+    assert "TransactionWorkload must define the method `transact`" in virtual.expect_failure(NotImplementedError)
 
 
 SAVE = "        await self.journal.save(json.dumps(appends).encode())\n"

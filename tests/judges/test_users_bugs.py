@@ -162,7 +162,7 @@ def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> No
         ("def f(actors): return False", "returned False; expected a sentence"),
         ("def f(actors): return ''", "returned ''; expected a sentence"),
         ("def f(actors): sys.exit(0)", "invariant .* failed: .*SystemExit"),
-        ("class f:\n def __init__(self, limit): pass", "cannot be made: TypeError"),
+        ("class f:\n def __init__(self, limit): pass", "cannot be created: TypeError"),
         ("class f:\n def __call__(self, _): pass\n async def hear(self, log): pass", "`hear` of .* is async"),
         ("class f:\n def __call__(self, _): pass\n def hear(self, log): log.event", r"failed: .*py:22: Attribute"),
         ("class f:\n def __call__(self, _): pass\n def see_files(self): pass", "invariant .* failed: TypeError"),

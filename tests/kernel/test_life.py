@@ -469,7 +469,7 @@ def test_a_name_that_is_taken_is_refused() -> None:
     virtual, kernel, outside = one(Sum)
     virtual.result(outside.ask(outside.to("it"), Spawn(name="a")))
 
-    with pytest.raises(ValueError, match="there is an actor it/a already"):
+    with pytest.raises(ValueError, match="an actor named it/a already"):
         actor_of(kernel).spawn(Sum, "a")
 
 
@@ -552,7 +552,7 @@ def test_only_a_parent_stops_a_child() -> None:
     virtual.result(outside.ask(outside.to("it"), Spawn(name="a")))
     virtual.result(outside.ask(outside.to("it"), Spawn(name="b")))
 
-    with pytest.raises(ActorFailed, match="it/a can stop itself and its children, not it/b"):
+    with pytest.raises(ActorFailed, match="it/a can stop only itself and its children, so it cannot stop it/b"):
         virtual.result(outside.ask(outside.to("it/a"), StopIt(child=Ref("it/b"))))
 
     assert "it/b" in kernel.cells

@@ -165,7 +165,11 @@ def test_leaving_the_loop_cancels_the_ask_that_the_input_waits_for(virtual):
 
 @pytest.mark.parametrize(
     ("messages", "options", "error"),
-    [([7], {}, "TypeError: map takes messages"), ([], {"window": 0}, "window=0"), ([], {"retries": -1}, "retries=-1")],
+    [
+        ([7], {}, "TypeError: map takes only messages"),
+        ([], {"window": 0}, "window=0"),
+        ([], {"retries": -1}, "retries=-1"),
+    ],
 )
 def test_wrong_arguments_are_named(virtual, messages, options, error):
     with pytest.raises(Refused, match=error):
@@ -179,7 +183,7 @@ class Lines(Stream[str]):
 def test_a_stream_is_no_task():
     window = TaskWindow(None, SimpleNamespace(timeout_s=1.0))
 
-    with pytest.raises(TypeError, match="one answer each, and got a Lines"):
+    with pytest.raises(TypeError, match="with a single answer, but got a Lines"):
         window.add(Lines())
 
 

@@ -145,7 +145,7 @@ def test_it_ends_when_its_handler_is_cancelled(virtual: Stage) -> None:
 def test_it_is_only_for_idempotent_messages(virtual: Stage) -> None:
     store = virtual.probe("store")
 
-    with pytest.raises(ActorFailed, match=r"Change may be handled twice.*class Change\(.*idempotent=True"):
+    with pytest.raises(ActorFailed, match=r"Change to be handled twice.*class Change\(.*idempotent=True"):
         virtual.ask(virtual.add("asker", Asker, store=store), Change())
     store.expect_nothing()
 
@@ -159,7 +159,7 @@ class Shelf(Actor):
 def test_the_fix_for_a_method_is_its_option(virtual: Stage) -> None:
     shelf = virtual.add("shelf", Shelf)
 
-    with pytest.raises(TypeError, match=r"clear may be handled twice.*write: @method\(idempotent=True\)"):
+    with pytest.raises(TypeError, match=r"clear to be handled twice.*write: @method\(idempotent=True\)"):
         virtual.ask(shelf, Shelf.clear(), retry=True)
 
 

@@ -172,7 +172,9 @@ def test_a_plain_def_has_no_shield() -> None:
 
 
 def test_a_stream_has_no_shield() -> None:
-    with pytest.raises(TypeError, match=r"Counting\.numbers has shield=True, but a handler that streams ends with"):
+    with pytest.raises(
+        TypeError, match=r"Counting\.numbers has shield=True, but a streaming handler is always cancelled when"
+    ):
 
         class Counting(Actor):
             @method(interleave=True, shield=True)

@@ -99,4 +99,4 @@ def test_a_stream_that_runs_or_has_items_is_not_forwarded_again(is_at_once: bool
     open_stream(pool, Count(count=2))
     pool.run(1)
 
-    assert ["forwarded before" in each["error"] for each in pool.logged("handler_failed")] == [True]
+    assert ["already forwarded" in each["error"] for each in pool.logged("handler_failed")] == [True]

@@ -405,7 +405,7 @@ def test_a_stream_is_neither_asked_nor_told(virtual: Stage, target: str, how: st
 
 def test_a_plain_message_is_not_streamed(source: Stage) -> None:
     assert source.ask("reader", Read(how="plain")) == [
-        "TypeError: Ping is no Stream, so it has one answer: use ask in place of stream"
+        "TypeError: Ping is not a Stream: use ask(...) instead of stream(...)"
     ]
 
 

@@ -114,7 +114,7 @@ def test_resources_are_read_in_both_spellings(written: str) -> None:
 @pytest.mark.parametrize(
     ("more", "says"),
     [
-        ("name: 1st", "begins with a letter"),
+        ("name: 1st", "must begin with a letter"),
         (f"name: {'x' * 50}", "at most 52"),
         ("nodes: {launcher: {kind: hello.greeter}}", "rename launcher"),
         ("nodes: {a_b: {kind: hello.greeter}, a-b: {kind: hello.greeter}}", "both be called raft-kv-a-b"),

@@ -309,7 +309,7 @@ async def test_a_host_behind_nat_binds_one_address_and_is_reached_at_the_other(t
 @virtual
 async def test_an_older_agent_behind_nat_is_refused_by_name(tmp_path: Path) -> None:
     async with network(tmp_path, "a", is_older=True) as net:
-        with pytest.raises(StartFailed, match=r"host a has zactor .*, which knows no `listen`"):
+        with pytest.raises(StartFailed, match=r"host a has zactor .*, which does not support `listen`"):
             async with launched(tmp_path / "one", net.file("127.0.1.1", a=1)):
                 pass
 

@@ -112,7 +112,9 @@ def test_processes_keep_their_numbers_and_new_ones_get_numbers_that_nobody_had()
 def test_when_all_numbers_were_given_the_mend_is_said() -> None:
     given = {f"p{number}": number for number in range(1, CLIENT_NUMBER)}
 
-    with pytest.raises(UserError, match=r"this run has had 1022 processes.* bring it down and up"):
+    with pytest.raises(
+        UserError, match=r"this run has reached its limit of 1022 processes.* bring the topology down and up"
+    ):
         renumbered(topology(instance("a")), given)
 
 

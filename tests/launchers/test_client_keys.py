@@ -18,7 +18,7 @@ from zactor.topology.model import Host, Topology
 
 def test_a_name_is_free_again_when_its_key_was_revoked() -> None:
     known = admitted({}, "first", Rights("report"))
-    with pytest.raises(UserError, match="there is a key report already"):
+    with pytest.raises(UserError, match="a key named report already"):
         admitted(known, "second", Rights("report", ("ask",)))
 
     known = admitted(revoked(known, "report"), "second", Rights("report", ("ask",)))

@@ -235,7 +235,7 @@ def test_a_launcher_that_hangs_or_ends_is_not_waited_for(tmp_path: Path, monkeyp
         await story.turns(lambda: story.engine.last("a").stopped)
         await server.close()
 
-        with pytest.raises(Unreachable, match="t went down before that was done"):
+        with pytest.raises(Unreachable, match="t stopped before the request was finished"):
             await waiting
         story.engine.last("a").on_exit(0)
 
@@ -258,7 +258,7 @@ def test_a_launcher_that_does_not_answer_is_said(tmp_path: Path, monkeypatch: py
 def test_where_nobody_listens_is_said(tmp_path: Path) -> None:
     story = Story(tmp_path)
 
-    with pytest.raises(Unreachable, match="the launcher of t does not listen"):
+    with pytest.raises(Unreachable, match="the launcher of t does not accept connections"):
         ask_launcher(story.home, Nodes("stop", ("a",), 1.0))
 
 

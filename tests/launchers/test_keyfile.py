@@ -97,10 +97,10 @@ def test_what_needs_the_topology_s_folder_is_refused_by_name(home: KeyHome) -> N
         (False, "", 4, ""),
         (False, "", 6, "no process of t answers"),
         (False, "revoked", 0.5, ""),
-        (False, "revoked", 2, "does not let report in"),
+        (False, "revoked", 2, "has rejected the key report"),
         (True, "", 600, ""),
         (True, "revoked", 4, ""),
-        (True, "revoked", 6, "does not let report in"),
+        (True, "revoked", 6, "has rejected the key report"),
     ],
 )
 def test_a_client_gives_up_only_after_a_lasting_refusal_or_if_nobody_has_ever_answered(

@@ -176,7 +176,7 @@ def test_the_advised_start_has_the_code_that_wrote_the_save(project, capsys, lat
         store.end(store.begin(topology, "up", [], restores=first if each == "<" else None), DONE)
 
     assert restoring._flag_for_code(head, home) == flag
-    assert ("release 1 has written the backup" in capsys.readouterr().err) == (later in ("2", "23"))
+    assert ("the backup was made by release 1" in capsys.readouterr().err) == (later in ("2", "23"))
 
 
 def test_a_rehearsal_replaces_no_real_state_and_does_not_become_real_by_a_slip(project):
@@ -189,7 +189,7 @@ def test_a_rehearsal_replaces_no_real_state_and_does_not_become_real_by_a_slip(p
     assert says(restore("--rehearsal"), "needs a folder of its own")
     assert says(restore("--rehearsal", "--dir", ".zactor"), "needs a folder of its own")
     assert says(restore("--dir", "real"), "will use the real clients, hosts and ports")
-    assert says(restore("--rehearsal", "--dir", "real"), "that is not a rehearsal")
+    assert says(restore("--rehearsal", "--dir", "real"), "which is not a rehearsal")
     assert [restore("--rehearsal", "--dir", "drill").code for _ in range(2)] == [0, 0]
     assert says(restore("--dir", "drill"), "is a rehearsal; add --rehearsal")
 

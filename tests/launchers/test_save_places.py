@@ -352,7 +352,7 @@ def test_a_host_sends_the_sizes_of_its_files_to_who_asks(monkeypatch) -> None:
     ("url", "text"),
     [
         ("gs://nightly/monday", "needs gcsfs, .* install gcsfs"),
-        ("s4://nightly/monday", "fsspec knows no s4://"),
+        ("s4://nightly/monday", "fsspec does not know the protocol s4://"),
         ("memory://monday", "is only in memory, and is lost when this command"),
         ("s3:/nightly/monday", "write s3:// to begin a URL"),
     ],
@@ -519,9 +519,9 @@ def test_a_pipe_that_takes_few_bytes_at_a_time_gets_them_all(capfdbinary, monkey
 
 
 def test_a_terminal_takes_and_gives_no_save_and_standard_input_has_only_one(monkeypatch) -> None:
-    with pytest.raises(UserError, match="only one backup"):
+    with pytest.raises(UserError, match="only one input"):
         commands.restore("-", "t.yaml", purges="-")
-    with pytest.raises(UserError, match="only one backup"):
+    with pytest.raises(UserError, match="only one input"):
         commands.restore("-", "-")
     with pytest.raises(UserError, match="is empty"):
         save("")

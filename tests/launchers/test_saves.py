@@ -176,7 +176,7 @@ def test_a_save_that_a_crash_has_ended_is_none(tmp_path: Path) -> None:
     home = home_with(tmp_path, NEW)
     effects = 0
     while crashed(partial(save, home, tmp_path / f"saved-{effects}"), effects + 1):
-        with pytest.raises(UserError, match=r"is not a backup|was not finished|does not say what it is"):
+        with pytest.raises(UserError, match=r"is not a backup|was not finished|is not a valid header"):
             read_save(tmp_path / f"saved-{effects}")
         effects += 1
 

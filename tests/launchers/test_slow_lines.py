@@ -36,7 +36,11 @@ async def test_a_line_of_minutes_arrives_and_so_do_the_lines_behind_it() -> None
 
 @pytest.mark.parametrize(
     ("pieces", "text", "seconds"),
-    [([PIECE] * 5, "no answer for 3 s", 8), ([b"x"] * 99, "less than 16 KiB/s", 62), ([PIECE] * 99, "1 MiB came", 61)],
+    [
+        ([PIECE] * 5, "no answer for 3 s", 8),
+        ([b"x"] * 99, "less than 16 KiB/s", 62),
+        ([PIECE] * 99, "more than 1 MiB", 61),
+    ],
     ids=["silence", "a trickle", "an endless line"],
 )
 @virtual

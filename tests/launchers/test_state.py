@@ -224,7 +224,7 @@ async def test_a_peer_repairs_itself_unless_all_have_lost_their_state(operator: 
     shutil.rmtree(operator.home.state / "shard" / "1")
     await operator.up(nodes, discard=["shard/2"])
     assert [await operator.ask(f"shard/{index}", kinds.Ask()) for index in range(3)] == ["", "lost", "lost"]
-    assert operator.has_said("only shard/0 has all of its state, which is no majority")
+    assert operator.has_said("only shard/0 has all of its state, which is not a majority")
     await operator.down()
 
     shutil.rmtree(operator.home.state / "shard")

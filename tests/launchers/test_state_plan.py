@@ -39,7 +39,7 @@ def plan(host: str, at_a: Any, at_b: Any = None, *, peers: int = 0, **wish: Any)
     ("at_a", "at_b", "refusal"),
     [
         (survey(STAMP, runs=True), survey(), "t still runs on host a"),
-        (survey(STAMP, cluster="ours"), survey(cluster="theirs"), "has that of another topology"),
+        (survey(STAMP, cluster="ours"), survey(cluster="theirs"), "holds the state of another topology"),
         (survey(STAMP), AWAY, "cannot be moved there"),
         (AWAY, survey(), "is out of reach"),
         (AWAY, survey(STAMP - 1), "is out of reach"),
@@ -87,8 +87,8 @@ def test_only_an_older_state_can_be_adopted_and_a_discard_reaches_both_places() 
 
 
 def test_peers_repair_themselves_only_while_one_of_them_has_its_state() -> None:
-    assert not any("no majority" in note for note in plan("a", survey(STAMP, "docs/0", "docs/1"), peers=3).notes)
-    assert any("no majority" in note for note in plan("a", survey(STAMP, "docs/0"), peers=3).notes)
+    assert not any("not a majority" in note for note in plan("a", survey(STAMP, "docs/0", "docs/1"), peers=3).notes)
+    assert any("not a majority" in note for note in plan("a", survey(STAMP, "docs/0"), peers=3).notes)
     for at_a in (survey(), survey(STAMP - 1, "docs/0", "docs/1", "docs/2")):
         with pytest.raises(StateRefused):
             plan("a", at_a, peers=3)

@@ -78,7 +78,7 @@ def test_one_that_does_not_answer_holds_up_nobody_and_is_named(tmp_path: Path, m
 def test_there_is_one_image_at_a_time(tmp_path: Path) -> None:
     async def scenario(story: Story) -> None:
         await story.run.images.take()
-        with pytest.raises(UserError, match="being saved already"):
+        with pytest.raises(UserError, match="in progress"):
             await story.run.images.take()
         await story.run.images.end()
         await story.run.images.take()

@@ -214,7 +214,7 @@ def test_a_name_that_could_leave_the_folder_is_refused_before_anything_is_opened
 
         for name in ("../x", "/tmp/x", "", ".", "..", "a/../../x", "a//x", "a\0x", "@node.json", "x" * 300):
             for message in (word("Store")(size=1, times=1, file=name), word("Load")(file=name)):
-                with pytest.raises(ActorFailed, match="is no name for a file"):
+                with pytest.raises(ActorFailed, match="is not a valid file name"):
                     ask_writer(launched, message)
 
         assert files() == before

@@ -130,7 +130,7 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
     sink.on_segment = lambda: sink.append(encode(((HEAD, FORMAT + 1, "p", 1, {}, "99.0"),)))
     sink.append(encode(((DROPPED, 1),)))
 
-    said = f"has format {FORMAT + 1}, this zactor reads {FORMAT}; use the one that wrote it: 99.0"
+    said = f"has format {FORMAT + 1}, this zactor reads {FORMAT}; use the version that wrote it: 99.0"
     with pytest.raises(UserError, match=said):
         read(tmp_path / "p.rec")
 

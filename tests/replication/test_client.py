@@ -215,7 +215,7 @@ def test_a_host_that_answers_too_few_changes_is_not_believed() -> None:
         await client.open()
         await asyncio.gather(client.submit(b"a"), client.submit(b"b"))
 
-    with pytest.raises(Corrupt, match="1 answers came, to change 2 of a submit none"):
+    with pytest.raises(Corrupt, match="1 answers, so change 2 has no answer"):
         run(host, work)
 
 
@@ -403,7 +403,7 @@ def test_a_window_that_stays_full_is_an_error_that_says_so() -> None:
         await asyncio.sleep(0)
         for _ in range(WINDOW - 1):
             await client.submit(b"x")
-        with pytest.raises(Overloaded, match="await each change that is begun"):
+        with pytest.raises(Overloaded, match="await each change that you begin"):
             await client.submit(b"y")
         await kept
         await client.submit(b"z")

@@ -168,7 +168,7 @@ def test_a_folder_is_read_beside_a_torn_journal_and_refused_without_its_beginnin
     for file, content, because in (
         (snapshot, b"torn", "the beginning of snapshot"),
         (snapshot, identity.read_bytes(), "the beginning of snapshot"),
-        (identity, b"", "it has no identity"),
+        (identity, b"", "the folder has no identity"),
     ):
         whole = file.read_bytes()
         file.write_bytes(content)

@@ -428,7 +428,7 @@ def test_a_leader_that_differs_from_most_peers_repairs_nobody(show_of) -> None:
     show.hears(show.first, raft.HeartbeatReply(term=1, round=1, digests=reports))
     show.stage.run(0.6)
 
-    with pytest.raises(Refused, match="the leader kv/0 differs from most peers, too"):
+    with pytest.raises(Refused, match="the leader kv/0 also has a state that differs from the majority"):
         show.ask(PrepareRepair(node="kv/2"))
 
 

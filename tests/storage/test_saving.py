@@ -113,7 +113,7 @@ def test_a_write_that_ends_at_any_byte_leaves_the_journal_as_it_was(ahead: int, 
 @pytest.mark.parametrize(
     ("payload", "error", "words"),
     [
-        ("7", TypeError, "a record is bytes, and no str"),
+        ("7", TypeError, "a record must be bytes, not str"),
         (b"", ValueError, "cannot be empty"),
         (None, TooLarge, "at most"),
     ],

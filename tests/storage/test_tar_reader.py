@@ -89,9 +89,9 @@ def test_a_whole_archive_gives_its_members(archive, found):
 @pytest.mark.parametrize(
     ("archive", "error"),
     [
-        (FILE[:100], "it ends after 100 bytes, without an end mark"),
-        (FILE[:-1], "it ends after 1023 bytes, without an end mark"),
-        (FILE + END[: BLOCK - 1], "it ends after 1535 bytes, without an end mark"),
+        (FILE[:100], "the archive ends after 100 bytes, without an end mark"),
+        (FILE[:-1], "the archive ends after 1023 bytes, without an end mark"),
+        (FILE + END[: BLOCK - 1], "the archive ends after 1535 bytes, without an end mark"),
         (FILE + END[:-1], "its end mark is incomplete: the archive stops after 2047 bytes"),
         (FILE + b"F" + FILE[1:] + END, "the header at byte 1024 is damaged"),
         (FILE + member("file", size=-1) + END, "the header at byte 1024 is damaged"),
@@ -105,9 +105,9 @@ def test_a_whole_archive_gives_its_members(archive, found):
         (SEAL.replace(b"a=b", b"a=c") + FILE + END, "the header at byte 0 is damaged"),
         (SEAL.replace(b"a=b", b"a=v") + FILE + END, "the header at byte 0 is damaged"),
         (pax(b"6 a=b\n7") + FILE + END, "the header at byte 0 is damaged"),
-        (SEAL + member("file", b"x" * (BLOCK - 1))[:-1] + b"!" + END, "the bytes behind file are damaged"),
-        (SEAL + DIRTY + END, "the bytes behind file are damaged"),
-        (SEAL + FILE.replace(b"content\0", b"content!") + END, "the bytes behind file are damaged"),
+        (SEAL + member("file", b"x" * (BLOCK - 1))[:-1] + b"!" + END, "the bytes after file are damaged"),
+        (SEAL + DIRTY + END, "the bytes after file are damaged"),
+        (SEAL + FILE.replace(b"content\0", b"content!") + END, "the bytes after file are damaged"),
     ],
     ids=range(19),
 )
@@ -179,7 +179,7 @@ def test_xz_streams_may_be_padded_and_followed_by_other_bytes_but_not_by_a_cut_s
 
     for tail in (b"", bytes(12), b"other bytes", b"\xfd7zXZ!", b"\xfd7!"):
         assert read(compressed + tail) == FOUND
-    with pytest.raises(DamagedArchive, match="it ends within its compressed data"):
+    with pytest.raises(DamagedArchive, match="the archive ends in the middle of its compressed data"):
         read(compressed + b"\xfd7z")
 
 

@@ -249,14 +249,14 @@ def test_mistakes_are_named(simulated: Simulated) -> None:
         simulated.kill("stor")
     with pytest.raises(ValueError, match=r"no fault 'kil'. Did you mean 'kill'"):
         simulated.do("kil", "store")
-    with pytest.raises(ValueError, match=r"partition is done between nodes: name others"):
+    with pytest.raises(ValueError, match=r"partition applies between nodes: name others"):
         simulated.do("partition", "store")
-    with pytest.raises(ValueError, match="kill is done to nodes: leave others out"):
+    with pytest.raises(ValueError, match="kill applies to nodes: leave out `others`"):
         simulated.do("kill", "store", others=("*",))
     simulated.kill("store", stay=True)
     with pytest.raises(ValueError, match="kill store: nothing was done"):
         simulated.kill("store")
-    with pytest.raises(ValueError, match="an actor 'store' already"):
+    with pytest.raises(ValueError, match="an actor named 'store' already"):
         simulated.add("store", Store)
 
 

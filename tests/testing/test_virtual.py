@@ -136,7 +136,7 @@ def test_a_probe_is_strict(virtual: Stage) -> None:
 
 
 def test_a_probe_answers_what_it_expected(virtual: Stage) -> None:
-    with pytest.raises(AssertionError, match=r"'probe' has expected nothing yet: call expect"):
+    with pytest.raises(AssertionError, match=r"'probe' has no current message: call expect"):
         virtual.probe().reply(1)
 
 

@@ -147,7 +147,7 @@ def test_a_class_that_only_this_program_has_is_taken_inline_alone(folder: Path) 
 
     inner = Topology(name="t", nodes={"a": Node(Lone), "b": Node(Inner)})
 
-    with pytest.raises(UserError, match=rf"only this program knows .*Inner of {Inner.__module__}: put it into a file"):
+    with pytest.raises(UserError, match=rf"cannot import .*Inner from {Inner.__module__}: define it"):
         build.load(inner)
     assert is_inline(build.load(inner, inline=True))
 

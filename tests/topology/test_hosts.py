@@ -179,11 +179,14 @@ def test_a_host_listens_at_one_address_to_which_nat_can_lead(folder: Path, liste
         ("b", "t.yaml:4:6: hosts.b: expected a mapping, found 'b'"),
         (
             "{address: 10.0.0.1}",
-            "t.yaml:4:16: hosts.b.address: this is host 'a' again; give it an address or a folder of its own",
+            (
+                "t.yaml:4:16: hosts.b.address: this host is the same as host 'a'; give it an address or a folder of "
+                "its own"
+            ),
         ),
         (
             "{address: localhost}",
-            ("t.yaml:4:16: hosts.b.address: localhost is a loopback address: no other host reaches this one by it"),
+            ("t.yaml:4:16: hosts.b.address: localhost is a loopback address: other hosts cannot connect to it"),
         ),
         (
             "{address: 10.0.0.1, folder: x, ports: 4000..5000}",

@@ -111,7 +111,8 @@ def test_a_link_that_two_nodes_fit_names_both_at_its_line() -> None:
     error, source, _caret = refusal(FRONT + TWO_COUNTERS).splitlines()
 
     assert error == (
-        "till.py:14:5: nodes.front.links.counter: left and right fit this link, so a topology's file has to choose; "
+        "till.py:14:5: nodes.front.links.counter: left and right fit this link, "
+        "so you must choose the target in a topology file; "
         "write that file with `zactor new --from till.py`, and give front there `links: {counter: left}`"
     )
     assert source == "    counter: Ref[Add]"

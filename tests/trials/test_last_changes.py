@@ -147,7 +147,7 @@ def test_a_story_has_the_changes_below_their_messages(sim):
     assert re.search(r"starts again\n +=> pings: \d+ -> 0; is_rusty: False -> True\n", told)
     assert re.search(r"-> tank/0 +Fill\(order=.*\)\n +=> litres: 0 -> 41\n", told)
     assert re.sub(r" +=> .*\n", "", told) == plain
-    assert "give --story" in sim(BUNDLE, "--changes", code=2).err
+    assert "only with --story" in sim(BUNDLE, "--changes", code=2).err
 
 
 @pytest.mark.platform

@@ -241,7 +241,7 @@ def check_hooks(kind: type, members: dict[str, Any]) -> None:
             continue
         where = f"{place_of(layers[-1])}: {kind.__name__}.{name}"
         if is_async(outer) and name not in ("on_start", "on_stop"):
-            fix = "write a plain def, and do what has to wait in a handler; or choose another name"
+            fix = "write a plain def, and move the code that awaits into a handler; or choose another name"
             problem = f"{where} is async, but zactor calls this hook without waiting for it; {fix}"
         elif name in _HOOK_ARGUMENT_COUNTS and never_runs(layers):
             fix = "set up in on_start, and clean up in on_stop" if name == "on_start" else "or choose another name"

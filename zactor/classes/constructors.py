@@ -122,7 +122,7 @@ def check_decorator(kind: type) -> None:
     if hasattr(kind, "__pydantic_validator__"):
         where = f"{place_of_class(kind)}: {kind.__name__}"
         fix = "use dataclasses.dataclass, or give it a setting whose type is a model"
-        raise TypeError(f"{where} is a class of pydantic, whose __init__ discards settings and links; {fix}")
+        raise TypeError(f"{where} is a pydantic class, whose __init__ discards settings and links; {fix}")
     is_frozen = getattr(vars(kind).get("__dataclass_params__"), "frozen", False)
     if is_frozen or getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs":
         fix = "write @dataclass or @define without frozen=True"

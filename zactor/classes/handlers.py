@@ -317,7 +317,10 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
     if inherited.takes_fields:  # a mock: `bind_overrides` has made a `@method` of each override in a class's body
         return _calling_with_fields(msgspec.structs.replace(inherited, mode=mode), method)
     where = f"{method.where} overrides the handler of {kind.__name__}, and"
-    unused = f"{method.where} gets no {kind.__name__}, which stays with the inherited handler of that name, since it"
+    unused = (
+        f"{method.where} will not receive {kind.__name__}: the inherited handler of the same name keeps that message, "
+        "since this method"
+    )
     signature = method.signature(method.written)
     parameters = list(signature.parameters.values())
     is_variadic = any(each.kind is each.VAR_POSITIONAL for each in parameters)
@@ -338,7 +341,7 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
     arms = arms_of(_element(taken) or taken)
     names_classes = all(isinstance(each, type) and each is not Any for each in arms)
     if names_classes and not any(each in kind.__mro__ for each in arms):
-        fix = "write @on above it to handle that, or choose another name"
+        fix = "write @on above it to handle that message, or choose another name"
         raise _NoOverride(f"{unused} takes {type_name(taken)}; {fix}")
     _check_form(where, method, kind)
     if hints.get("return", Any) is not Any and not is_stream(kind) and not inherited.takes_laters:
@@ -490,9 +493,14 @@ def _checked_shield(method: ClassMethod, shield: bool) -> bool:
     """Return a handler's option `shield`. Raises TypeError if the handler cannot have it."""
     check_flag(method.owner, f"{method.owner.__name__}.{method.name}", "shield", shield)
     if shield and method.yields:
-        raise TypeError(f"{method.where} has shield=True, but a handler that streams ends with its reader; remove it")
+        raise TypeError(
+            f"{method.where} has shield=True, but a streaming handler is always cancelled when its reader leaves; "
+            "remove shield=True"
+        )
     if shield and not method.is_async:
-        raise TypeError(f"{method.where} has shield=True, but only an async handler can be cancelled; remove it")
+        raise TypeError(
+            f"{method.where} has shield=True, but only an async handler can be cancelled; remove shield=True"
+        )
     return bool(shield)
 
 

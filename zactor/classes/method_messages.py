@@ -173,7 +173,7 @@ class _Signature:
             return type_hints(self.written, scope, include_extras=True, is_needed=is_needed)
         except NameError as problem:
             fix = f"define or import it above {self.owner.__name__}, and not under TYPE_CHECKING"
-            raise TypeError(f"{self.where} has a type whose {problem}; {fix}") from None
+            raise TypeError(f"{self.where} has a type annotation that cannot be resolved: {problem}; {fix}") from None
 
     def _check_self(self, name: str) -> None:
         """Warn if the first parameter was meant as a field. An actor may have another name than `self`."""
@@ -331,7 +331,7 @@ def _inherited(
         wanted = f"def {signature.name}{signature_of(theirs.written)}"
         raise TypeError(f"{first}; write `{wanted}`, or choose another name")
     if not all(map(_have_one_default, signature.parameters, theirs.parameters)):
-        raise TypeError(f"{first}, whose defaults the caller fills in; give it the defaults of {kind.__qualname__}")
+        raise TypeError(f"{first}, and the caller fills in the defaults; use the same defaults as {kind.__qualname__}")
     if options not in (MessageOptions(), overridden.options):
         raise TypeError(f"{first}; remove `wire`, `idempotent` and `repeated`, which belong to {kind.__qualname__}")
     return kind

@@ -88,7 +88,7 @@ def ask_launcher_of(
     if isinstance(request, Apply) and is_inline(request.topology):
         raise Unreachable(f"{home.name} runs (pid {lock.pid}), and cannot become inline while it runs; {hint}")
     if isinstance(request, Apply) and request.only_show:
-        if_late("nothing was changed, since the launcher or the checks used up the time; give a longer --timeout")
+        if_late("nothing was changed, since the launcher or the checks took too long; give a longer --timeout")
     else:
         left_out = f"; not restarted: {listing(after)}" if after else ""
         if_late(f"the launcher has the request, and may still carry it out{left_out}; see: {command_name()} ps")

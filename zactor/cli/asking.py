@@ -154,7 +154,7 @@ class NodeAsker:
             await self._connect()
         found = await self._find(name)
         if self._is_send and found.message.is_stream:
-            raise UserError(f"{name} is a stream, so somebody must read it: use `zactor ask` in place of `send`")
+            raise UserError(f"{name} is a stream, so it needs a reader: use `zactor ask` in place of `send`")
         reading_s = time.monotonic()
         words = words_for(found.message, fields, body)
         self._began_s += time.monotonic() - reading_s  # somebody may be typing the input

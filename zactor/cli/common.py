@@ -202,7 +202,7 @@ def given_file(file: Path, overrides: Sequence[str] = (), http_port: int | None 
     from zactor.topology.loading import GivenTopology  # reading YAML takes a while to import, and most commands do not
 
     if file == DEFAULT_FILE and not file.exists():
-        raise UserError(f"there is no {DEFAULT_FILE} in this folder; say which file is meant")
+        raise UserError(f"there is no {DEFAULT_FILE} in this folder; name a topology file")
     if file.parts[:1] == ("configs",) and not Path("configs").exists():
         fix = f"write zactor's examples into it with: {command_name()} new configs --examples"
         raise UserError(f"{file}: there is no folder configs here; {fix}")

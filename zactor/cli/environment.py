@@ -101,6 +101,6 @@ def check_launcher(home: Home, lock: LockFile, wanted: Topology) -> None:
         return
     if "env" not in keys:
         raise UserError(
-            f"{home.name} was launched by an older zactor, which knows no env, env_file and stop_timeout; "
+            f"{home.name} was launched by an older zactor, which does not support env, env_file and stop_timeout; "
             f"bring it down first: {command_name()} down -t {home.name}"
         )

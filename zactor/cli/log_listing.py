@@ -99,7 +99,7 @@ def group_of(instances: Sequence[Instance], kinds: Collection[str], node: str | 
         raise UserError(f"the topology has no node of kind {' or '.join(kinds)}")
     if not groups:
         hint = did_you_mean(str(node), [*nodes, *peers]) or f" There are {', '.join(peers)}."
-        raise UserError(f"there is no peer {node}, and no such folder with a log.{hint}")
+        raise UserError(f"{node} is neither a peer nor a folder with a log.{hint}")
     if len(groups) > 1:
         raise UserError(f"there are several groups; choose one with -n: {', '.join(nodes)}")
     return [name for name in peers if name in groups[0]]
@@ -150,7 +150,7 @@ def _stored_log(folder: Path) -> StoredLog:
     journals = [_records(folder / f"{JOURNAL}{number}") for number in present if number >= first]
     identity = scan((folder / IDENTITY).read_bytes()).records
     if not any(journals) or not identity:
-        raise Corrupt("it has no identity, or no journal with a record")
+        raise Corrupt("the folder has no identity file, or its journals are missing or empty")
     return StoredLog(decoder(PeerMemory)(identity[0]), head, [each for each in journals if each])
 
 
@@ -258,7 +258,7 @@ async def _list_of_group(
                 because = str(problem)
         try:
             if not has_log(home.state / name):
-                raise UserError("this computer has no folder with its log")
+                raise UserError("its log folder is not on this computer")
             log = log_in_folder(home.state / name, algorithm.stored_reader, algorithm.name)
         except UserError as problem:
             say(f"{name} is left out: {because}, and {problem}")

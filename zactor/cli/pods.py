@@ -30,7 +30,7 @@ def run_there(target: str, words: list[str]) -> NoReturn:
     if matched is None:
         raise UserError(f"-t: expected kubernetes:NAMESPACE/NAME, found {'kubernetes:' + target!r}")
     if words and words[0] in ELSEWHERE:
-        raise UserError(f"{words[0]} is not for a topology in a cluster: {ELSEWHERE[words[0]]}")
+        raise UserError(f"{words[0]} does not work for a topology in a Kubernetes cluster: {ELSEWHERE[words[0]]}")
     kubectl = Kubectl(matched[1] or "")
     launchers = kubectl.get("pods", "--selector=app.kubernetes.io/name=zactor,app.kubernetes.io/component=launcher")
     running = {
@@ -42,7 +42,7 @@ def run_there(target: str, words: list[str]) -> NoReturn:
     if pod is None:
         others = ", ".join(running) or "none"
         raise NotRunning(
-            f"{target} has no running launcher; running are: {others}; see: {' '.join(kubectl.words)} get pods"
+            f"{target} has no running launcher; running topologies: {others}; see: {' '.join(kubectl.words)} get pods"
         )
     terminal = ["--tty"] if sys.stdin.isatty() and sys.stdout.isatty() else []
     # With `--stdin`, kubectl reads all input, even the input of a shell loop around this command.

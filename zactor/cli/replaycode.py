@@ -49,7 +49,9 @@ def _script_with(name: str, folders: list[Path]) -> Path:
             return files[0]
         if files:
             raise UserError(f"{' and '.join(map(str, files))} have a class {name}; choose the script with -t FILE")
-    raise UserError(f"a script or a notebook has run {name}; name a Python file that has this class with -t FILE")
+    raise UserError(
+        f"{name} was defined in a script or a notebook; name a Python file that has this class with -t FILE"
+    )
 
 
 class Project:

@@ -148,7 +148,9 @@ def recordings_with(where: Path, node: str, *, is_group: bool = False) -> Iterat
     for each in foreign:
         say(str(each))
     if not found:
-        raise UserError(f"no recording has {node!r}.{did_you_mean(node, known)} They have: {', '.join(sorted(known))}")
+        raise UserError(
+            f"no recording has {node!r}.{did_you_mean(node, known)} The recorded nodes are: {', '.join(sorted(known))}"
+        )
 
 
 def _incarnation(path: Path) -> tuple[str, int]:

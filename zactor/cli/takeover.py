@@ -40,7 +40,7 @@ def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Orpha
     if newest is None or newest.book is None:
         if may_start:
             return None
-        raise UserError(f"{wanted.name} runs on no host that answers; start it with {command_name()} up")
+        raise UserError(f"{wanted.name} is not running on any reachable host; start it with {command_name()} up")
     running = _moved(msgspec.json.decode(newest.topology, type=Topology), wanted)
     running = _renumbered(running, wanted, found)
     return OrphanedRun(newest.book.run, running, differences(running, staying(wanted, running), {}))

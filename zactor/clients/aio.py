@@ -135,7 +135,7 @@ class AsyncClient(AsyncRunCalls):
 
     async def __aenter__(self) -> Self:
         if self._loop is not None:
-            raise RuntimeError("this client was entered before; make another one")
+            raise RuntimeError("this client was already used in a `with` block; create a new client")
         self._loop = asyncio.get_running_loop()
         self._place = threading.get_ident(), _forks
         self._pid = os.getpid()
@@ -144,7 +144,7 @@ class AsyncClient(AsyncRunCalls):
             self._look()
             while self._joined is None:
                 if not self._run:  # a run without a book is being started; no run at all has ended
-                    raise NotRunning(f"{self._books.name} was stopped before its processes were there")
+                    raise NotRunning(f"{self._books.name} was stopped before its processes had started")
                 await self._books.wait()
                 self._look()
         except BaseException:
@@ -460,7 +460,9 @@ class AsyncClient(AsyncRunCalls):
         connection = self._fresh_connection()
         names = [name for name in connection.book.nodes if _is_replica(name, node)] or [self._name(node)]
         if (whole := node_of(node)) != node:
-            raise UserError(f"the entities of {whole} publish together: subscribe to {whole}, and choose by `key`")
+            raise UserError(
+                f"you cannot subscribe to a single entity of {whole}: subscribe to {whole}, and filter by `key`"
+            )
         for name in names:
             connection.check("watch", name)
         subscription = AsyncSubscription(names, kind, key, node)
@@ -604,10 +606,10 @@ class AsyncClient(AsyncRunCalls):
         node = node_of(node)
         replicas = [name for name in connection.book.nodes if _is_replica(name, node)]
         if replicas:
-            raise UserError(f"{node!r} is {len(replicas)} nodes: {', '.join(replicas)}; say which one")
+            raise UserError(f"{node!r} has {len(replicas)} replicas: {', '.join(replicas)}; name one of them")
         rights = connection.book.rights
         if rights is not None and not rights.concern(node):
-            raise Forbidden(f"client key {rights.name} is not for {node}; it is for: {rights}")
+            raise Forbidden(f"client key {rights.name} has no access to {node}; it is for: {rights}")
         nodes = sorted(
             {name for name in connection.book.nodes if name.partition("/")[0] not in connection.book.sharded}
         )
@@ -819,6 +821,6 @@ def noted_on(error: BaseException | None) -> Iterator[None]:
 def check_usable(pid: int, closed: bool) -> None:
     """Raise `ClientClosed` for a closed client, and RuntimeError for a client that another process has made."""
     if pid != os.getpid():
-        raise RuntimeError(f"this client belongs to process {pid}; after a fork, make another one in the child")
+        raise RuntimeError(f"this client belongs to process {pid}; after a fork, create a new client in the child")
     if closed:
-        raise ClientClosed("the client was closed; make another one")
+        raise ClientClosed("the client was closed; create a new client")

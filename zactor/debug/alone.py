@@ -114,7 +114,11 @@ class RecordedInputs(deque[Any]):
         wait = self._kernel.pending.pop(number, None)
         if wait is None:
             name = format_id(number) if number >> 42 else str(number)
-            raise Differs(f"what {name} answers", "an ask or operation of that number", "none that still waits")
+            raise Differs(
+                f"the result of {name}",
+                "an ask or an operation with this id gets its result",
+                "the actor does not wait for that id",
+            )
         wait.cell.outstanding -= 1
         if self._on_take is not None:
             self._on_take(wait)

@@ -55,14 +55,16 @@ class InputDecoder:
                     name=name, body=body, blobs=blobs, is_idempotent=fed.is_idempotent, is_stream=fed.is_stream
                 )
             if handler is None:
-                raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", "no handler for it")
+                raise Differs(
+                    "an input", f"{fed.wire} {format_id(fed.id)}", "the class has no handler for this message"
+                )
             own = layout_of(handler.message)
             mark, text = self._layouts.get(fed.wire, ("", b""))
             mark = MARK + fed.mark if fed.mark else mark  # a letter has the mark of its sender's version
             # A shipped message that has grown by a field with a default names the marks that it had before.
             if mark and mark not in (own.mark, *getattr(handler.message, "_former_mark", "").split()):
                 recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"
-                raise Differs("an input", recorded, f"{own} in this source: replay it with the recorded code")
+                raise Differs("an input", recorded, f"{own} in the present code; replay with the recorded code")
             return read_for(handler, fed.body, blobs)
         except Exception as problem:
             raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", f"it cannot be decoded: {problem}") from None
@@ -87,7 +89,11 @@ class InputDecoder:
         mark = ""
         if how == "reply":
             if wait.id not in self._story.replies:
-                raise Differs(f"the answer to {format_id(wait.id)}", "an answer", "none: its frame was not kept")
+                raise Differs(
+                    f"the answer to {format_id(wait.id)}",
+                    "an answer",
+                    "the answer is missing, since its frame was not recorded",
+                )
             letter, mark, blobs = self._story.replies[wait.id]
             body = bytes(letter.body)
             load = letter.load

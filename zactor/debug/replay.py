@@ -400,7 +400,9 @@ class Replay(IdleTap):
             left = len(cell.mailbox)
             text = f"{len(turn.mail)} messages handled in this turn"
             raise Differs(
-                "how much it handles", text, f"{len(turn.mail) - left}: then a handler waits, or it has failed"
+                "the number of handled messages",
+                text,
+                f"only {len(turn.mail) - left}, since a handler then waits or the actor has failed",
             )
 
     def _queue(self, what: str, values: list[Any]) -> None:
@@ -414,7 +416,7 @@ class Replay(IdleTap):
         for value in values:
             if isinstance(value, LostValue):
                 if self._has_reached_damage():
-                    raise self._damaged_input(f"a {what} is not there: {value.because}")
+                    raise self._damaged_input(f"a {what} is missing from the recording: {value.because}")
                 if cell.durable is not None and cell.state == "starting":
                     limits = "`record: ring` keeps 1 MiB, and `record: full` 8 MiB"
                     self._decoder.unkept = f"its state was not kept, since it is {value.because}; {limits}"
@@ -440,7 +442,9 @@ class Replay(IdleTap):
         elif what == "deferred":
             for number in values:
                 if cell.dispatcher is None or cell.dispatcher.queued(number) is None:
-                    raise Differs(f"where {format_id(number)} is", "in the queue of its handler", "not there")
+                    raise Differs(
+                        f"the place of message {format_id(number)}", "in the queue of its handler", "not in that queue"
+                    )
                 cell.dispatcher.unqueue(number)
         else:
             assert what in ("start", "queued"), what  # the turn does these by itself
@@ -466,8 +470,10 @@ class Replay(IdleTap):
         """Return a message that the actor was fed. Raises `Differs` if the message is missing or unreadable."""
         if isinstance(fed.body, LostValue):
             if self._has_reached_damage():
-                raise self._damaged_input("a message is not there")
-            self._decoder.unkept = self._decoder.unkept or f"a message is not there: {fed.body.because}"
+                raise self._damaged_input("a message is missing from the recording")
+            self._decoder.unkept = (
+                self._decoder.unkept or f"a message is missing from the recording: {fed.body.because}"
+            )
             raise Differs("an input", "a message", "nothing")
         return self._decoder.message(self._cell, fed)
 

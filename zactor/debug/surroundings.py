@@ -63,7 +63,9 @@ class RecordedSurroundings:
         entries = self._answers.get(tag)
         if not entries:
             self.end_if_cut()
-            raise Differs(f"what it does: {tag}", "nothing of the kind", "it does so here")
+            raise Differs(
+                f"a call by the actor: {tag}", "the actor makes no such call here", "the actor makes this call"
+            )
         return entries.popleft()
 
     def end_if_cut(self) -> None:

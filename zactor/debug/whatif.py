@@ -181,13 +181,15 @@ class WhatIf(Replay):
     def _feed(self, turn: Turn, inputs: list[TurnInput]) -> None:
         cell = self._cell
         if self.changed and cell.actor is None:  # a failure that the recorded run did not have
-            raise Differs("the next input", "it is handled", "the actor has failed")
+            raise Differs("the next input", "the actor handles it", "the actor has failed")
         super()._feed(turn, inputs)
 
     def _result_of(self, wait: Wait, row: ResultRow) -> tuple[Any, BaseException | None]:
         if wait.id in self._comparison.unanswerable:
             raise Differs(
-                f"the answer to {format_id(wait.id)}", "the answer to a different request", "nobody can answer"
+                f"the answer to {format_id(wait.id)}",
+                "the answer to a different request",
+                "the recording has no answer to this request",
             )
         return super()._result_of(wait, row)
 

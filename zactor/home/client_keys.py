@@ -56,7 +56,7 @@ def write(home: Home, programs: Programs) -> None:
 def admitted(programs: Programs, public: str, rights: Rights) -> Programs:
     """Return a copy of `programs` with one more key. Raises `UserError` if a valid key has the same name."""
     if any(rights.name == each.name and each.granted for each in programs.values()):
-        raise UserError(f"there is a key {rights.name} already; give this one another name, or revoke that one")
+        raise UserError(f"a key named {rights.name} already exists; choose another name, or revoke the existing key")
     return {**programs, public: rights}
 
 

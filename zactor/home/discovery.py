@@ -86,7 +86,7 @@ def _not_running(topology: str | None, everything: list[tuple[Home, LockFile]]) 
     if topology is None:
         return NotRunning(f"no topology is running; start one with: {command_name()} up FILE{rehearsals}")
     others = ", ".join(home.name for home, lock in everything if not lock.is_rehearsal) or "none"
-    return NotRunning(f"{topology!r} is not running; running are: {others}{rehearsals}")
+    return NotRunning(f"{topology!r} is not running; running topologies: {others}{rehearsals}")
 
 
 def where_rehearsal_is(home: Home) -> str:

@@ -159,7 +159,7 @@ class ReceivedBooks:
         refused = self._inquiry.refused()
         if refused and silent_s > (FIRST_S if self._run else REFUSED_S):
             self._version = -1  # if the key is accepted again, that is a change
-            raise UserError(f"{self._path}: {self.name} does not let {self._key.name} in: {refused}")
+            raise UserError(f"{self._path}: {self.name} has rejected the key {self._key.name}: {refused}")
         if not self._run and silent_s > FIRST_S:
             places = ", ".join(f"{address}: {problem}" for address, problem in self._inquiry.problems.items())
             raise NotRunning(f"{self._path}: no process of {self.name} answers ({places})")

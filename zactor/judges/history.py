@@ -297,7 +297,10 @@ def frozen(value: Any) -> Any:
         return tuple(map(frozen, value))
     if isinstance(value, dict):
         return tuple(sorted((str(key), frozen(each)) for key, each in value.items()))
-    raise UserError(f"a history cannot hold {_shown(value)}, a {type(value).__name__}: give it text, or a hash as text")
+    raise UserError(
+        f"a history cannot hold {_shown(value)}, a {type(value).__name__}: convert the value to a string, or record "
+        "its hash"
+    )
 
 
 def _equal_in_json(one: object, other: object) -> bool:

@@ -74,7 +74,7 @@ def _entries(text: str, name: str) -> Iterator[tuple[int, Any]]:
         yield line, entry
         start = _skip(text, start)
     if is_array and start >= end:
-        raise UserError(f"{name}:{line}: the array ends here without its `]`, so the file is cut")
+        raise UserError(f"{name}:{line}: the array ends here without its `]`, so the file is truncated")
 
 
 def _skip(text: str, position: int) -> int:
@@ -90,7 +90,10 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
     steps = _steps(entry.get("value"))
     word = _word(entry["type"])
     if word == "invoke" and process in running:
-        raise UserError(f'process {process} has an open transaction; end that first, with "info" if nothing is known')
+        raise UserError(
+            f'process {process} has an open transaction; end that transaction first, with "info" if its outcome is '
+            "unknown"
+        )
     if process not in running:
         number = index if isinstance(index := entry.get("index"), int) else position
         call = Call(_word(entry.get("f")) or FUNCTION, arguments=(steps,), known=False)

@@ -167,7 +167,9 @@ def _criterion(name: str) -> Criterion | None:
 
 def _required_model(model: Model | None, name: str) -> Model:
     if model is None:
-        raise UserError(f"{name!r} needs a model, and the history names none: say --model; {', '.join(BUILT_IN)}, ...")
+        raise UserError(
+            f"{name!r} needs a model, but the history names none; choose one with --model: {', '.join(BUILT_IN)}, ..."
+        )
     return model
 
 

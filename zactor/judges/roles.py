@@ -51,7 +51,7 @@ def made(found: Any, what: str) -> Any:
     try:
         return found()
     except BUGS as error:
-        raise UserError(f"{what} cannot be made: {described(error)}") from error
+        raise UserError(f"{what} cannot be created: {described(error)}") from error
 
 
 def check_plain(function: Any, what: str) -> None:

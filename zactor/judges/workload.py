@@ -77,7 +77,9 @@ class Workload(Actor):
 
     async def run(self) -> None:
         """Make the client's operations, one after another, for ever. Each subclass implements this method."""
-        raise NotImplementedError(f"{type(self).__name__} has no `run`, which makes the operations of its clients")
+        raise NotImplementedError(
+            f"{type(self).__name__} must define the method `run`, which performs the operations of its clients"
+        )
 
     def invoke(self, function: str, *arguments: Any, key: str = "") -> int:
         """Record an operation before sending it. Return the number that `answered`, `failed` and `unknown` take."""

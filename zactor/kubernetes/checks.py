@@ -117,7 +117,8 @@ def of_quorums(made: Manifests, wanted: list[Object], applied: list[Object], pod
         if changed and down:
             yield (
                 f"{', '.join(down)} {plural(len(down), 'is', 'are')} not ready, and this change would stop one more "
-                f"of the {quorum.who}: its loss {quorum.otherwise}; wait until all are ready, or accept it with --yes"
+                f"of the {quorum.who}: losing that pod {quorum.otherwise}; wait until all are ready, or accept it "
+                "with --yes"
             )
 
 
@@ -173,8 +174,9 @@ def of_nodes(made: Manifests, nodes: list[Object]) -> Iterator[str]:
             most = math.ceil(quorum.copies / count)
             if quorum.copies > 2 and 2 * most >= quorum.copies:
                 yield (
-                    f"{quorum.components[0]}: one computer would hold {most} of the {quorum.copies} copies of a shard, "
-                    f"since the cluster has {count}: its loss stops it; add computers, or accept it with --together"
+                    f"{quorum.components[0]}: one computer would hold {most} of the {quorum.copies} copies of a "
+                    f"shard, since the cluster has {count}: losing that computer stops the shard; add computers, or "
+                    "accept it with --together"
                 )
         elif 0 < quorum.spare < (most := math.ceil(quorum.pods / count)):
             yield (

@@ -101,7 +101,9 @@ def inside(file: Path) -> Inside:
     """
     names = [f"ZACTOR_{name}" for name in ("POD", "ADDRESS", "LAUNCHER", "DIR", "NAMESPACE", "ZONE")]
     if missing := [name for name in names if name not in os.environ]:
-        raise UserError(f"{missing[0]} is not set: this is for the pods that `zactor export kubernetes` describes")
+        raise UserError(
+            f"{missing[0]} is not set: this program runs only in the pods that `zactor export kubernetes` describes"
+        )
     pod, address, launcher, folder, namespace, zone = (os.environ[name] for name in names)
     mounts = file.parents[1]
     keys = Keys(*((mounts / KEYS / name).read_text().strip() for name in Keys.__struct_fields__))

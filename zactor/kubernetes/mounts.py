@@ -161,7 +161,9 @@ def _layers(
             own = [each for each in topology.processes if name == _owner(each, group)]
             found = [{each: process.environment[each] for each in names} for process in own] or [{}]
             if any(each != found[0] for each in found):
-                raise UserError(f"nodes.{name}.env_file gives its replicas different values; write it for each process")
+                raise UserError(
+                    f"nodes.{name}.env_file gives its replicas different values; set env_file for each process instead"
+                )
             yield (group, name), entries, found[0]
 
 

@@ -508,7 +508,7 @@ def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callab
         raise Unreachable(f"the launcher of {home.name} does not answer: it is busy or hangs; {later}") from None
     except (ConnectionError, msgspec.DecodeError):
         pass  # the launcher ended, perhaps within a line
-    raise Unreachable(f"{home.name} went down before that was done")
+    raise Unreachable(f"{home.name} stopped before the request was finished")
 
 
 def _with_advice(refusal: str) -> str:
@@ -535,10 +535,10 @@ def _connected(home: Home) -> socket.socket:
             # The launcher may be about to listen, since it takes its lock before everything else.
             if time.monotonic() > deadline_s or home.running() is None:
                 connection.close()
-                raise Unreachable(f"the launcher of {home.name} does not listen: {STOPPING}") from problem
+                raise Unreachable(f"the launcher of {home.name} does not accept connections: {STOPPING}") from problem
             time.sleep(0.01)
         except OSError as problem:
             connection.close()
-            raise Unreachable(f"the launcher of {home.name} does not listen: {problem}") from problem
+            raise Unreachable(f"the launcher of {home.name} does not accept connections: {problem}") from problem
         else:
             return connection

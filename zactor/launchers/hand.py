@@ -64,7 +64,7 @@ def _connected(home: AgentHome) -> socket.socket:
         except OSError as problem:
             connection.close()
             if time.monotonic() > deadline_s:
-                raise UserError(f"the agent in {home.folder} does not listen: {problem}") from None
+                raise UserError(f"the agent in {home.folder} does not accept connections: {problem}") from None
         if agent is not None and (code := agent.poll()):
             raise UserError(f"the agent in {home.folder} cannot start: {_last_words(home, code)}")
         if agent is None and home.running() is None:

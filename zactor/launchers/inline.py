@@ -118,7 +118,7 @@ class InlineProcess:
             self._host.use_image(step)
 
     def pause(self) -> None:
-        raise UserError("it runs inline: pausing it would also pause its launcher and all other nodes")
+        raise UserError("the node runs inline, so pausing it would also pause its launcher and all other nodes")
 
     def resume(self) -> None:
         """Do nothing: an inline process is never paused."""

@@ -185,7 +185,7 @@ class Launched:
     # --- in the threads of the program
     def _prepare(self) -> threading.Thread:
         if self._thread is not None:
-            raise RuntimeError("this launch was entered before; call zactor.launch again")
+            raise RuntimeError("this launch was already used in a `with` block; call zactor.launch again")
         self._pid = os.getpid()
         self._loop = NodeLoop()
         self._thread = threading.Thread(target=self._work, name="zactor.launch", daemon=True)

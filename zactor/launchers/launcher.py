@@ -85,7 +85,9 @@ class Launcher:
         engine: Engine = Inline() if is_inline(topology) else Local(prepared)
         if topology.hosts and not is_inline(topology):
             if home.is_rehearsal:
-                raise UserError(f"a rehearsal runs on none of the hosts of {home.name}; start it from its file")
+                raise UserError(
+                    f"a rehearsal cannot use the hosts of {home.name}; start the rehearsal from its topology file"
+                )
             engine = self._hosts = Hosts(topology, home.folder.parent, self._on_hosts, self._warn)
         self._custodian = StateCustodian(home)
         self.run = Run(topology, home, run, engine, tell, self._custodian)

@@ -134,7 +134,8 @@ class SystemdService:
     def problems(self) -> list[str]:
         """Return the reasons why the unit cannot be written."""
         found = [
-            f"{name} does not fit into a file of systemd, which takes plain names and UTF-8; put the value in a file"
+            f"{name} cannot be written to a systemd environment file, which allows only plain names and UTF-8; put "
+            "the value in a file"
             for name, value in self.variables.items()
             if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) or re.search("[\ud800-\udfff\ufeff]", value)
         ]

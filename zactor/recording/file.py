@@ -339,7 +339,7 @@ def _populate(place: mmap.mmap, start: int, end: int) -> None:
     try:
         populate(place, start, end)
     except OSError as error:
-        raise DiskFull("the file system has no free space to write a page again") from error
+        raise DiskFull("the file system has no free space to overwrite a page of the recording") from error
 
 
 class NothingRecorded(UserError):
@@ -478,7 +478,7 @@ def _read(path: Path, content: bytes, starts: list[_Start], *, head_only: bool) 
 
 
 def _other_format(path: Path, found: int, version: str = "") -> UserError:
-    hint = f"use the one that wrote it{version and f': {version}'}"
+    hint = f"use the version that wrote it{version and f': {version}'}"
     return UserError(f"{path}: has format {found}, this zactor reads {FORMAT}; {hint}")
 
 

@@ -290,7 +290,7 @@ class SessionClient:
             except OtherGroup as error:
                 self._meet(message.origin, error.origin)
                 if not is_first:
-                    raise OtherGroup("the group was begun again, so this watch cannot go on", error.detail) from None
+                    raise OtherGroup("the group was recreated, so this watch cannot continue", error.detail) from None
                 is_first = False
                 message = replace(message, origin=error.origin)  # type: ignore[type-var]
             except RETRIED as error:
@@ -652,7 +652,9 @@ class _Change:
         if self._place >= len(answers):
             if not answers:  # a snapshot has left them out
                 raise TooLarge(ANSWERS_TOO_LARGE)
-            raise Corrupt(f"{len(answers)} answers came, to change {self._place + 1} of a submit none")
+            raise Corrupt(
+                f"a batch of changes got only {len(answers)} answers, so change {self._place + 1} has no answer"
+            )
         return answers[self._place]
 
     async def _session(self) -> _Session:
@@ -666,8 +668,8 @@ class _Change:
                 backoff.progress()
             elif not backoff.left_s:
                 raise Overloaded(
-                    f"{WINDOW} changes of this session were begun after one that has no answer yet, and none came in "
-                    f"{client._give_up_s:g} s: await each change that is begun"
+                    f"this session has begun {WINDOW} changes since its oldest unanswered change, and no answer came "
+                    f"in {client._give_up_s:g} s: await each change that you begin"
                 )
             await client._door.sleep(TURN_S)
         return session

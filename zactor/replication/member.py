@@ -514,10 +514,13 @@ class ServingMember(Member[C]):
             raise Refused(f"{node} cannot be repaired now: {because}; start or add peers first")
         if node == self.own_name:
             self.let_another_lead()
-            raise Unavailable(f"{node} leads, and no other peer has taken over")
+            raise Unavailable(f"{node} is still the leader, since no other peer has taken over")
         difference = parts.digests.comparison.difference
         if difference is not None and not difference.is_tie:
-            raise Refused(f"the leader {self.own_name} differs from most peers, too; let one of those lead first")
+            raise Refused(
+                f"the leader {self.own_name} also has a state that differs from the majority; make a peer of that "
+                "majority the leader first"
+            )
         prepared = RepairPrepared(self.own_name, self.applied, node in self.regrouping.voters)
         await parts.snapshotter.take_now(keeps_entries=False)
         return prepared

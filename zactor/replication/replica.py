@@ -103,7 +103,7 @@ class RequestHandler:
     def renew(self, message: Renew) -> None:
         """Answer a `Renew`. Raises `SessionExpired`."""
         if message.session not in self._heard:
-            raise SessionExpired(f"session {message.session} is not known, or over")
+            raise SessionExpired(f"session {message.session} is unknown or has expired")
         self._heard[message.session] = self._actor.now_ns()
 
     def end_session(self, message: EndSession) -> Later[None]:
@@ -132,7 +132,7 @@ class RequestHandler:
         """Queue a new submit, or give a repeated submit the same answers. Raises `SessionExpired`, `OutOfWindow`."""
         session = message.session
         if session not in self._heard:
-            raise SessionExpired(f"session {session} is not known, or over")
+            raise SessionExpired(f"session {session} is unknown or has expired")
         self._heard[session] = self._actor.now_ns()
         submit_id = (session, message.sequence)
         standing = self.sessions.check(message)

@@ -323,7 +323,7 @@ class Snapshots(Generic[H]):
         chunk_size = min(CHUNK_SIZE_FIRST, CHUNK_SIZE)
         while offset < size:
             if storage.grown > 2 * JOURNAL_SIZE_MAX:
-                raise Refused("the log grows faster than the snapshot travels, and needs a new snapshot")
+                raise Refused("the log grows faster than the snapshot is transferred, so a new snapshot is needed")
             began_ns = actor.now_ns()
             read = partial(storage.read_chunk, number, offset, chunk_size)
             is_path_fast = chunk_size == CHUNK_SIZE
@@ -335,7 +335,7 @@ class Snapshots(Generic[H]):
     async def _send_chunk(self, target: Ref[Any], chunk: Message[int] | None, size: int) -> int:
         """Send a chunk that may wait for `size` bytes on its way. Return the offset that the receiver wants next."""
         if chunk is None:
-            raise Refused("this peer leads no more, or has a newer snapshot")
+            raise Refused("this peer is no longer the leader, or has a newer snapshot")
         timeout_s = CHUNK_S + slowest_ns(size) / 1e9
         return await self._actor.ask(target, self._parts.roster.stamped(chunk), timeout_s=timeout_s)
 
@@ -345,7 +345,7 @@ class Snapshots(Generic[H]):
         if self._actor.sessions.guard.halt is not None:
             raise self._actor.sessions.guard.unavailable()
         if not self._actor.has_group or self._is_taking or self.is_installing:
-            raise Refused(f"{self._actor.ref.name} has no group yet, or takes or takes over another snapshot")
+            raise Refused(f"{self._actor.ref.name} has no group yet, or is busy writing or installing another snapshot")
 
     async def take_chunk(self, chunk: SnapshotPart, source: str) -> int:
         """Store a chunk from a leader that this peer follows. Return the offset of the next one.

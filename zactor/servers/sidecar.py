@@ -238,7 +238,7 @@ class GatewayClient(_SidecarClient):
 def _caller() -> tuple[LiveWorld, str]:
     found = stdout.speaker()
     if found is None:
-        raise RuntimeError("this is for a coroutine that an actor runs by self.call")
+        raise RuntimeError("this call works only in a coroutine that an actor runs with self.call")
     return found
 
 

@@ -551,7 +551,7 @@ class Datagrams:
         address = f"127.0.0.1:{number}"
         before = self._ports.get(address.encode())
         if before is not None and before.world.up and before is not world.udp_ports.get(operation.folder):
-            return None, Refused(f"cannot listen at {operation.address}: somebody does")
+            return None, Refused(f"cannot listen at {operation.address}: the address is already in use")
         port = SimUdpPort(world, "127.0.0.1", [number])
         self._ports[address.encode()] = world.udp_ports[operation.folder] = port
         return f"udp://{address}", None

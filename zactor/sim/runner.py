@@ -515,7 +515,7 @@ class TrialRun:
         end_ns = sim.now_ns + span_ns
         while sim.now_ns < end_ns and not (enough is not None and enough()):
             if self._limit_ns is not None and sim.now_ns >= self._limit_ns:
-                raise TrialEnd("unknown", "the run was given up at its limit of time")
+                raise TrialEnd("unknown", "the run was stopped at its time limit")
             self._step(min(end_ns, sim.now_ns + STEP_NS))
 
     def _step(self, end_ns: int) -> None:

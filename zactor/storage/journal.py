@@ -282,7 +282,7 @@ class Journal:
         """
         if not issubclass(type(payload), bytes | bytearray):
             found = type(payload).__name__
-            raise TypeError(f"{self.file}: a record is bytes, and no {found}; encode it: json.dumps(value).encode()")
+            raise TypeError(f"{self.file}: a record must be bytes, not {found}; encode it: json.dumps(value).encode()")
         if not payload:
             raise ValueError(f"{self.file}: a record cannot be empty; give it at least one byte")
         if not self._is_recovered:

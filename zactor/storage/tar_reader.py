@@ -98,7 +98,7 @@ class TarReader:
             yield info, _content(archive, info)
             is_padded_with_zeros = self._stream.seek(archive.offset)
             if headers.is_sealed and not is_padded_with_zeros:
-                raise DamagedArchive(f"the bytes behind {info.name} are damaged")
+                raise DamagedArchive(f"the bytes after {info.name} are damaged")
 
     def rest(self) -> Iterator[bytes]:
         """Yield all bytes behind `members`. Only at their end does a decompression verify its checksum."""
@@ -134,7 +134,7 @@ def _content(archive: tarfile.TarFile, info: tarfile.TarInfo) -> Iterator[bytes]
     while left and content is not None:
         piece = content.read(READ_SIZE)
         if not piece:  # `tarfile` notices a cut, but takes a negative size from a pax header
-            raise DamagedArchive(f"it ends within {info.name}")
+            raise DamagedArchive(f"the archive ends in the middle of {info.name}")
         left -= len(piece)
         yield piece
 
@@ -189,7 +189,7 @@ class _XzStreams:
                 continue
             compressed = b""
             if self._decompressor.needs_input and not (compressed := self._source.read(io.DEFAULT_BUFFER_SIZE)):
-                raise EOFError("it ends within its compressed data")
+                raise EOFError("the archive ends in the middle of its compressed data")
             if plain := self._decompressor.decompress(compressed, size):
                 return plain
         return b""
@@ -239,7 +239,7 @@ class _HeaderCheck:
             raise self._damaged()
         taken = self._stream.read(size)
         if len(taken) < size:
-            raise DamagedArchive(f"it ends after {self._stream.tell()} bytes, without an end mark")
+            raise DamagedArchive(f"the archive ends after {self._stream.tell()} bytes, without an end mark")
         self._taken += taken
         return taken
 
@@ -314,11 +314,11 @@ class _TarStream:
     def seek(self, position: int) -> bool:
         """Skip forward to a position. Return whether all skipped bytes were zeros."""
         if position < self._position:
-            raise DamagedArchive(f"a header before byte {self._position} leads backwards")
+            raise DamagedArchive(f"a header before byte {self._position} points to an earlier position in the archive")
         has_only_zeros = True
         while self._position < position:
             passed = self.read(min(READ_SIZE, position - self._position))
             if not passed:
-                raise DamagedArchive(f"it ends after {self._position} bytes, without an end mark")
+                raise DamagedArchive(f"the archive ends after {self._position} bytes, without an end mark")
             has_only_zeros = has_only_zeros and passed.count(0) == len(passed)
         return has_only_zeros

@@ -221,7 +221,7 @@ def file_in_memory(content: bytes) -> Path:
         os.write(handle, content)
         return Path(f"/proc/self/fd/{handle}")
     else:
-        raise OSError(errno.ENOSYS, "this system has no files in memory")
+        raise OSError(errno.ENOSYS, "this system does not support in-memory files")
 
 
 @contextlib.contextmanager

@@ -33,7 +33,7 @@ class Pidfd:
 
     def __init__(self, pid: int) -> None:
         if not IS_LINUX:  # the numbers are those of other calls there
-            raise OSError(errno.ENOSYS, "this system has no file descriptors of processes")
+            raise OSError(errno.ENOSYS, "this system does not support process file descriptors (pidfd)")
         self.number = libc.call("syscall", _PIDFD_OPEN, pid, 0)
 
     def kill(self, number: int | None = None) -> None:
@@ -118,7 +118,7 @@ def next_ended_child() -> int:
         assert found is not None
         return found.si_pid
     else:
-        raise OSError(errno.ENOSYS, "this system reaps each child that is waited for")
+        raise OSError(errno.ENOSYS, "this system cannot wait for a child process without reaping it")
 
 
 # --- all processes

@@ -100,7 +100,9 @@ def _short_folder() -> Path:
     folder.mkdir(mode=0o700, exist_ok=True)
     status = folder.lstat()
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & 0o077:
-        raise PermissionError(errno.EACCES, "it must be a folder of yours alone (mode 0700); remove it", str(folder))
+        raise PermissionError(
+            errno.EACCES, "this must be a folder that only you can access (mode 0700); remove it", str(folder)
+        )
     return folder
 
 
@@ -233,7 +235,7 @@ def leave_the_network() -> None:
     import fcntl
 
     if not IS_LINUX:
-        raise OSError(errno.ENOSYS, "this system gives no process a network of its own")
+        raise OSError(errno.ENOSYS, "this system does not support network namespaces")
     new_user = 0x10000000  # sched.h
     new_network = 0x40000000
     set_flags = 0x8914  # sockios.h

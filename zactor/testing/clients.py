@@ -65,7 +65,9 @@ class StageClients:
         wanted = self._stage._environments.get(node, {})
         if differing := sorted(name for name, value in wanted.items() if self._variables.get(name, value) != value):
             hint = "a stage has one environment, so give each app a test of its own"
-            raise ValueError(f"{node} needs another value of {', '.join(differing)} than an app that runs; {hint}")
+            raise ValueError(
+                f"{node} needs another value of {', '.join(differing)} than an app that is already running; {hint}"
+            )
         missing = {name: value for name, value in wanted.items() if name not in os.environ}
         self._undo.enter_context(within(missing))
         self._variables |= missing

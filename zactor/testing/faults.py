@@ -525,8 +525,8 @@ class Simulated(Stage):
     ) -> Fault:
         about = _fault_kind(kind)
         if (about.aim == "between") != bool(others):
-            hint = "name others=(...)" if not others else "leave others out"
-            raise ValueError(f"{kind} is done {'between nodes' if not others else 'to nodes'}: {hint}")
+            hint = "name others=(...)" if not others else "leave out `others`"
+            raise ValueError(f"the fault {kind} applies {'between nodes' if not others else 'to nodes'}: {hint}")
         for_ns = FOR_EVER_NS if for_s is None else to_ns(for_s)
         return Fault(
             at_ns=0,

@@ -216,7 +216,7 @@ class Probe:
 
     def _expected(self) -> Received:
         if self._last is None:
-            raise AssertionError(f"{self.name!r} has expected nothing yet: call expect(...) first")
+            raise AssertionError(f"{self.name!r} has no current message: call expect(...) first")
         return self._last
 
     def _later(self) -> Later[Any]:

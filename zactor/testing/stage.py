@@ -241,7 +241,7 @@ class Stage(RunCalls):
         placed = [each.name for every in self._processes for each in every.instances]
         placed += [each.name for every in self._waiting.values() for each in every]
         if instance.name in placed:
-            raise ValueError(f"there is an actor {instance.name!r} already")
+            raise ValueError(f"an actor named {instance.name!r} already exists")
         if process in (each.name for each in self._processes):
             raise ValueError(f"process {process!r} runs already: add its actors before time passes")
         self._waiting.setdefault(process, []).append(instance)

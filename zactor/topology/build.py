@@ -149,8 +149,8 @@ def _kind(kind: type[Actor], folder: Path, *, inline: bool) -> str:
         return registry.lend(kind)
     if name is None:
         raise UserError(
-            f"only this program knows {kind.__qualname__} of {kind.__module__}: put it into a file of its own, such as "
-            "actors.py, and import it from there, or at the top level of your script; or launch it with inline=True"
+            f"other processes cannot import {kind.__qualname__} from {kind.__module__}: define it at the top level of "
+            "your script, or in a file of its own such as actors.py; or launch it with inline=True"
         )
     place, colon, word = name.rpartition(":")
     if not colon or not place.startswith(f"{folder}{os.sep}"):

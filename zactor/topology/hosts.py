@@ -93,12 +93,14 @@ class HostReader:
         for name, address in known.items():
             wrong: dict[str, str] = {}
             if is_spread and is_loopback(address):
-                wrong["address"] = f"{address} is a loopback address: no other host reaches this one by it"
+                wrong["address"] = f"{address} is a loopback address: other hosts cannot connect to it"
             for other in before:
                 if address != known[other]:
                     continue
                 if hosts[name].folder == hosts[other].folder:
-                    wrong["address"] = f"this is host {word(other)} again; give it an address or a folder of its own"
+                    wrong["address"] = (
+                        f"this host is the same as host {word(other)}; give it an address or a folder of its own"
+                    )
                 elif _overlap(hosts[name].ports, hosts[other].ports):
                     wrong["ports"] = f"host {word(other)} has the same address, and some of these ports"
             for key, text in wrong.items():

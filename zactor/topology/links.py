@@ -154,7 +154,10 @@ class Links:
             hint = "; let it lead to a node such as {kind: entities.limit, settings: {at_once: 5, rate: 10/s}}"
             return f"this link is a Limit, and {other.name} is of the kind {other.kind}", hint
         if link.is_limit and not other.sharding and len(other.instances()) > 1:
-            return f"each replica of {other.name} would count by itself", "; give it `copies` in place of `replicas`"
+            return (
+                f"each replica of {other.name} would enforce the limit separately",
+                "; give it `copies` in place of `replicas`",
+            )
         if link.keyed and not other.keyed:
             hint = f"; write durable=True, keyed=True at {other.kind}, or `{link.name}: Ref[{sends}]`"
             return f"this link is Keyed, and {other.name} has no keys", hint

@@ -44,7 +44,9 @@ def topology_name(file: Path) -> str:
     registry.check_file(file)
     name = file.stem.lower().strip("_")
     if not is_name(name):
-        raise UserError(f"{file}: the topology gets the name of this file: {NAME_FORM}; rename the file")
+        raise UserError(
+            f"{file}: the topology is named after this file, but the name is not valid: {NAME_FORM}; rename the file"
+        )
     return name
 
 
@@ -96,7 +98,7 @@ class PythonTopology:
         """Raise `TopologyError` for the links that several nodes fit."""
         found = []
         for (node, role), targets in self.open_links().items():
-            text = f"{' and '.join(targets)} fit this link, so a topology's file has to choose"
+            text = f"{' and '.join(targets)} fit this link, so you must choose the target in a topology file"
             hint = f"{self._how_to_write()}, and give {node} there `links: {{{role}: {targets[0]}}}`"
             found.append(self._at(self._nodes[node], role, join("nodes", node, "links", role), text, hint))
         if found:
@@ -113,7 +115,7 @@ class PythonTopology:
         if part == "settings" and error.message.startswith("missing"):
             hint += f"; give it a default, or add: --set {node}.{member or 'SETTING'}=VALUE"
         elif part == "links" and error.message.startswith("missing"):
-            hint += f"; no node here fits, so a topology's file has to add one{self._how_to_write()}"
+            hint += f"; no node here fits, so you must add one in a topology file{self._how_to_write()}"
         return self._at(kind, member, error.path, error.message, hint)
 
     # --- nodes and links

@@ -61,7 +61,9 @@ def _warn_of_hidden(
             if text := clashes.hiding(top, [Path(instance.folder)]):
                 places.setdefault(f"the kind {instance.kind} {text}", node)
     for text, node in places.items():
-        report.add_notice(tree.place(node, "kind"), f"{text}; if you mean your own, rename it, or remove the other")
+        report.add_notice(
+            tree.place(node, "kind"), f"{text}; to use your own module, rename it, or remove the other module"
+        )
 
 
 def check_here(instance: Instance) -> None:

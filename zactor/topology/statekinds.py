@@ -61,4 +61,6 @@ def misfit(node: str, stored: str, spec: NodeSpec | Instance) -> str:
         return f"{node} has its state in copies, and the topology has no `copies`; {fix}"
     if stored == DURABLE:
         return f"{node} has its state without copies; `zactor up` moves it into them, and so do `save` and `restore`"
-    return f"{node} has the state of the kind {stored}, which cannot become that of a durable actor; rename the node"
+    return (
+        f"{node} has the state of the kind {stored}, which cannot become the state of a durable actor; rename the node"
+    )

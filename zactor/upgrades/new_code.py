@@ -177,7 +177,7 @@ def check_fit(topology: Topology, kinds: dict[str, type[Actor]]) -> None:
         with within(process.environment):
             problem = next(_misfits(topology, instance, kinds[instance.name]), "")
         if problem:
-            hint = f"if that is meant, call `{command_name()} up` with the file"
+            hint = f"if you intend that, call `{command_name()} up` with the file"
             raise UserError(f"{instance.node}: {problem}; {hint}")
 
 

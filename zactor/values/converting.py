@@ -577,7 +577,7 @@ def _is_whole_float(plain: Any) -> bool:
 def _timedelta(text: str) -> datetime.timedelta:
     microseconds, rest = divmod(parse_duration(text), 1000)
     if rest:
-        raise UserError(f"a timedelta has whole microseconds, found {word(text)}")
+        raise UserError(f"a timedelta must be a whole number of microseconds, found {word(text)}")
     return datetime.timedelta(microseconds=microseconds)
 
 

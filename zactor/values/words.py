@@ -137,7 +137,7 @@ def read(text: str, annotation: Any) -> Any:
         if Any in kinds or any(typing.get_origin(kind) is typing.Literal for kind in kinds):
             return text  # `typed` says which words there are
         expected = " | ".join(type_name(arm) for arm in arms)
-        raise WrongValueError((), f"{text!r} is no {expected}") from None
+        raise WrongValueError((), f"{text!r} is not a valid {expected}") from None
 
 
 def decoder(kind: Any) -> Callable[[bytes | str], Any]:

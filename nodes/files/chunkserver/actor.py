@@ -121,7 +121,10 @@ class FileServer(Actor):
         segment_size = placed.settings["segment_size"]
         used = _segment_size(capacity, segment_size)
         if capacity < BLOCK_SIZE:
-            yield f"a `capacity` of {format_size(capacity)} takes hardly any file; write it with a unit, such as 10GiB"
+            yield (
+                f"a `capacity` of {format_size(capacity)} is too small for almost any file; write it with a unit, "
+                "such as 10GiB"
+            )
         elif segment_size not in (SEGMENT_SIZE, used):
             yield f"`segment_size` has no effect: with this `capacity` a segment has at most {format_size(used)}"
         if 0 < placed.settings["scrub_every"] < 10**9:
@@ -183,7 +186,7 @@ class FileServer(Actor):
             raise partial.given_up
         is_gone = files.partials.get(chunk) is not partial and self.sealed(chunk) is None
         if is_gone or partial.version != message.version:
-            raise StaleVersion(f"{self._store.name(chunk)} was dropped or reopened meanwhile")
+            raise StaleVersion(f"{self._store.name(chunk)} was deleted or reopened during this write")
 
     @on(interleave=True)
     async def seal_chunk(self, message: SealChunk, envelope: Envelope) -> None:
@@ -233,9 +236,11 @@ class FileServer(Actor):
         chunk = message.chunk
         size = len(message.content)
         if size > SMALL_SIZE_MAX:
-            raise BadFrame(f"{self._store.name(chunk)}: {size} bytes; a small one has {SMALL_SIZE_MAX}")
+            raise BadFrame(
+                f"{self._store.name(chunk)} has {size} bytes, but a small chunk may have at most {SMALL_SIZE_MAX}"
+            )
         if content_crc(message.content) != message.crc:
-            raise Corrupt(f"{self._store.name(chunk)} changed in transit")
+            raise Corrupt(f"{self._store.name(chunk)} was damaged in transit: its checksum is wrong")
         if self._store.holdings.get(chunk) is not None:
             await self._store.confirm(chunk, size, message.crc)
             return
@@ -277,10 +282,15 @@ class FileServer(Actor):
         chunk = message.chunk
         size = sum(each.size for each in message.ranges)
         if not 0 < size <= JOINED_SIZE_MAX:
-            raise BadFrame(f"{self._store.name(chunk)}: {size} bytes; a joined one has 1 to {JOINED_SIZE_MAX}")
+            raise BadFrame(
+                f"{self._store.name(chunk)} would have {size} bytes, but a joined chunk must have 1 to "
+                f"{JOINED_SIZE_MAX} bytes"
+            )
         sizes = {source.chunk: source.size for source in message.sources}
         if any(each.chunk != HOLE and each.offset + each.size > sizes.get(each.chunk, -1) for each in message.ranges):
-            raise BadFrame(f"{self._store.name(chunk)}: one of its ranges is not within a source")
+            raise BadFrame(
+                f"{self._store.name(chunk)} cannot be joined: a requested range lies outside of its source chunk"
+            )
         location = self._store.holdings.get(chunk)
         if location is not None:
             await self._store.confirm(chunk, size, location.crc)
@@ -303,7 +313,10 @@ class FileServer(Actor):
         self._guard.check_bound()
         size = self._store.location(message.chunk).size
         if message.offset % BLOCK_SIZE or message.offset > size or not 0 < message.size <= READ_SIZE:
-            raise BadFrame(f"{message.size} bytes at {message.offset} are not whole blocks of one piece")
+            raise BadFrame(
+                f"cannot read {message.size} bytes at offset {message.offset}: the offset must be at the start of a "
+                "block of the chunk, and the size must be between 1 and the maximum read size"
+            )
         return await self._store.read(message.chunk, message.offset, message.size)
 
     @on(interleave=True)
@@ -313,7 +326,10 @@ class FileServer(Actor):
         locations = {chunk: self._store.location(chunk) for chunk in message.chunks}
         size = sum(locations[chunk].size for chunk in message.chunks)
         if size > READ_SIZE or not all(location.segment for location in locations.values()):
-            raise BadFrame(f"these chunks are not all in segments, or have more than {READ_SIZE} bytes together")
+            raise BadFrame(
+                "cannot read these chunks together: each must be stored in a segment, and the total may be at most "
+                f"{READ_SIZE} bytes"
+            )
         contents = await self._store.segments.contents(locations)
         return Piece(b"".join([contents[chunk] for chunk in message.chunks]), ())
 

@@ -82,9 +82,9 @@ class BindingGuard:
                 return found
         if chunk_count:
             raise Corrupt(
-                f"{self._name} has {chunk_count} chunks, "
-                f"but its files {' and '.join(VOLUME_FILES)} are lost or damaged: "
-                "bring one back, or move its state folder away, so that it is filled again from the other copies"
+                f"{self._name} has {chunk_count} chunks, but its files {' and '.join(VOLUME_FILES)} are lost or "
+                "damaged: restore one of these files, or move the state folder away, so that the server copies its "
+                "chunks from the other servers"
             )
         return Binding(0, 0, "")
 

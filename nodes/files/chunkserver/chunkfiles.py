@@ -74,7 +74,7 @@ async def read_surely(disk: Disk, file: str, offset: int = 0, size: int = -1) ->
             return content
         content = again
     # No reading may be trusted, since the caller may write the result back over the real bytes.
-    raise Corrupt(f"{file} reads otherwise each time; start again")
+    raise Corrupt(f"each read of {file} returns different bytes; restart the node")
 
 
 class ChunkFiles:
@@ -138,19 +138,19 @@ class ChunkFiles:
         if partial is not None and version < partial.version:
             raise self._stale(partial, version)
         if self._holdings.get(chunk) is not None:
-            raise MissingChunk(f"{self._name(chunk)} is sealed")
+            raise MissingChunk(f"{self._name(chunk)} is sealed, so it cannot be written")
         is_new = offset == 0 and (partial is None or version > partial.version)
         if not is_new and (partial is None or partial.version != version or partial.checksums is None):
             raise MissingChunk(f"{self._name(chunk)} is not being written under version {version}; reopen it")
         there = 0 if is_new or partial is None else partial.size
         if offset != there or offset % BLOCK_SIZE or not 0 < size <= FRAME_SIZE or offset + size > CHUNK_SIZE_MAX:
             raise BadFrame(
-                f"{self._name(chunk)}: {size} bytes at {offset}; it has {there}, "
-                f"a frame at most {FRAME_SIZE} and a chunk at most {CHUNK_SIZE_MAX}"
+                f"cannot write to {self._name(chunk)}: got {size} bytes for offset {offset}, and the chunk has "
+                f"{there} bytes; a frame may have at most {FRAME_SIZE} bytes, and a chunk at most {CHUNK_SIZE_MAX}"
             )
         wrong = bad_block(content, checksums)
         if wrong is not None:
-            raise Corrupt(f"{self._name(chunk)}: block {offset // BLOCK_SIZE + wrong} changed in transit")
+            raise Corrupt(f"{self._name(chunk)}: block {offset // BLOCK_SIZE + wrong} was damaged in transit")
         if partial is not None and not is_new:
             return partial
         if partial is not None:
@@ -184,7 +184,9 @@ class ChunkFiles:
         if version > partial.version or partial.checksums is None:
             raise MissingChunk(f"{self._name(chunk)} is not being written under version {version}; reopen it")
         if size != partial.size:
-            raise BadFrame(f"{self._name(chunk)} has {partial.size} bytes; it was to be sealed with {size}")
+            raise BadFrame(
+                f"{self._name(chunk)} cannot be sealed: it has {partial.size} bytes, but the writer expects {size}"
+            )
         if seal_crc(partial.checksums) != crc:
             raise Corrupt(f"{self._name(chunk)}: its checksum is {seal_crc(partial.checksums):08x}, not {crc:08x}")
         return partial
@@ -226,7 +228,7 @@ class ChunkFiles:
         """
         partial = self.partials.get(chunk)
         if partial is None:
-            raise MissingChunk(f"{self._name(chunk)} is not there")
+            raise MissingChunk(f"{self._name(chunk)} does not exist")
         if version < partial.version:
             raise self._stale(partial, version)
         if partial.size < size:
@@ -244,7 +246,9 @@ class ChunkFiles:
         # Make the rename durable, so that older versions are refused after a power failure, too.
         await self._disk.sync_folder()
         if self.partials.get(chunk) is not partial or partial.version != version:
-            raise StaleVersion(f"{self._name(chunk)} was dropped, or reopened under another version, meanwhile")
+            raise StaleVersion(
+                f"{self._name(chunk)} was deleted, or reopened with another version, during this request"
+            )
         partial.checksums = checksums
         return partial
 

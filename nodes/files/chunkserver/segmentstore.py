@@ -406,7 +406,7 @@ class SegmentStore:
         for number, entries in found.items():
             listed = sum(entry.record_size for entry in entries if self._is_needed(number, entry))
             if listed < self._usage.segments[number].needed:
-                raise Corrupt(f"{SegmentName(number)} on {self._actor.ref.name} does not list all that it has")
+                raise Corrupt(f"the list of records in {SegmentName(number)} on {self._actor.ref.name} is incomplete")
         merged = SegmentName(run[0], "merged")
         copied: list[MergedRecord] = []
         try:
@@ -415,7 +415,9 @@ class SegmentStore:
                 await self._disk.synced()
                 await self._read_back(str(merged), written)
             if not self._usage.are_whole(run):
-                raise Corrupt(f"{SegmentName(run[0])} has a damaged record by now, which stays as it is")
+                raise Corrupt(
+                    f"{SegmentName(run[0])} cannot be merged, since a damaged record was found during the merge"
+                )
         except (DiskFull, Corrupt):
             await self._disk.remove(str(merged))
             raise
@@ -465,14 +467,16 @@ class SegmentStore:
             return tombstone_record(entry.chunk)
         if content_of(stored, entry.chunk, entry.crc) is None:
             self.suspects[entry.chunk] = None
-            raise Corrupt(f"a record in {SegmentName(number)} is not what was written")
+            raise Corrupt(f"a record in {SegmentName(number)} is damaged")
         return stored
 
     async def _read_back(self, merged: str, written: bytes) -> None:
         """Raise `Corrupt` unless the file `merged` reads as `written`."""
         for start in range(0, len(written), READ_SIZE):
             if await self._disk.read(merged, start, READ_SIZE) != written[start : start + READ_SIZE]:
-                raise Corrupt(f"{merged} on {self._actor.ref.name} is not what was written")
+                raise Corrupt(
+                    f"{merged} on {self._actor.ref.name} was read back, and differs from the data that was written"
+                )
 
     def _is_needed(self, number: int, entry: SegmentRecord) -> bool:
         location = self._holdings.get(entry.chunk)

@@ -107,7 +107,7 @@ class ChunkStore:
         """
         location = self.location(chunk)
         if (location.size, location.crc) != (size, crc):
-            raise BadFrame(f"{self.name(chunk)} is there, with another content")
+            raise BadFrame(f"{self.name(chunk)} already exists with different content")
         await self.durable()
         self.stored(chunk)  # the first request may have been a heal, and have been cancelled before its last sync
 

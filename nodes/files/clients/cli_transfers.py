@@ -108,7 +108,7 @@ async def get(files: FilesClient, sources: Sequence[str], to: str, options: Copy
         is_folder = (await files.stat(source, follow=not options.recursive)).kind == "folder"
         target = _local_target(to, each, is_folder=is_folder)
         if is_folder and not options.recursive:
-            raise IsAFolder(f"{each} is a folder; add -r to fetch it with all that is in it")
+            raise IsAFolder(f"{each} is a folder; add -r to fetch it with its contents")
         await planner.add(TransferPair(source, os.fspath(target), follows="files", is_named=target == Path(to)))
 
     async def fetch(plan: TransferPlan) -> list[str]:
@@ -148,7 +148,7 @@ async def copy(files: FilesClient, sources: Sequence[str], to: str, options: Cop
         source = await path_there(files, each)
         is_folder = (await files.stat(source, follow=not options.recursive)).kind == "folder"
         if is_folder and not options.recursive:
-            raise IsAFolder(f"{each} is a folder; add -r to copy it with all that is in it")
+            raise IsAFolder(f"{each} is a folder; add -r to copy it with its contents")
         await planner.add(destination.pair(source, destination.of_path(each, is_folder=is_folder)))
 
     async def carry_out(plan: TransferPlan) -> list[str]:
@@ -183,7 +183,7 @@ async def remove(files: FilesClient, paths: Sequence[str], *, recursive: bool) -
     async def remove_one(each: str) -> None:
         found = await stat_itself(files, each)
         if found.kind == "folder" and not recursive:
-            raise IsAFolder(f"{each} is a folder; add -r to remove it with all that is in it")
+            raise IsAFolder(f"{each} is a folder; add -r to remove it with its contents")
         is_root = found.name == ""
         names = [join("/", item.name) async for item in files.list("/")] if is_root else [plain_path(each)]
         for name in names:

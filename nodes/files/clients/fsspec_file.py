@@ -284,7 +284,7 @@ def _check_writable(files: Files, path: str, mode: str) -> int:
         if found.kind == "folder":
             raise IsAFolder(f"{path} is a folder")
         if mode == "xb":
-            raise AlreadyExists(f"{path} is there")
+            raise AlreadyExists(f"{path} already exists")
         return found.size
     return 0
 

@@ -151,7 +151,7 @@ def put(fs: ZactorFileSystem, call: TransferCall, callback: Any, options: dict[s
     steps = _plan_steps(LocalSide(may_block=True), _FsspecSide(fs), pairs, "copy")
     for step in steps:
         if step.found.kind == "other" and step.level:
-            raise OSError(errno.EINVAL, "neither a file nor a folder nor a link", step.source)
+            raise OSError(errno.EINVAL, "the source is not a file, a folder or a link", step.source)
     for step, child in _with_callbacks(steps, callback):
         if step.found.kind == "link":
             fs.deferred.run(partial(_make_folder_or_link, fs, step), writes=step.target)
@@ -197,7 +197,7 @@ def remove(fs: ZactorFileSystem, paths: Paths, *, recursive: bool, maxdepth: int
     for name, depth in depths.items():
         with fs.locate(name) as (files, stored_path, _):
             if files.stat(stored_path, follow=False).kind == "folder" and not recursive:
-                raise IsAFolder(f"{name} is a folder; pass recursive=True to remove it with all that is in it")
+                raise IsAFolder(f"{name} is a folder; pass recursive=True to remove it with its contents")
             # Links are resolved first, since another name of this call may be a link on the way to this name.
             place = _run_without_loop(side.place(name, False)) if len(depths) > 1 else name
             places[place] = depth
@@ -294,7 +294,7 @@ def _run_without_loop(work: Coroutine[Any, Any, T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
-    raise AssertionError("a side that blocks has awaited something")
+    raise AssertionError("a blocking transfer must not await anything")
 
 
 class _BlockingNames:

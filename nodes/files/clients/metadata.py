@@ -306,7 +306,7 @@ class MetadataClient:
         """Renew the present session if that is due. Raise `LeaseExpired` unless it still has the number `session`."""
         await self.keep_alive()
         if self.session != session:
-            raise LeaseExpired("the session was lost: this client was silent for too long, or it was ended")
+            raise LeaseExpired("the session was lost: this client was silent for too long, or the session was ended")
 
     async def close(self) -> None:
         """End the session. The metadata server then frees the client's puts and pins."""
@@ -337,7 +337,9 @@ class MetadataClient:
         try:
             await self.change_all((Abandon(inode),))
         except Failure as problem:
-            error.add_note(f"what was stored is dropped when the session ends; sooner failed with: {problem}")
+            error.add_note(
+                f"the upload could not be aborted, so its data is deleted only when the session ends: {problem}"
+            )
 
     def later(self, operation: Abandon | Unpin) -> None:
         """Postpone an `Abandon` or `Unpin` that a cancelled caller cannot await. A later request takes it along."""

@@ -150,7 +150,7 @@ class TransferPlanner:
         is_below = target != source and target.startswith(join(source, ""))
         if is_below and self._sources is self._targets:
             if self._verb == "copy":
-                raise BadPath(f"{pair.target}: a copy of {pair.source} cannot lie below it")
+                raise BadPath(f"{pair.target} is inside of {pair.source}: a folder cannot be copied into itself")
             raise Loop(f"{pair.target} is below {pair.source}: a folder cannot be moved into itself")
         self._claim_parent_folders(target, pair)
         if named_target != target:  # the copy goes through a link
@@ -174,7 +174,7 @@ class TransferPlanner:
             for step in plan.steps:
                 if self._replaces_source(step):
                     text = f"{step.source} would replace {step.target}, which is a source itself"
-                    error = AlreadyExists(f"{text}; give it another target, or take it in a call of its own")
+                    error = AlreadyExists(f"{text}; give it another target, or use a separate call for it")
                     plan.refused.append(RefusedStep(step.source, step.target, error))
                 else:
                     allowed.append(step)
@@ -215,7 +215,7 @@ class TransferPlanner:
             return await self._targets.place(pair.target, False), existing
         behind = await behind_link(self._targets, pair.target)
         if behind is None:
-            raise NotFound(f"{pair.target} is a link that leads nowhere, so {pair.source} is left out; remove the link")
+            raise NotFound(f"{pair.target} is a broken link, so {pair.source} is left out; remove the link")
         return await self._targets.place(pair.target, True), behind
 
     def _claim_parent_folders(self, target: str, pair: TransferPair) -> None:
@@ -272,7 +272,7 @@ class TransferPlanner:
         """Refuse a step whose target or source an earlier step has taken."""
         if earlier is not None and not (self._merges(step.found) and self._merges(earlier.found)):
             text = f"{step.source} and {earlier.source} have the same target, {step.target}"
-            raise AlreadyExists(f"{text}; give {step.source} another one")
+            raise AlreadyExists(f"{text}; give {step.source} another target")
         if step.found.kind != "folder" and step.target in self._parent_folders:
             raise IsAFolder(f"{step.source} cannot become {step.target}: another target needs that folder")
         if self._verb != "copy" and read_by != NEVER and not self._merges(step.found):
@@ -289,13 +289,13 @@ class TransferPlanner:
             # In 0.3, fsspec's copies turned a link to a folder into an empty folder. The same call must still work.
             if kind == "link" and self._follows_files and step.level and not await self._targets.entries(target):
                 return
-            raise IsAFolder(f"{target} is a folder, and {source} is none; remove the folder, or give another target")
+            raise IsAFolder(f"{target} is a folder, but {source} is not; remove the folder, or give another target")
         if kind == "folder":
-            raise NotAFolder(f"{target} is no folder, and {source} is one; remove it, or give another target")
+            raise NotAFolder(f"{target} is not a folder, but {source} is; remove the target, or give another target")
         if self._verb == "copy" and "link" in (kind, existing.kind):
             link = source if kind == "link" else target
             file = target if kind == "link" else source
-            raise AlreadyExists(f"{link} is a link, and {file} is none; remove {target}, or give another target")
+            raise AlreadyExists(f"{link} is a link, but {file} is not; remove {target}, or give another target")
         leads_somewhere = kind == "link" and await behind_link(self._sources, source) is not None
         if leads_somewhere and await self._sources.place(source, True) == target:
             raise AlreadyExists(f"{source} is a link to {target}, and would replace the file that it leads to")

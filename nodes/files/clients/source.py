@@ -79,13 +79,13 @@ class SourceReader:
             found = self._file.read(size)
             piece: bytes | None = await found if isawaitable(found) else found
             if piece is None and isinstance(self._file, IOBase):
-                raise BlockingIOError("the source does not block and has no bytes yet; give a put one that blocks")
+                raise BlockingIOError("the source is non-blocking and has no data yet; pass a blocking source to put")
             self._has_ended = not piece
             return piece or b""
         assert self._pieces is not None, "a source that is no file is an iterator"
         async for piece in self._pieces:
             if isinstance(cast("object", piece), str | int):
-                raise TypeError(f"the pieces of a put are bytes, not {type(piece).__name__}")
+                raise TypeError(f"each piece of the source must be bytes, not {type(piece).__name__}")
             if piece:
                 return piece
             await self._stalled()

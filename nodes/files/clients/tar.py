@@ -357,17 +357,19 @@ class _ArchiveRestorer:
         """Return the real path in the file system for a member's name. Raises `Refused` if it leaves the folder."""
         parts = [part for part in name.split("/") if part not in ("", ".")]
         if ".." in parts:
-            raise Refused("leads out of the folder, and is left out")
+            raise Refused("was skipped, since its path leads out of the folder")
         path = self._path
         for part in parts[:-1]:
             path = f"{path}/{part}"
             if path in self._links:
-                raise Refused(f"leads through the link {path} of this archive, and is left out")
+                raise Refused(f"was skipped, since its path leads through the link {path} of this archive")
         if path != self._path and path not in self._folders:
             path = (await StoredSide(self._files).place(path, True)).rstrip("/")
             if not f"{path}/".startswith(f"{self._path}/"):
                 fix = "remove the link, or restore that part into its target"
-                raise Refused(f"leads through a link out of the folder, to {path or '/'}, and is left out; {fix}")
+                raise Refused(
+                    f"was skipped, since its path leads through a link out of the folder, to {path or '/'}; {fix}"
+                )
         return "/".join([path, *parts[-1:]])
 
     async def _put(self, path: str, info: tarfile.TarInfo, content: _MemberContent) -> None:
@@ -449,14 +451,14 @@ class _ArchiveRestorer:
         elif info.islnk():
             await self._make_hard_link(path, info)
         else:
-            raise Refused("is not a file, folder or link, and is left out")
+            raise Refused("was skipped, since it is not a file, folder or link")
 
     async def _make_hard_link(self, path: str, info: tarfile.TarInfo) -> None:
         """Give an earlier member a further name, or else copy it."""
         await self._await_puts()
         source = await self._path_of(info.linkname)
         if source in self._unstored:  # an older file may still have that name
-            raise Refused(f"is a hard link to {info.linkname}, which was not stored, and is left out")
+            raise Refused(f"was skipped, since it is a hard link to {info.linkname}, which was not stored")
         found = await self._files.stat(source, follow=False)
         if self._makes_hard_links or is_saved_member(info):
             try:

@@ -128,8 +128,8 @@ class Metadata(RaftPeer):
         servers = len(placed.links["servers"])
         if servers < settings["copies"]:
             yield (
-                f"`copies: {settings['copies']}` needs as many file servers, but `servers` has {servers}, so nothing "
-                "can be put; add file servers, or lower `copies`"
+                f"`copies: {settings['copies']}` needs as many file servers, but `servers` has {servers}, so no file "
+                "can be stored; add file servers, or lower `copies`"
             )
         elif servers == settings["copies"] and settings["balance_rate"] not in (0, BALANCE_RATE):
             yield "`balance_rate` has no effect, since each file server has a copy of every file"
@@ -163,7 +163,8 @@ class Metadata(RaftPeer):
                 "too_few_servers",
                 servers=len(self.servers),
                 copies=self.copies,
-                because="nothing can be put on fewer servers than there are copies: link more, or set `copies` lower",
+                because="there are fewer file servers than copies, so no file can be stored; link more servers, or "
+                "lower `copies`",
             )
 
     def status(self) -> str:

@@ -61,7 +61,7 @@ async def bring_over(disk: Disk, machine: str, node: str, rng: Random, log: Log)
     state = sessions.snapshot()
     number = journals[-1] + 2
     await found_alone(disk, machine, node, rng.getrandbits(52) + 1, state, index, time_ns, number)
-    log.info("state_brought_over", index=index, because="it is of a metadata server without replicas")
+    log.info("state_brought_over", index=index, because="the state was written by a metadata server without replicas")
 
 
 async def _is_former(disk: Disk, number: int) -> bool:
@@ -93,18 +93,20 @@ async def _restore(disk: Disk, snapshots: list[int], journals: list[int], sessio
         break
     else:
         if damaged:
-            raise Corrupt(f"no snapshot is whole: {'; '.join(damaged)}; put back a copy of this folder that is")
+            raise Corrupt(
+                f"all snapshots are damaged: {'; '.join(damaged)}; restore this folder from an undamaged backup"
+            )
     expected = base or 1
     for number in [number for number in journals if number >= base]:
         if number != expected:
-            raise Corrupt(f"{JOURNAL}{expected} is missing; put back a copy of this folder that is whole")
+            raise Corrupt(f"{JOURNAL}{expected} is missing; restore this folder from an undamaged backup")
         expected += 1
         for payload in (await Journal(disk, f"{JOURNAL}{number}").recover())[1:]:
             batch = _decode_batch(payload)
             if batch.index != index + 1:
                 raise Corrupt(
-                    f"{JOURNAL}{number} goes on with change {batch.index} after {index}: some are missing; "
-                    "put back a copy of this folder that is whole"
+                    f"changes are missing: {JOURNAL}{number} continues with change {batch.index} after change "
+                    f"{index}; restore this folder from an undamaged backup"
                 )
             sessions.apply(batch.index, batch.time_ns, batch.records)
             index += batch.count

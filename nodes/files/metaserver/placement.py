@@ -188,7 +188,7 @@ def _draw(candidates: Sequence[ServerCandidate], lot: int) -> ServerCandidate:
         lot -= candidate.free + 1
         if lot < 0:
             return candidate
-    raise AssertionError("the lot is below the sum")
+    raise AssertionError("the random number must be below the sum of the weights")
 
 
 def _mixed(lot: int, turn: int) -> int:

@@ -205,11 +205,14 @@ def load(namespace: Namespace, head: NamespaceHead, parts: Iterable[bytes]) -> N
         namespace.writes.reserve_all()
         namespace.lifetimes.count_restored_files()
     except (*UNDECODABLE, LookupError) as error:
-        raise Corrupt(f"the files and servers of a snapshot do not fit together: {error!r}") from error
+        raise Corrupt(f"a snapshot is damaged: its files do not match its servers: {error!r}") from error
     found = (*_counts(namespace), len(namespace.locks.all()))
     expected = (head.entry_count, head.put_count, head.pin_count, head.orphan_count, head.lock_count)
     if found != expected:
-        raise Corrupt(f"a snapshot has {found} entries, puts, pins, orphans and locks; its head has {expected}")
+        raise Corrupt(
+            f"a snapshot is damaged: its counts of entries, puts, pins, orphans and locks are {found}, but its header "
+            f"says {expected}"
+        )
 
 
 def _load_sessions(namespace: Namespace, parts: Iterable[bytes], sharing: bytearray) -> Iterator[Block]:
@@ -237,7 +240,7 @@ def _load_sessions(namespace: Namespace, parts: Iterable[bytes], sharing: bytear
                 for lasting_id, lock in locks:
                     namespace.locks.add(lasting_id, lock)
             case NamespaceHead():
-                raise Corrupt("a snapshot has two heads")
+                raise Corrupt("a snapshot is damaged: it has two headers")
 
 
 def decode_part(part: bytes) -> Part:
@@ -250,7 +253,7 @@ def decode_head(part: bytes) -> NamespaceHead:
     """Decode the first part of a snapshot. Raises `Corrupt` if the part is no head, or has a later format."""
     head = decode_part(part)
     if not isinstance(head, NamespaceHead):
-        raise Corrupt("a snapshot does not begin with its head")
+        raise Corrupt("a snapshot is damaged: it does not begin with a header")
     if head.format > FORMAT:
         raise Corrupt(f"a snapshot in format {head.format}; this version reads up to {FORMAT}")
     return head

@@ -450,7 +450,9 @@ class FuseCalls:
         group = gid if given & protocol.FATTR_GID else None
         if not self._allows_others:
             if owner not in (None, self._uid) or group not in (None, self._gid):
-                raise OSError(errno.EPERM, "without --allow-other, all files belong to whoever has mounted them")
+                raise OSError(
+                    errno.EPERM, "without --allow-other, all files belong to the user who mounted the file system"
+                )
             owner = group = None
         time_ns = None
         if given & protocol.FATTR_SIZE:
@@ -676,7 +678,7 @@ def _xattr_in(body: bytes) -> tuple[bytes, bytes]:
     """
     name, _, value = body.partition(b"\0")
     if not name.startswith(USER_PREFIX):
-        raise OSError(errno.ENOTSUP, "only extended attributes under user. are stored")
+        raise OSError(errno.ENOTSUP, "only extended attributes whose names begin with `user.` are supported")
     if name == USER_PREFIX:
         raise OSError(errno.EINVAL, "an extended attribute needs a name")
     return name, value

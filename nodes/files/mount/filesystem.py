@@ -429,7 +429,11 @@ class MountedFiles:
         """Raise EIO once for pages that a file has lost. Other errors would say that the caller's store has failed."""
         if (file.era, file.stat.id) in self._losses:
             del self._losses[file.era, file.stat.id]
-            raise OSError(errno.EIO, "the changes of an earlier mapping were not stored", str(file.node))
+            raise OSError(
+                errno.EIO,
+                "changes that were written to an earlier memory mapping of this file were not stored",
+                str(file.node),
+            )
 
     def _may_put_off(self, descriptor: Descriptor) -> bool:
         """Return whether the store may wait while the opener has the file open for writing.
@@ -653,7 +657,10 @@ class MountedFiles:
 
     def refuse_split(self, node: Node, call: str) -> OSError:
         """Print why a call on a split node fails, and return its error."""
-        self.remote.say(f"{node}: {call} has failed, since the file is open in different versions after a lock")
+        self.remote.say(
+            f"{node}: {call} has failed, since taking a lock has loaded a newer version of the file while an older "
+            "version is still open"
+        )
         return refusal(errno.ESTALE, node)
 
     async def _read(self, descriptor: Descriptor, offset: int, size: int) -> bytes:

@@ -84,11 +84,11 @@ async def _check_configuration(request: S3Request) -> None:
         if error.code not in ("MalformedXML", "MaxMessageLengthExceeded"):
             raise
         raise S3Error(
-            "MalformedXML", f"this address is that of a bucket, so nothing was stored: {ADDRESS_HINT}"
+            "MalformedXML", f"nothing was stored, since this address names a bucket and not an object: {ADDRESS_HINT}"
         ) from None
     for name in asked:
         if name in ("Tags", "Location", "Bucket"):
-            raise S3Error("NotImplemented", f"{name} of CreateBucketConfiguration is not served here")
+            raise S3Error("NotImplemented", f"{name} of CreateBucketConfiguration is not supported")
         if name != "LocationConstraint":
             raise S3Error("MalformedXML", f"CreateBucketConfiguration has no element {name[:50]}")
 
@@ -165,7 +165,7 @@ async def list_object_versions(request: S3Request) -> None:
     if version:
         check_version(version)
         if not after:
-            raise bad_argument("version-id-marker", version, "a key-marker with it")
+            raise bad_argument("version-id-marker", version, "a key-marker in the same request")
     more = fields(VersionId="null", IsLatest=True) + group("Owner", OWNER)
     page, listed = await _list_page(request, after, "Version", more)
     about = fields(KeyMarker=encode_parameter(request, after), VersionIdMarker=version)
@@ -183,7 +183,7 @@ def _decode_token(token: str) -> str:
     try:
         return base64.b64decode(token, b"-_", validate=True).decode()
     except ValueError:
-        raise bad_argument("continuation-token", token, "the token of a listing") from None
+        raise bad_argument("continuation-token", token, "a continuation token from an earlier listing") from None
 
 
 def limit_of(request: S3Request, name: str) -> int:

@@ -38,7 +38,7 @@ class S3Call(NamedTuple):
         if self.right is not None:
             access.check(self.right, head.bucket, head.query.get("prefix", "") if self.right == "list" else head.key)
         elif head.bucket and not access.sees(head.bucket):
-            raise S3Error("AccessDenied", f"this key is not for {head.bucket}")
+            raise S3Error("AccessDenied", f"this access key does not allow access to {head.bucket}")
 
 
 CALLS = {
@@ -124,14 +124,14 @@ def _unserved(head: RequestHead, target: str, subresources: str) -> S3Error:
         name = "PostObject, the upload by a form,"
     elif not subresources:
         resource = kind.upper() if head.bucket else "SERVICE"
-        error = S3Error("MethodNotAllowed", f"{name} is no call of S3", Method=head.method, ResourceType=resource)
+        error = S3Error("MethodNotAllowed", f"{name} is not an S3 operation", Method=head.method, ResourceType=resource)
         error.headers["allow"] = "GET, HEAD, PUT, DELETE" if head.bucket else "GET"
         return error
     elif head.method == "PUT" and subresources in ("partNumber", "uploadId"):
         return S3Error("InvalidArgument", "a part needs partNumber and uploadId", ArgumentName=subresources)
     elif subresources in _NAMED.split():
         name = f"{head.method.title()}{kind}{subresources.title().replace('-', '')} ({name})"
-    return S3Error("NotImplemented", f"{name} is not served here; `zactor help s3` lists the calls")
+    return S3Error("NotImplemented", f"{name} is not supported; `zactor help s3` lists the calls")
 
 
 def check_headers(head: RequestHead) -> None:
@@ -141,8 +141,8 @@ def check_headers(head: RequestHead) -> None:
             continue
         if header in _SERVED_VALUES:
             if value.lower() not in _SERVED_VALUES[header]:
-                raise S3Error("NotImplemented", f"the header {header}: {value[:50]} is not served here", Header=header)
+                raise S3Error("NotImplemented", f"the header {header}: {value[:50]} is not supported", Header=header)
         elif _UNSERVED.fullmatch(header) or (header.startswith(CHECKSUM) and header not in _KNOWN_CHECKSUMS):
-            raise S3Error("NotImplemented", f"the header {header} is not served here", Header=header)
+            raise S3Error("NotImplemented", f"the header {header} is not supported", Header=header)
         elif header.endswith("-expected-bucket-owner") and value != OWNER_ID:
             raise S3Error("AccessDenied", f"{header}: the owner of all buckets here is {OWNER_ID}")

@@ -91,7 +91,7 @@ def header_of(algorithm: str) -> str:
     """Return the checksum header for an algorithm such as `CRC32`. Raises `S3Error` if it is not served."""
     header = CHECKSUM + algorithm.lower()
     if header.startswith(f"{CHECKSUM}xxhash"):
-        raise S3Error("NotImplemented", f"the checksum {algorithm} is not served here", Header=header)
+        raise S3Error("NotImplemented", f"the checksum {algorithm} is not supported", Header=header)
     if header not in CHECKSUMS:
         known = ", ".join(map(algorithm_of, CHECKSUMS))
         raise S3Error("InvalidRequest", f"expected one of the checksums {known}; found {algorithm[:30]!r}")
@@ -152,7 +152,7 @@ def check_promised(headers: Mapping[str, str]) -> None:
     given = [name for name in CHECKSUMS if name in headers or name == trailer]
     if promised not in given:
         code = "BadDigest" if given else "InvalidRequest"
-        raise S3Error(code, f"{SDK_ALGORITHM} promises {promised}, which is neither a header nor the trailer")
+        raise S3Error(code, f"{SDK_ALGORITHM} announces {promised}, but the request has no such header or trailer")
 
 
 def without_guesses(presigned: dict[str, str]) -> dict[str, str]:

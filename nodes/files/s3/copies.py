@@ -65,7 +65,7 @@ async def source(request: S3Request) -> AsyncIterator[tuple[Stat, Reader | None]
         stat = await find(request, bucket, key) if reader is None else reader.stat
         if not is_wanted(request.head.headers, etag_of(stat), stat.mtime_ns // 10**9, f"{SOURCE}-"):
             condition = "If-None-Match" if f"{SOURCE}-if-none-match" in request.head.headers else "If-Modified-Since"
-            text = "the source is not the one that the request names"
+            text = "the source does not meet the conditions of the request"
             raise S3Error("PreconditionFailed", text, Condition=f"{SOURCE}-{condition}")
         yield stat, reader
 
@@ -160,7 +160,7 @@ async def _refuse_same_file(request: S3Request, path: str, found: Stat) -> None:
             return
         side = StoredSide(request.files)  # two hard links are two keys, and each may go without the other
         if found.links == 1 or await side.place(path, True) == await side.place(path_of(*_source_of(request)), True):
-            raise S3Error("InvalidRequest", "the source and the target are the same file, by way of a link")
+            raise S3Error("InvalidRequest", "the source and the target are the same file, because of a link")
 
 
 def _replaces_headers(headers: Mapping[str, str]) -> bool:
@@ -169,7 +169,7 @@ def _replaces_headers(headers: Mapping[str, str]) -> bool:
         if headers.get(name, "") not in ("", "COPY", "REPLACE"):
             raise bad_argument(name, headers[name], "COPY or REPLACE")
     if f"{SOURCE}-range" in headers:
-        raise bad_argument(f"{SOURCE}-range", headers[f"{SOURCE}-range"], "it only with UploadPartCopy")
+        raise bad_argument(f"{SOURCE}-range", headers[f"{SOURCE}-range"], "no such header outside of UploadPartCopy")
     return headers.get("x-amz-metadata-directive") == "REPLACE"
 
 

@@ -99,7 +99,7 @@ async def delete_objects(request: S3Request) -> None:
         raise S3Error("MalformedXML", f"expected 1 to {DELETES_MAX} objects, found {len(named)}")
     for each in asked.findall("Object/*"):
         if each.tag in ("LastModifiedTime", "Size") and each.text:
-            raise S3Error("NotImplemented", f"{each.tag} of a delete is not served here; use ETag")
+            raise S3Error("NotImplemented", f"{each.tag} of a delete is not supported; use ETag")
         if each.tag not in ("Key", "VersionId", "ETag") and each.text:
             raise S3Error("MalformedXML", f"Object has no element {each.tag[:50]}")
     if any(len(each.findall("Key")) != 1 for each in named):

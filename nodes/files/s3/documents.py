@@ -78,7 +78,7 @@ def parsed(content: bytes, name: str) -> Element:
         raise S3Error("MalformedXML", "a document may not have a DOCTYPE or entities")
 
     if content.count(b"<") > 2 * ELEMENTS_MAX:
-        raise S3Error("MalformedXML", f"a document has at most {ELEMENTS_MAX} elements")
+        raise S3Error("MalformedXML", f"a document may have at most {ELEMENTS_MAX} elements")
     builder = TreeBuilder()
     parser = expat.ParserCreate()
     parser.StartDoctypeDeclHandler = refuse
@@ -88,7 +88,7 @@ def parsed(content: bytes, name: str) -> Element:
     try:
         parser.Parse(content, True)
     except (expat.ExpatError, ValueError, LookupError) as problem:
-        raise S3Error("MalformedXML", f"the body is no XML: {problem}") from None
+        raise S3Error("MalformedXML", f"the body is not valid XML: {problem}") from None
     root = builder.close()
     if root.tag != name:
         raise S3Error("MalformedXML", f"expected <{name}>, found <{root.tag[:50]}>")

@@ -214,7 +214,7 @@ class S3Gateway:
         for call, (times, code) in self._injected_errors.items():
             if times > 0 and call in ("", name):
                 self._injected_errors[call] = (times - 1, code)
-                raise S3Error(code, "the gateway was told to fail")
+                raise S3Error(code, "this error was injected for a test")
 
     def _log_refusal(self, error: S3Error, log_fields: dict[str, Any]) -> None:
         if error.status in (404, 412, 416):  # normal answers: a missing key, a false condition, a range behind the end
@@ -235,7 +235,11 @@ class S3Gateway:
                     if watched is not None and watched.refresh():
                         self._log("info", "file_reloaded", {"file": str(watched.paths[0])})
                 except (UserError, OSError) as problem:
-                    self._log("warning", "reload_failed", {"because": f"{problem}; the last good one stays in use"})
+                    self._log(
+                        "warning",
+                        "reload_failed",
+                        {"because": f"{problem}; the last valid version of the file stays in use"},
+                    )
 
     async def _expire_uploads(self) -> None:
         after_ns = self._settings.expire_after

@@ -101,7 +101,7 @@ def place_of(path: str) -> tuple[str, str]:
     except UnicodeDecodeError:
         raise S3Error("InvalidURI", "the address is not in UTF-8") from None
     if (bucket or key) and not is_bucket(bucket):
-        text = f"{bucket!r} is no bucket: a bucket is a folder in /, without a dot in front"
+        text = f"{bucket!r} is not a valid bucket: a bucket is a folder in / whose name does not begin with a dot"
         raise S3Error("InvalidBucketName", text, BucketName=bucket)
     return bucket, key
 
@@ -124,7 +124,9 @@ def folder_of(bucket: str) -> str:
 def check_new_bucket(name: str) -> None:
     """Raise `S3Error` unless AWS would give a new bucket this name."""
     if not _NEW_BUCKET.fullmatch(name):
-        raise S3Error("InvalidBucketName", "expected 3 to 63 small letters, digits, dots and dashes", BucketName=name)
+        raise S3Error(
+            "InvalidBucketName", "expected 3 to 63 lowercase letters, digits, dots and dashes", BucketName=name
+        )
     if found := _RESERVED.search(name):
         text = f"S3 allows no {found[0]!r} at this place in the name of a new bucket"
         raise S3Error("InvalidBucketName", text, BucketName=name)
@@ -133,7 +135,7 @@ def check_new_bucket(name: str) -> None:
 def check_new_key(key: str) -> None:
     """Raise `S3Error` if the key for a new object is too long for S3, or cannot appear in an XML listing."""
     if len(key.encode()) > KEY_SIZE_MAX:
-        text = f"a key has at most {KEY_SIZE_MAX} bytes"
+        text = f"a key may have at most {KEY_SIZE_MAX} bytes"
         raise S3Error("KeyTooLongError", text, Size=len(key.encode()), MaxSizeAllowed=KEY_SIZE_MAX)
     if not can_show(key):
         text = "a listing is XML, and cannot show this key: it has a control character, U+FFFE or U+FFFF"
@@ -153,7 +155,10 @@ def path_of(bucket: str, key: str) -> str:
     if path.isprintable():
         return path
     if not _is_valid_escape(path):
-        text = "private characters above U+EFFFF stand for bytes of names that are not UTF-8, and these spell no name"
+        text = (
+            "the key has an invalid escape: characters above U+EFFFF are reserved to encode file names that are not "
+            "UTF-8"
+        )
         raise S3Error("InvalidArgument", text)
     return unspell(path)
 
@@ -236,7 +241,7 @@ def is_wanted(headers: Mapping[str, str], etag: str, mtime_s: int, prefix: str =
         until_s = seconds_of(headers.get(f"{prefix}if-unmodified-since", ""))
         holds = until_s is None or mtime_s <= until_s
     if not holds:
-        text = "the object is not the one that the request names"
+        text = "the object does not meet the conditions of the request"
         raise S3Error("PreconditionFailed", text, Condition=prefix + condition)
     if_none_match = headers.get(f"{prefix}if-none-match")
     if if_none_match is not None:

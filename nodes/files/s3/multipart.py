@@ -226,7 +226,7 @@ def _named_parts(asked: Sequence[Element], stored_parts: Mapping[str, Stat], upl
     if small is not None:
         raise S3Error(
             "EntityTooSmall",
-            f"each part but the last has at least {PART_SIZE_MIN} bytes",
+            f"each part except the last must have at least {PART_SIZE_MIN} bytes",
             ProposedSize=small.size,
             MinSizeAllowed=PART_SIZE_MIN,
             PartNumber=int(small.name),
@@ -284,7 +284,7 @@ def _object_checksum(
             possible = [values[kind]] if kind else values.values()
             value = next((each for each in possible if _is_form_of(given[name], each)), None)
             if value is None:
-                raise S3Error("BadDigest", f"{name} does not fit the parts", ExpectedDigest=given[name])
+                raise S3Error("BadDigest", f"{name} does not match the parts", ExpectedDigest=given[name])
         elif kind:
             value = values[kind]
         elif name in announced:

@@ -48,7 +48,7 @@ HEADERS_SIZE_MAX = 2_800
 
 PARTS_MAX = 10_000
 DELETES_MAX = 1_000
-NO_CONTENT = "keys are paths here: one that ends with a slash is a folder, without content"
+NO_CONTENT = "a key that ends with a slash is a folder here, so it cannot have content"
 EMPTY_ETAG = '"d41d8cd98f00b204e9800998ecf8427e"'
 ABSENT = (NotFound, NotAFolder, IsAFolder)
 """The refusals of the file system which mean that a key has no object."""
@@ -71,10 +71,10 @@ def attributes_of(headers: Mapping[str, str]) -> dict[str, bytes]:
     size = 0
     for name, value in kept.items():
         if not is_header(name, value):  # only a presigned address can carry such a header
-            raise bad_argument(name, value, "a header that an answer can have")
+            raise bad_argument(name, value, "a header that is valid in an HTTP response")
         size += len(name) + len(value)
     if size > HEADERS_SIZE_MAX:
-        text = f"the headers of an object have at most {HEADERS_SIZE_MAX} bytes"
+        text = f"the headers of an object may have at most {HEADERS_SIZE_MAX} bytes"
         raise S3Error("MetadataTooLarge", text, Size=size, MaxSizeAllowed=HEADERS_SIZE_MAX)
     return {name: value.encode("latin-1") for name, value in kept.items()}
 
@@ -166,7 +166,7 @@ async def conditions(request: S3Request) -> dict[str, Any]:
     """
     head = request.head
     if head.headers.get("if-none-match", "*") != "*":
-        raise S3Error("NotImplemented", "If-None-Match of a write is served only with *", Header="If-None-Match")
+        raise S3Error("NotImplemented", "a write supports If-None-Match only with the value *", Header="If-None-Match")
     refuse_conditions(request, "if-unmodified-since")
     found: dict[str, Any] = {"parents": folder_of(head.bucket), "replace": "if-none-match" not in head.headers}
     if "if-match" in head.headers:
@@ -179,7 +179,7 @@ def refuse_conditions(request: S3Request, *names: str) -> None:
     for name in names:
         if name in request.head.headers:
             raise S3Error(
-                "NotImplemented", f"{name.title()} is not served for this call; use If-Match", Header=name.title()
+                "NotImplemented", f"{name.title()} is not supported for this call; use If-Match", Header=name.title()
             )
 
 
@@ -229,7 +229,9 @@ async def store_body(
     payload = Payload(headers, request.chain, also)
     # RFC 9110 14.5: `curl -C` sends only the rest of a file, with this header. That rest must not replace the object.
     if "content-range" in headers and headers["content-range"] != f"bytes 0-{(payload.size or 0) - 1}/{payload.size}":
-        raise S3Error("InvalidRequest", "a put replaces the whole object, so it has no Content-Range; upload in parts")
+        raise S3Error(
+            "InvalidRequest", "a put replaces the whole object, so it cannot have a Content-Range; upload in parts"
+        )
     return await store(request, request.content(payload), payload, path, attributes, **options)
 
 

@@ -82,7 +82,7 @@ class AwsChunkedDecoder:
                 self._end_chunk()
                 self._trailers = []
         else:
-            raise S3Error("IncompleteBody", "a chunk of the body has another size than it announces")
+            raise S3Error("IncompleteBody", "the size of a chunk of the body differs from its announced size")
 
     def _end_chunk(self) -> None:
         if self._chain is not None:
@@ -117,7 +117,7 @@ class Payload:
         if form != UNSIGNED and form not in STREAMS and not _SHA256.fullmatch(form):
             raise S3Error("InvalidArgument", f"x-amz-content-sha256: {form[:70]!r} is not known here")
         if trailer and trailer not in CHECKSUMS:
-            raise S3Error("NotImplemented", f"the trailer {trailer} is not served here", Header=trailer)
+            raise S3Error("NotImplemented", f"the trailer {trailer} is not supported", Header=trailer)
         if "content-md5" in headers and not _MD5.fullmatch(headers["content-md5"]):
             raise S3Error("InvalidDigest", "Content-MD5: expected 16 bytes in Base64")
         is_framed = "x-amz-decoded-content-length" in headers and "aws-chunked" in headers.get("content-encoding", "")
@@ -175,4 +175,4 @@ class Payload:
 
 def _compare(name: str, announced: str, right: str) -> None:
     if announced != right:
-        raise S3Error("BadDigest", f"{name} does not fit the body", ExpectedDigest=announced, CalculatedDigest=right)
+        raise S3Error("BadDigest", f"{name} does not match the body", ExpectedDigest=announced, CalculatedDigest=right)

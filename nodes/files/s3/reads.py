@@ -116,7 +116,7 @@ def _range_of_part(
     """
     number = part_number(request.head.query["partNumber"])
     if "range" in request.head.headers:
-        raise S3Error("InvalidRequest", "a read has Range or partNumber, not both")
+        raise S3Error("InvalidRequest", "a read may have Range or partNumber, but not both")
     sizes = [stat.size]
     if chunks and "etag" in dict(stat.attributes):
         parts = itertools.groupby(chunks, lambda chunk: inode_of(chunk.chunk))

@@ -127,7 +127,10 @@ class S3Request:
             async for piece in pieces:
                 found += piece
                 if len(found) > DOCUMENT_BYTES_MAX:
-                    raise S3Error("MaxMessageLengthExceeded", f"this body has at most {DOCUMENT_BYTES_MAX} bytes")
+                    raise S3Error(
+                        "MaxMessageLengthExceeded",
+                        f"the body of this request may have at most {DOCUMENT_BYTES_MAX} bytes",
+                    )
         payload.end()
         return bytes(found)
 

@@ -68,7 +68,10 @@ class S3Settings(msgspec.Struct, frozen=True):
 
         origins = listed(self.origins)
         if "*" in origins and not self.has_keys:
-            raise UserError("with * and without keys, every page that you visit could read and delete all files")
+            raise UserError(
+                "if the origin * is allowed and there are no keys, every web page that you visit could read and "
+                "delete all files"
+            )
         return Origins(origins)
 
     def names(self) -> tuple[str, ...]:

@@ -62,7 +62,7 @@ class MemoryBudget:
         while len(self._slow) > 1 and (self._slow_bytes > SLOW_BYTES_MAX or len(self._slow) > SLOW_MAX):
             oldest = next(iter(self._slow))
             self.remove_slow(oldest)
-            oldest.end(unavailable("too many slow requests hold the memory of this gateway"))
+            oldest.end(unavailable("slow requests have used up the memory of this gateway"))
 
     def remove_slow(self, request: WebRequest) -> None:
         """Stop counting a body that is whole, or was refused."""
@@ -120,7 +120,7 @@ class WebRequest:
         if body is None:
             body = await self._slow_body()
         if len(body) > SMALL_BYTES and self.budget.held_bytes + len(body) > HELD_BYTES_MAX:
-            raise unavailable("the requests in flight hold the memory of this gateway")
+            raise unavailable("the requests in progress have used up the memory of this gateway")
         self.size = len(body)
         self.budget.held_bytes += self.size
         return body
@@ -140,7 +140,7 @@ class WebRequest:
                     self.budget.add_slow(self, len(piece))
                     limit.reschedule((limit.when() or 0) + len(piece) / RATE_MIN)
         except TimeoutError:
-            text = f"the body has fallen {BODY_S:g} s behind the lowest rate, {RATE_MIN >> 10} KiB/s"
+            text = f"the body arrives too slowly: it is {BODY_S:g} s behind the minimum rate of {RATE_MIN >> 10} KiB/s"
             raise GatewayError(408, "RequestTimeout", text) from None
         finally:
             self.budget.remove_slow(self)

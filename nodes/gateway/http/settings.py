@@ -43,7 +43,13 @@ class WebSettings:
         if self.is_open and self.tokens is False and not checks_own_rights:
             yield "tokens", f"other computers can reach {self.listen}, so callers need tokens: remove this setting"
         if "*" in listed(self.origins) and not (self.is_open or self.tokens or checks_own_rights):
-            yield "origins", "with * and without `tokens: true`, every page that you visit could call your nodes"
+            yield (
+                "origins",
+                (
+                    "if the origin * is allowed without `tokens: true`, every web page that you visit could call "
+                    "your nodes"
+                ),
+            )
 
     @property
     def is_open(self) -> bool:

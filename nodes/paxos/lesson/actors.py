@@ -55,7 +55,7 @@ class LessonAcceptor(Actor):
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find an acceptor without learners."""
-        return _alone(placed, "learners", "nobody else finds out what is chosen")
+        return _alone(placed, "learners", "only a learner finds out which value is chosen")
 
     async def on_start(self) -> None:
         """Load the promise and the accepted proposal. Raises `Corrupt`: without them the acceptor takes no part."""
@@ -163,7 +163,10 @@ class LessonProposer(Actor):
         if self._is_shut_out:
             raise Refused(self._council.trouble)
         if len(self._asked) >= ASKED_MAX:
-            raise Refused(f"{ASKED_MAX} others wait already until something is chosen: are enough acceptors up?")
+            raise Refused(
+                f"{ASKED_MAX} requests are already waiting for a value to be chosen; check that enough acceptors are "
+                "running"
+            )
         later: Later[str] = self.later()
         self._asked.append(later)
         self._do(self._proposer.propose(message.value))
@@ -245,12 +248,15 @@ class LessonLearner(Actor):
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find wrong quorums, as for proposers, which must have the same quorums of the same acceptors."""
         yield from _wrong_quorums(placed)
-        yield from _alone(placed, "proposers", "they go on until they are told what is chosen")
+        yield from _alone(placed, "proposers", "proposers keep proposing until a learner tells them the chosen value")
         acceptors = set(placed.links["acceptors"])
         for proposer in placed.linked["proposers"]:
             theirs = set(proposer.links.get("acceptors", acceptors))
             if theirs != acceptors:
-                yield "acceptors", f"expected those of {proposer.name!r}, {', '.join(sorted(theirs)) or 'nobody'}"
+                yield (
+                    "acceptors",
+                    f"expected the same acceptors as {proposer.name!r} has: {', '.join(sorted(theirs)) or 'nobody'}",
+                )
             for name in ("phase1", "phase2"):
                 mine = placed.settings[name]
                 other = proposer.settings.get(name)
@@ -324,7 +330,7 @@ def _alone(placed: NodeConfig, role: str, why: str) -> Iterator[tuple[str, str]]
 
 
 def _wrong_quorums(placed: NodeConfig) -> Iterator[tuple[str, str]]:
-    yield from _alone(placed, "acceptors", "nobody else can choose a value")
+    yield from _alone(placed, "acceptors", "only acceptors can choose a value")
     try:
         flexible(placed.links["acceptors"], placed.settings["phase1"], placed.settings["phase2"])
     except UserError as error:

@@ -190,9 +190,7 @@ def test_inline_takes_a_class_that_only_the_program_has_and_runs_it_there(folder
     with zactor.launch(mine, inline=True) as run:
         assert run.ask("here", Ask()) == os.getpid()
         assert run.ask("echo", word("Pid")()) == os.getpid()
-    with pytest.raises(
-        UserError, match=r"only this program knows .*Inner of .*put it into a file of its own.*inline=True"
-    ):
+    with pytest.raises(UserError, match=r"cannot import .*Inner from .*in a file of its own.*inline=True"):
         zactor.launch(mine)
 
 
@@ -350,7 +348,7 @@ def test_down_while_it_starts_is_said_to_the_program(folder: Path) -> None:
     command("down", folder=folder)
     thread.join(PATIENCE_S)
 
-    assert [str(problem) for problem in raised] == ["never was stopped before its processes were there"]
+    assert [str(problem) for problem in raised] == ["never was stopped before its processes had started"]
 
 
 @pytest.mark.extra

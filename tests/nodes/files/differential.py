@@ -41,7 +41,9 @@ TOP = "/p/q/r/w"
 
 EMPTY = f"{TOP}/e"
 
-STRICTER = re.compile("have the same target|is a source itself|is a link, and|is moved twice|leads nowhere")
+STRICTER = re.compile(
+    "have the same target|is a source itself|is a link, but|is moved twice|leads nowhere|is a broken link"
+)
 """The reasons for which zactor may refuse what GNU does."""
 
 STRICTER_THAN_TAR = re.compile("is (not )?a folder")

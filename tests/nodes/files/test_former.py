@@ -130,7 +130,7 @@ def test_damage_is_named_and_nothing_is_brought_over() -> None:
     former.disk.flip("snapshot.2", 400)
     names = former.disk.names
 
-    with pytest.raises(Corrupt, match=r"no snapshot is whole: snapshot\.2"):
+    with pytest.raises(Corrupt, match=r"all snapshots are damaged: snapshot\.2"):
         run(bring_over(former.disk, MACHINE, NODE, Random(1), LOG))
 
     assert former.disk.names == names

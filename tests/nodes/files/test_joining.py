@@ -67,7 +67,7 @@ def test_a_joined_chunk_has_its_sources_in_order_and_outlives_a_power_failure(si
 
     assert (crc, stage.read_all(A, size)) == (content_crc(whole), whole)
     assert stage.ask(A, join) == crc, "a repeated request needs no source"
-    with pytest.raises(BadFrame, match="another content"):
+    with pytest.raises(BadFrame, match="different content"):
         stage.ask(A, JoinChunks(chunk=CHUNK, sources=own))
 
 

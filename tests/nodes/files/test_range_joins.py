@@ -268,7 +268,7 @@ def test_a_file_server_joins_ranges_of_small_and_large_chunks_and_holes() -> Non
     whole = contents[0][70_000:70_009] + contents[1][3:7] + bytes(5) + contents[0][70_018:]
 
     for wrong in (FileRange(0, 99, small.chunk, 1), FileRange(0, 1, CHUNK + 1, 0)):
-        with pytest.raises(BadFrame, match="not within a source"):
+        with pytest.raises(BadFrame, match="outside of its source chunk"):
             stage.ask(A, JoinRanges(chunk=CHUNK, sources=sources, ranges=(wrong,)))
 
     assert stage.ask(A, JoinRanges(chunk=CHUNK, sources=sources, ranges=ranges)) == content_crc(whole)

@@ -50,7 +50,7 @@ def run(files, tmp_path, monkeypatch):
         ("put z f /e", 2, "/e/f=f", "z: No such file"),
         ("put -r d/s ld /e", 0, "/e/ld>d /e/s/ /e/s/y=y", ""),
         ("put f f /e", 0, "/e/f=f", ""),
-        ("put f /no", 1, "", "leads nowhere"),
+        ("put f /no", 1, "", "is a broken link"),
         ("move /z /d/s /e", 1, "-/d/s -/d/s/y /e/s/ /e/s/y=y", "/z"),
         ("remove /e /ld /f", 1, "-/f -/ld", "/e is a folder; add -r to remove"),
         ("remove -r /d/s/ /f", 0, "-/f -/d/s -/d/s/y", ""),

@@ -130,9 +130,9 @@ def test_a_plan_has_exactly_the_steps_that_lose_nothing(files, verb, pairs, opti
 @pytest.mark.parametrize(
     ("pairs", "words"),
     [
-        ("/to_f>/g", "/to_f is a link, and /g is none"),
-        ("/old>/links", "/links/d is no folder"),
-        ("/g>/loop", "leads nowhere"),
+        ("/to_f>/g", "/to_f is a link, but /g is not"),
+        ("/old>/links", "/links/d is not a folder"),
+        ("/g>/loop", "is a broken link"),
     ],
 )
 def test_a_refusal_says_which_name_has_the_wrong_kind(files: MemoryFiles, pairs: str, words: str) -> None:
@@ -152,7 +152,7 @@ class PartlyHidden(LocalSide):
     [
         ("hidden", "new", "no access"),
         ("plain", "hidden", "no access"),
-        ("plain", "link", "/link/x is a link, and /plain/x is none"),
+        ("plain", "link", "/link/x is a link, but /plain/x is not"),
     ],
 )
 @timed

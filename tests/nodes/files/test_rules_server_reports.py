@@ -50,7 +50,7 @@ def test_a_setting_is_refused_just_beyond_its_limits(name, least, most) -> None:
     ("settings", "expected"),
     [
         ({}, ""),
-        ({"capacity": BLOCK_SIZE - 1}, "takes hardly any file"),
+        ({"capacity": BLOCK_SIZE - 1}, "is too small for almost any file"),
         ({"capacity": BLOCK_SIZE}, ""),
         ({"capacity": 64 << 20, "segment_size": 1 << 20}, ""),
         ({"capacity": 64 << 20, "segment_size": (1 << 20) + 1}, "a segment has at most 1MiB"),

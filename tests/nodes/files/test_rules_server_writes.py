@@ -165,7 +165,7 @@ def test_a_chunk_is_reopened_with_up_to_all_its_bytes_and_not_under_the_version_
 
 def test_a_chunk_that_is_not_there_is_not_reopened_and_a_repeated_request_succeeds() -> None:
     stage = WatchedStage()
-    with pytest.raises(MissingChunk, match=r"is not there$"):
+    with pytest.raises(MissingChunk, match=r"does not exist$"):
         stage.reopen(A, 2, 0)
     stage.write(b"an earlier attempt", [A])
     stage.write(LARGE, [A], version=2)
@@ -183,7 +183,7 @@ def test_a_cut_fails_if_a_later_request_overtakes_it(later) -> None:
     cut = stage.begin(A, ReopenChunk(chunk=CHUNK, version=2, size=BLOCK_SIZE))
     stage.ask(A, later)
 
-    with pytest.raises(StaleVersion, match="meanwhile"):
+    with pytest.raises(StaleVersion, match="during this"):
         stage.virtual.result(cut)
 
 

@@ -235,16 +235,16 @@ LATER = member("later", tarfile.SYMTYPE, linkname="/too")
 @pytest.mark.parametrize(
     ("members", "words"),
     [
-        ([member("out/new", content=b"1")], "to /too,"),
-        ([member("out/deep/new", tarfile.DIRTYPE)], "to /too/deep,"),
-        ([member("out/old", tarfile.SYMTYPE, linkname="nowhere")], "to /too,"),
-        ([member("up/too/new", content=b"1")], "to /too,"),
-        ([member("up/new", content=b"1")], "to /,"),
-        ([member("new", tarfile.LNKTYPE, linkname="out/old")], "to /too,"),
-        ([LATER, member("here/later/new", content=b"1")], "to /too,"),
-        ([member("later", tarfile.DIRTYPE), LATER, member("here/later/new", content=b"1")], "to /too,"),
+        ([member("out/new", content=b"1")], "to /too;"),
+        ([member("out/deep/new", tarfile.DIRTYPE)], "to /too/deep;"),
+        ([member("out/old", tarfile.SYMTYPE, linkname="nowhere")], "to /too;"),
+        ([member("up/too/new", content=b"1")], "to /too;"),
+        ([member("up/new", content=b"1")], "to /;"),
+        ([member("new", tarfile.LNKTYPE, linkname="out/old")], "to /too;"),
+        ([LATER, member("here/later/new", content=b"1")], "to /too;"),
+        ([member("later", tarfile.DIRTYPE), LATER, member("here/later/new", content=b"1")], "to /too;"),
         ([member("here/later", tarfile.SYMTYPE, linkname="/too"), member("later/new", content=b"1")], "/to/later of"),
-        ([LATER, member("dangling/new", content=b"1")], "to /too,"),
+        ([LATER, member("dangling/new", content=b"1")], "to /too;"),
     ],
 )
 def test_a_link_that_was_there_leads_no_member_out_of_the_folder(files, members, words):
@@ -534,7 +534,7 @@ def test_each_problem_is_one_line_with_its_path_and_the_first_gives_the_code(fil
 
     lines = capsys.readouterr().err.replace(str(tmp_path.resolve()), "LOCAL").replace("zactor: ", "").splitlines()
     assert sorted(line.partition(";")[0] for line in lines) == [
-        "/d/folder is a folder, and LOCAL/d/folder is none",
+        "/d/folder is a folder, but LOCAL/d/folder is not",
         "/d/odd: KeyError: 'bug'",
         "/d/pipe: LOCAL/d/pipe is neither a file nor a folder nor a link",
         "first",

@@ -505,5 +505,5 @@ async def test_a_source_is_read_exactly_up_to_its_first_end(source):
 @pytest.mark.parametrize("piece", ["text", "", 0])
 @timed
 async def test_pieces_that_are_no_bytes_are_refused(piece):
-    with pytest.raises(TypeError, match=f"the pieces of a put are bytes, not {type(piece).__name__}"):
+    with pytest.raises(TypeError, match=f"each piece of the source must be bytes, not {type(piece).__name__}"):
         await TimedCluster().files.put([piece], "/a")

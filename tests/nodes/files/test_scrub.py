@@ -373,5 +373,5 @@ def test_what_reads_otherwise_each_time_is_not_believed(stage: Stage) -> None:
     stage.restart(A)
     stage.run(5.0)
 
-    assert "reads otherwise each time" in stage.events("handler_failed")[0]["error"]
+    assert "returns different bytes" in stage.events("handler_failed")[0]["error"]
     assert stage.read(A, 9, SMALL) == b"small one"

@@ -187,7 +187,7 @@ def test_a_frame_that_changed_on_its_way_is_not_passed_on(stage: Stage) -> None:
     content = content_of(FRAME_SIZE)
     wrong = content[:70_000] + b"!" + content[70_001:]
 
-    with pytest.raises(Corrupt, match="block 1 changed in transit"):
+    with pytest.raises(Corrupt, match="block 1 was damaged in transit"):
         stage.ask(A, write_message(content=wrong, checksums=block_checksums(content), chain=stage.chain((B,))))
 
     assert not stage.files(A, ".tmp")
@@ -367,9 +367,9 @@ def test_a_sealed_chunk_never_changes(stage: Stage) -> None:
         stage.ask(A, write_message(version=9))
     with pytest.raises(MissingChunk):
         stage.seal(b"other", (A,))
-    with pytest.raises(BadFrame, match="another content"):
+    with pytest.raises(BadFrame, match="different content"):
         stage.store(b"other", (A,))
-    with pytest.raises(BadFrame, match="another content"):
+    with pytest.raises(BadFrame, match="different content"):
         stage.store(b"y", (A,), chunk_id(6, 0))
     assert stage.read_all(A, len(CONTENT)) == CONTENT
 

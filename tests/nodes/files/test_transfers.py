@@ -124,7 +124,7 @@ def test_a_tree_is_not_written_through_the_links_of_its_target(files: MemoryFile
 def test_a_folder_is_not_copied_into_itself_by_way_of_a_link(files: MemoryFiles) -> None:
     files.fill({"/d/x": b"1", "/link": "d"})
 
-    with pytest.raises(Refused, match="cannot lie below it"):
+    with pytest.raises(Refused, match="cannot be copied into itself"):
         files.copy_tree("/d", "/link/copy")
 
 

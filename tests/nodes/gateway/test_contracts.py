@@ -164,7 +164,7 @@ def test_damaged_bodies_raise_only_errors_for_the_caller():
         ({"listen": "8000"}, "expected an address"),
         ({"listen": "0.0.0.0:8000"}, "needs TLS and tokens"),
         ({"listen": "0.0.0.0:8000", "certificate": "t.json", "tokens": False}, "callers need tokens"),
-        ({"origins": "*"}, "every page that you visit"),
+        ({"origins": "*"}, "every web page that you visit"),
     ],
 )
 def test_a_gateway_that_is_useless_or_unsafe_is_refused_when_its_file_is_read(tmp_path, settings, said):

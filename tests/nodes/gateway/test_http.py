@@ -423,7 +423,7 @@ def test_a_caller_that_holds_its_body_back_hears_at_once(http, message, first):
             post("/v1/shop/Greet", b"{}", b"x: %b\r\n" % (b"y" * 32_768)),
             b"the request line and the headers may have at most 32768 bytes",
         ),
-        (post("/v1/shop/Greet", b"{}", b"authorization: Bearer zactor_x\r\r\n"), b"the line end of Windows"),
+        (post("/v1/shop/Greet", b"{}", b"authorization: Bearer zactor_x\r\r\n"), b"the Windows line ending"),
         (post("/v1/shop/Greet", b'{"name": "\\ud83d"}'), b"half a surrogate pair"),
         (post("/v1/shop/Greet", b'{"name": "\xe9"}'), b"Windows-1252"),
     ],

@@ -210,7 +210,10 @@ def test_a_key_file_for_the_pool_maps_and_streams_and_reaches_no_worker():
             """,
         )
 
-    assert said.splitlines() == ["Hello, a! x x", *["client key report is not for shop/0; it is for: ask pool"] * 2]
+    assert said.splitlines() == [
+        "Hello, a! x x",
+        *["client key report has no access to shop/0; it is for: ask pool"] * 2,
+    ]
 
 
 @pytest.mark.extra

@@ -298,7 +298,7 @@ def test_a_resource_with_a_full_disk_takes_only_the_token_that_it_has_stored(
     virtual.ask(fenced, Guard(token=5, value="first"))
     monkeypatch.setattr(type(virtual.actor(fenced).disk), "replace", replace)
 
-    with pytest.raises(Refused, match="fenced cannot keep the token"):
+    with pytest.raises(Refused, match="fenced cannot store the fencing token"):
         virtual.ask(fenced, Guard(token=6, value="refused"))
     assert virtual.ask(fenced, Guard(token=5, value="second"))
     assert not virtual.ask(fenced, Guard(token=4, value="outdated"))

@@ -94,7 +94,7 @@ def test_range_and_delete_take_the_same_keys_over_many_pages(
         assert terminal.run(f"delete {words}") == Shown(f"{len(keys.split())} deleted\n")
     assert terminal.run("range --limit 2 --keys-only") == Shown("c\nd\n")
     for words, meant in (("d ''", "END stands for all keys from d on"), ("'' d", "KEY stands for all keys before d")):
-        assert terminal.run(f"delete {words}") == Shown("", 2, f"an empty {meant}; add --yes if that is meant")
+        assert terminal.run(f"delete {words}") == Shown("", 2, f"an empty {meant}; add --yes to confirm")
     assert terminal.run("delete d") == Shown("1 deleted\n")
     assert list(terminal.values()) == [b"c", b"e"]
     assert terminal.run("delete d") == Shown("0 deleted\n", 1)
@@ -106,7 +106,7 @@ def test_range_and_delete_take_the_same_keys_over_many_pages(
     [
         ("put '' 1", "the key must have at least one character"),
         ("get a --read fresh", "--read takes linearizable, bounded, session, eventual, not 'fresh'"),
-        ("delete '' --prefix", "an empty prefix or range stands for all keys; add --yes if that is meant"),
+        ("delete '' --prefix", "an empty prefix or range stands for all keys; add --yes to confirm"),
         ("elect chief me --follow", "--follow only watches the election; leave it out to run for leader"),
         ("load --for 1ms --reads 0.9 --swaps 0.2", "--reads 0.9 and --swaps 0.2 add up to more than 1"),
     ],
@@ -220,7 +220,7 @@ def test_a_saved_file_replaces_the_values_of_a_store_only_with_merge(terminal: T
     terminal.put(b"a", b"later")
     terminal.put(b"b", b"later")
 
-    refusal = "the store has 2 keys already; add --merge to put the file's keys over them"
+    refusal = "the store has 2 keys already; add --merge to write the file's keys into it anyway"
     assert (terminal.run(f"restore {file}"), terminal.values()[b"a"]) == (Shown("", 2, refusal), b"later")
     assert terminal.run(f"restore {file} --merge") == Shown("1 keys\n")
     assert terminal.values() == {b"a": b"saved", b"b": b"later"}

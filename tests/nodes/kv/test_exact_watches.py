@@ -189,7 +189,7 @@ SHOWN = [5, [[5, "a", "1"]]]
     [
         ([("list", (), [4, []]), PUT, ("watch", (5, GOES_ON), SHOWN), ("changed", (5,), True)], ""),
         ([PUT, ("watch", (5, GOES_ON), SHOWN)], "a revision that this store has never given"),
-        ([PUT, ("watch_now", (), SHOWN)], "answered before it began"),
+        ([PUT, ("watch_now", (), SHOWN)], "acknowledged before the watch began"),
         ([PUT, ("changed", (3,), False)], "has missed"),
     ],
 )
@@ -212,5 +212,7 @@ def test_the_judges_see_a_late_watch_and_a_lease_that_is_given_twice() -> None:
         history.complete(history.invoke("ann", "grant", 800), [2, 2])
     history.complete(watch, [5, [[5, "a", "5"]]])
 
-    assert "lacks the client's later change at 4" in judge_watches(history.operations()).because
+    assert (
+        "for new changes missed the client's later change at revision 4" in judge_watches(history.operations()).because
+    )
     assert judge_lease_ids(history.operations()).because == "two leases have the id 2"

@@ -20,15 +20,15 @@ LARGE = bytes(op.VALUE_SIZE_MAX)
 @pytest.mark.parametrize(
     ("request_", "said"),
     [
-        (op.Transaction(failure=(op.Get(b"k"),) * 129), "at most 128 steps for each outcome, this one has 129"),
+        (op.Transaction(failure=(op.Get(b"k"),) * 129), "at most 128 steps for each outcome, but this one has 129"),
         (op.Transaction((op.Condition(b"k", "version", "=", 0),) * 129), "at most 128 conditions"),
-        (op.Transaction((op.Condition(b"k", "version", "=", 1 << 64),)), "a revision or a version is"),
+        (op.Transaction((op.Condition(b"k", "version", "=", 1 << 64),)), "a revision or a version must be between"),
         (op.Transaction(success=tuple(op.Put(b"%d" % each, LARGE) for each in range(5))), "at most 4MiB"),
         (op.Put(b"k", LARGE + b"!"), r"at most 1MiB \(1048576 bytes\), this one has 1048577 bytes"),
         (op.CompareAndSet(b"k", LARGE + b"!", b""), "a value has at most"),
         (op.Delete(b"k", LARGE), "a key has 1 to 65536 bytes"),
         (op.Delete(b"a", b"b", limit=10_001), "at most 10000 keys"),
-        (op.Grant(1_000_000), "at least 100ms"),
+        (op.Grant(1_000_000), "between 100ms"),
         (op.Revoke(0), "there is no lease 0"),
     ],
 )

@@ -147,7 +147,7 @@ def test_what_is_saved_is_read_and_put_again() -> None:
         (b"text\n", "saved:1: this line is not"),
         (b'{"zactor_kv":9,"revision":1,"keys":0}\n', "saved:1: it has format 9"),
         (b'{"zactor_kv":9,"revision":1,"keys":0,"zactor":"99.0"}\n', "use the zactor that wrote it: 99.0"),
-        (b'{"zactor_kv":1,"revision":1,"keys":2}\n{"key":"YQ==","value":""}\n', "1 keys of 2: the file is incomplete"),
+        (b'{"zactor_kv":1,"revision":1,"keys":2}\n{"key":"YQ==","value":""}\n', "it has only 1 of 2 keys"),
         (b'{"zactor_kv":1,"revision":1,"keys":1}\n{"key":"","value":""}\n', "saved:2: this line is not"),
     ],
     ids=["empty", "text", "newer", "newer, with its version", "cut off", "an empty key"],

@@ -137,9 +137,9 @@ def test_a_client_finds_a_leader_that_it_was_not_given(stage: Simulated) -> None
     ("calls", "said"),
     [
         ([("put", 5), ("put", 9), ("acquire", 7)], ""),
-        ([("put", 5), ("put", 5)], "revision 5 is not above 5"),
-        ([("acquire", 9), ("acquire", 7)], "token 7 is not above 9"),
-        ([("watch", 1 << 50)], "a watch went on"),
+        ([("put", 5), ("put", 5)], "revision 5 is not higher than 5"),
+        ([("acquire", 9), ("acquire", 7)], "token 7 is not higher than 9"),
+        ([("watch", 1 << 50)], "a watch continued"),
     ],
 )
 def test_the_judge_of_revisions_can_fail(calls: list[tuple[str, int]], said: str) -> None:

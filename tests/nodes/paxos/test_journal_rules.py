@@ -117,7 +117,7 @@ def test_a_journal_that_a_snapshot_has_replaced_long_ago_is_not_read() -> None:
 
 @pytest.mark.parametrize(
     ("number", "says"),
-    [(0, "journal.2 is missing; remove"), (1, "2 was written as number 1"), (3, "2 was written as number 3")],
+    [(0, "journal.2 is missing; remove"), (1, "2 has .* journal number 1"), (3, "2 has .* journal number 3")],
 )
 def test_a_row_of_journals_must_be_whole(number: int, says: str) -> None:
     peer = begun()
@@ -132,7 +132,7 @@ def test_a_row_of_journals_must_be_whole(number: int, says: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("file", "says"), [("journal.1", "promised; journal.1 has lost its end"), ("journal.2", "promised; remove")]
+    ("file", "says"), [("journal.1", "empty; journal.1 has lost its end"), ("journal.2", "empty; remove")]
 )
 def test_a_folder_that_has_had_a_promise_never_counts_as_empty(file: str, says: str) -> None:
     peer = begun()
@@ -141,7 +141,7 @@ def test_a_folder_that_has_had_a_promise_never_counts_as_empty(file: str, says: 
         run(done(peer.disk.remove("length")))
     run(done(peer.disk.truncate(file, 0)))
 
-    with pytest.raises(Corrupt, match=f"^no journal says what this peer has {says}"):
+    with pytest.raises(Corrupt, match=f"^the journal with this peer's promises is missing or {says}"):
         run(peer.start())
 
 
@@ -153,7 +153,7 @@ def test_the_first_missing_chosen_slot_is_named_with_its_likely_cause(has_snapsh
         run(peer.snapshot(1))
     peer.save(LOW, {4: b"d"}, chosen=4)
 
-    with pytest.raises(Corrupt, match=f"^slot 2 was chosen, and is in no journal{cause}; remove"):
+    with pytest.raises(Corrupt, match=f"^slot 2 was chosen, but is missing from the journals{cause}; remove"):
         run(peer.start())
 
 

@@ -136,17 +136,23 @@ def test_users_who_are_told_of_two_values_were_deceived() -> None:
         (
             "{acceptors: acceptor, proposers",
             "{acceptors: [acceptor/0, acceptor/1], proposers",
-            "24:24: nodes.learner.links.acceptors: expected those of 'alice', acceptor/0, acceptor/1, acceptor/2",
+            (
+                "24:24: nodes.learner.links.acceptors: expected the same acceptors as 'alice' has: acceptor/0, "
+                "acceptor/1, acceptor/2"
+            ),
         ),
         (
             "{learners: learner}",
             "{learners: []}",
-            "20:23: nodes.acceptor.links.learners: expected at least one: nobody else finds out what is chosen",
+            (
+                "20:23: nodes.acceptor.links.learners: expected at least one: only a learner finds out which value "
+                "is chosen"
+            ),
         ),
         (
             "[alice, bob]}",
             "[]}",
-            "24:45: nodes.learner.links.proposers: expected at least one: they go on until they are told",
+            "24:45: nodes.learner.links.proposers: expected at least one: proposers keep proposing until",
         ),
     ],
 )

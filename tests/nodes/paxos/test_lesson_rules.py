@@ -99,7 +99,7 @@ def test_a_proposer_refuses_users_when_too_many_wait_or_too_few_acceptors_take_p
     proposer = virtual.actor("p")
     assert (proposer.status(), proposer.early_warnings(frozenset())) == ("idle", {})
     answers = [virtual.start_ask("p", Propose(value=value)) for value in ("tea", "milk")]
-    with pytest.raises(Refused, match="2 others wait already"):
+    with pytest.raises(Refused, match="2 requests are already"):
         virtual.ask("p", Propose(value="soup"))
     assert proposer.status() == "wants tea, ballot 1 of p"
 

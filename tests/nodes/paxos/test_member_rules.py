@@ -190,7 +190,7 @@ def test_a_snapshot_that_is_refused_is_sent_again_but_only_by_a_leader(virtual: 
 
     virtual.until(lambda: len(virtual.logged("snapshot_not_sent")) == 2 - is_deposed, within=0.3)
 
-    assert ("leads no more" in virtual.logged("snapshot_not_sent")[0]["because"]) == is_deposed
+    assert ("is no longer the leader" in virtual.logged("snapshot_not_sent")[0]["because"]) == is_deposed
     assert (virtual.actor(MEMBER) is leader, virtual.logged("handler_failed")) == (True, [])
 
 

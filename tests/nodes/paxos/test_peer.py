@@ -127,7 +127,7 @@ def test_acceptors_that_are_not_needed_any_more_may_go(stage: Simulated) -> None
 
 def test_only_a_node_that_is_there_is_made_an_acceptor(peers: Peers) -> None:
     peers.do(b"x")
-    with pytest.raises(Refused, match="kv/9 is no acceptor of this topology"):
+    with pytest.raises(Refused, match="kv/9 is not an acceptor of this topology"):
         reconfigure(peers, "kv/0", "kv/9")
 
 

@@ -68,7 +68,7 @@ def findings(text: str, changes: dict[str, str]) -> list[str]:
         (LESSON, {"P}": "patience: 1ms, pace: 6ms}", "A}": "pace: 5000001ns}"}, ["its patience is too short"]),
         (LESSON, {"P}": "patience: 999999ns}"}, ["p.settings.patience: expected at least 1ms"]),
         (LESSON, {"P}": "phase1: 1}"}, ["l.settings.phase1: expected the same as 'p' has, 1, found 0"]),
-        (LESSON, {"[a]": "[]"}, ["p.links.acceptors: expected at least one", "expected those of 'p', nobody"]),
+        (LESSON, {"[a]": "[]"}, ["p.links.acceptors: expected at least one", "expected the same acceptors as 'p'"]),
     ],
     ids=lambda value: "" if isinstance(value, str | list) else " ".join(value.values()),
 )

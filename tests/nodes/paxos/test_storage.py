@@ -439,7 +439,7 @@ def test_a_chosen_slot_that_no_file_has_is_refused() -> None:
     peer = begun()
     peer.save(LOW, {1: b"a"}, chosen=2)
 
-    with pytest.raises(Corrupt, match="slot 2 was chosen, and is in no journal"):
+    with pytest.raises(Corrupt, match="slot 2 was chosen, but is missing from the journals"):
         run(peer.start())
 
 

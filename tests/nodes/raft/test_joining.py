@@ -73,7 +73,7 @@ def test_a_node_that_is_no_member_joins_only_if_it_is_awaited(virtual, options, 
     if is_invited:
         assert group.ask(Join(identity=f"{D}~new")) == Joined(1, Members((A, B, C), (f"{D}~new",)))
     else:
-        with pytest.raises(NotInvited, match=f"say: zactor raft add {D}$"):
+        with pytest.raises(NotInvited, match=f"add it with: zactor raft add {D}$"):
             group.ask(Join(identity=f"{D}~new"))
     assert group.peer.regrouping.kept_out == (set() if is_invited else {D})
 

@@ -83,6 +83,10 @@ def test_a_leader_probes_behind_a_stored_snapshot_repeats_a_refused_one_and_stop
     whole = (2, 0, first.size)
     assert chunks == {"stored": [whole], "refused": [whole, (2, 0, 0)], "deposed": []}[end]
     assert {each.previous_index for each in group.got(2, AppendEntries)} == ({2} if end == "stored" else set())
-    reasons = {"stored": [], "refused": [("no",)], "deposed": [("this peer leads no more, or has a newer snapshot",)]}
+    reasons = {
+        "stored": [],
+        "refused": [("no",)],
+        "deposed": [("this peer is no longer the leader, or has a newer snapshot",)],
+    }
     assert group.logged("snapshot_not_sent", "because") == reasons[end]
     assert (virtual.actor(A) is group.peer, group.logged("handler_failed")) == (True, [])

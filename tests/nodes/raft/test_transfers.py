@@ -64,7 +64,7 @@ def test_a_peer_that_cannot_lead_at_once_is_refused_and_writes_go_on(virtual, mo
 def test_a_leader_without_another_voter_says_so(virtual):
     group = Scene(virtual, Members((A,)), count=2).elected()
 
-    with pytest.raises(Refused, match="there is no other voter with free space"):
+    with pytest.raises(Refused, match="there is no other voter with free disk space"):
         group.ask(Transfer())
 
 

@@ -152,7 +152,7 @@ SAVED_NS = 128 * 10**9
     [
         (SAVED_NS, True, NODES, "patients: 1 entity was purged again"),
         (SAVED_NS, True, {"desk": NODES["desk"]}, "patients: 1 entity was purged again"),
-        (SAVED_NS - 1, True, NODES, "these were purged before the backup was made"),
+        (SAVED_NS - 1, True, NODES, "these entities stay: they were purged before the backup was made"),
         (SAVED_NS - 1, False, NODES, "patients: 0 entities were purged again"),
     ],
     ids=["at the save", "the file lacks the node", "before the save", "former values before the save"],
@@ -202,7 +202,7 @@ def test_no_purge_is_read_from_a_file_with_a_wrong_checksum(saved, tmp_path):
     largest.write_bytes(largest.read_bytes() + b"\0")
     head, files = read_save(copy)
 
-    with pytest.raises(UserError, match="is not what was saved"):
+    with pytest.raises(UserError, match="has changed since it was saved"):
         purges_in_later_save(str(copy), head, tmp_path)
-    with pytest.raises(UserError, match="is not what was saved"):
+    with pytest.raises(UserError, match="has changed since it was saved"):
         given_save(copy, head, files, built(), {"patients": dict([listed_purge("ada", 1, 1, is_erased=True)])})

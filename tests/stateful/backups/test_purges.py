@@ -143,7 +143,7 @@ async def test_restore_says_when_purges_come_back_or_are_not_repeated(operator: 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(dealing, "moment_of", lambda head: moment_of(head) + timedelta(hours=1))
         said = await command(operator, "restore", "first", PATIENTS, LISTED, yes=True, purges=second)
-    assert "not in the state that it has, so they stay: patients:adalbert" in said
+    assert "does not include that purge: patients:adalbert" in said
 
 
 @pytest.mark.extra

@@ -143,5 +143,5 @@ def test_renamed_refuses_what_is_no_path(was: Any) -> None:
 
 
 def test_renamed_refuses_what_is_no_function() -> None:
-    with pytest.raises(TypeError, match="stands above a function of yours, and got a Secret"):
+    with pytest.raises(TypeError, match="must decorate one of your own functions, but got a Secret"):
         renamed(was="book")(Secret("x"))

@@ -63,7 +63,7 @@ def test_the_pieces_of_two_commands_do_not_mix_and_a_restart_refuses_the_rest(mo
 
     assert {exports.put(sender, piece) for piece in first for sender in ("@one", "@other")} == {None}
     assert [exports.put(sender, last) for sender in ("@one", "@other")] == [content] * 2
-    with pytest.raises(Refused, match="was restarted meanwhile"):
+    with pytest.raises(Refused, match="was restarted during the transfer"):
         ExportsInFlight("till").put("@one", last)
 
 

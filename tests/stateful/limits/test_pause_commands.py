@@ -50,7 +50,7 @@ def test_a_limit_its_steps_without_a_key_and_each_key_are_resumed_apart_and_what
 
 
 def test_a_limit_that_is_unknown_or_stopped_is_named(client):
-    with pytest.raises(UserError, match="'cmr' is no limit"):
+    with pytest.raises(UserError, match="'cmr' is not a limit"):
         cli.pause("cmr:acme")
     client.book.stopped = ["crm"]
     with pytest.raises(UserError, match="crm is stopped"):
@@ -71,5 +71,5 @@ def test_a_client_looks_at_its_key_until_all_permits_are_back_or_its_time_is_ove
 @pytest.mark.parametrize("old", ["0.1.0", "0.2.1", "0.3.0.dev0"])
 def test_one_process_of_any_version_without_pauses_refuses_a_pause(old):
     assert pause_of("crm", "acme", ["0.4.0", "0.30.0", "1.0.0"]).key == "acme"
-    with pytest.raises(Refused, match="without pauses"):
+    with pytest.raises(Refused, match="cannot pause a limit"):
         pause_of("crm", "acme", ["0.4.0", old])

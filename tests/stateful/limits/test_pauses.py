@@ -136,7 +136,7 @@ def test_a_pause_names_a_bad_key_too_many_keys_and_a_resume_in_between(site, mon
         site.stage.pause_limit("crm", "acme")
     with pytest.raises(UserError, match="is a text"):
         site.stage.pause_limit("crm", 17)
-    with pytest.raises(Refused, match="resumed crm meanwhile"):
+    with pytest.raises(Refused, match="resumed crm while"):
         next_look("crm", None, LimitPause(is_paused=False), 1.0)
 
 
@@ -154,7 +154,7 @@ def test_a_client_does_not_pause_a_limit_with_a_copy_that_would_overlook_that(ca
     client.book = SimpleNamespace(nodes={"crm/0": "away", "crm/1": "new", "crm/2": "old", "crm2": "other"})
     client.inspect = report if calls is RunCalls else report_later
     client.ask = None
-    with pytest.raises(Refused, match="crm runs a zactor without pauses"):
+    with pytest.raises(Refused, match="crm runs an older zactor that cannot pause a limit"):
         asyncio.run(client.pause_limit("crm"))
 
 

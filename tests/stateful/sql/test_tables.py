@@ -220,13 +220,13 @@ def test_a_bad_statement_gets_its_cause_and_the_fix(virtual, tmp_path):
         "select ?": "parameter 1 has no value",
         "-- nothing": "empty",
         "select 1; select 2": "one statement",
-        "delete from orders": "only reads",
-        "with x as (select 1) delete from orders": "only reads",
-        f"attach '{tmp_path}/x' as x": "only reads",
-        f"vacuum into '{tmp_path}/x'": "only reads",
-        "pragma table_list": "only reads",
-        "select * from pragma_database_list": "only reads",
-        f"select load_extension('{tmp_path}/x')": "only reads|no such function",
+        "delete from orders": "read-only",
+        "with x as (select 1) delete from orders": "read-only",
+        f"attach '{tmp_path}/x' as x": "read-only",
+        f"vacuum into '{tmp_path}/x'": "read-only",
+        "pragma table_list": "read-only",
+        "select * from pragma_database_list": "read-only",
+        f"select load_extension('{tmp_path}/x')": "read-only|no such function",
     }.items():
         with pytest.raises(UserError, match=text):
             virtual.query(sql)

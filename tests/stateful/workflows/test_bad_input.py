@@ -43,8 +43,8 @@ def module_of(tmp_path, monkeypatch):
         ("@on\n    def note(self, message: Note) -> None: ...", "with await self.receive"),
         ("async def run(self, go: Go): await self.receive(Reserve)", r"declare it as a Message\[None\]"),
         ("async def run(self, go: Go): await self.receive(Late)\nclass Late(Message[None]): ...", "define it before"),
-        ("def sleep(self): ...", "has sleep, but a workflow needs this name"),
-        ("first: int = 1", "has first, but a workflow needs this name"),
+        ("def sleep(self): ...", "has sleep, but a workflow reserves this name"),
+        ("first: int = 1", "has first, but a workflow reserves this name"),
     ],
 )
 def test_a_class_that_cannot_be_a_workflow_is_refused(module_of, body, text):

@@ -246,7 +246,7 @@ def test_a_key_file_reaches_the_workflows_and_limits_that_are_named():
 
     assert cli._started_nodes(client, ["jobs"]) == ["jobs"]
     assert limits_cli._limit_at(client, "crm:acme") == ("crm", "acme")
-    with pytest.raises(UserError, match="'crm' is no workflow"):
+    with pytest.raises(UserError, match="'crm' is not a workflow"):
         cli._started_nodes(client, ["crm"])
     with pytest.raises(UserError, match="name the nodes"):
         cli._started_nodes(client, None)
@@ -264,7 +264,7 @@ def test_bad_filters_are_refused_with_what_is_known(jobs):
     for flags in ({}, {"status": "all"}, {"prefix": ""}):
         with pytest.raises(UserError, match="add --all"):
             cli._names_runs(jobs, [], wanted(**flags), CANCEL, is_all=False)
-    with pytest.raises(UserError, match="is one run"):
+    with pytest.raises(UserError, match="names a single run"):
         cli._names_runs(jobs, ["jobs:1"], wanted(), CANCEL, is_all=True)
     with pytest.raises(UserError, match="retry is for runs that are parked"):
         cli._names_runs(jobs, ["jobs"], wanted(status="done"), RETRY, is_all=False)

@@ -167,7 +167,7 @@ def test_the_check_counts_the_runs_that_only_the_lower_retention_erases(stage, s
 
     lower = loss_of(stage, shards, 30)
     assert "runs, 30s, erases 3 ended runs and the signals for 1 unstarted run at once" in lower.loss()
-    assert lower.warning().endswith("shortens the time of 1 run")
+    assert lower.warning().endswith("erases 1 run earlier than before")
     for harmless in (loss_of(stage, shards, 100), loss_of(stage, shards, 200), loss_of(stage, shards, 30, after_s=150)):
         assert (harmless.loss(), harmless.warning()) == ("", "")
 

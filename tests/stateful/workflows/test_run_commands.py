@@ -81,9 +81,9 @@ def test_a_dry_run_changes_nothing_however_the_runs_are_chosen(commands, capsys)
 
 def test_a_cancel_takes_only_the_named_runs_and_none_if_one_name_is_wrong(commands, capsys):
     for command in (cli.cancel, cli.retry):
-        with pytest.raises(UserError, match="a run has a key"):
+        with pytest.raises(UserError, match="a run needs a key"):
             command(["jobs:fails", "jobs"])
-        with pytest.raises(UserError, match="is one run"):
+        with pytest.raises(UserError, match="names a single run"):
             command(["jobs:waits"], error="down")
         with pytest.raises(UserError, match="--prefix is empty"):
             command(["jobs"], prefix="", only="parked")

@@ -67,7 +67,7 @@ def all_purges(
     except UserError as problem:
         if of_later_save is None:
             raise UserError(
-                f"nothing was restored: {problem}; {_FROM_A_SAVE}, even if it is the backup that you are restoring"
+                f"nothing was restored: {problem}; {_FROM_A_SAVE}, even if that is the backup that you are restoring"
             ) from None
         say(f"the purges since the backup in --purges are not known: {problem}")
         lists = {}

@@ -143,7 +143,7 @@ def _flag_for_code(head: SaveHead, home: Home) -> str:
     latest = releases[-1]
     if is_same(ran.topology, latest.topology):
         return " --accepted" if latest.has_returned else ""
-    since = f"release {ran.number} has written the backup, but `up` would load your present files"
+    since = f"the backup was made by release {ran.number}, but `up` would load your present files"
     if any(each.number == release_before(releases) and is_same(each.topology, ran.topology) for each in releases):
         say(f"{since}; `up --back` starts that release")
         return " --back"

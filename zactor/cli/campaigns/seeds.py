@@ -162,7 +162,9 @@ def in_workers(
         yield from [each.result() for each in waiting if each.done() and each.exception() is None]
         raise
     except BrokenProcessPool:
-        raise UserError("a worker of -j has ended, perhaps for lack of memory; try the next seeds without -j") from None
+        raise UserError(
+            "a worker process of -j has died, perhaps for lack of memory; try the next seeds without -j"
+        ) from None
     finally:
         for worker in set(multiprocessing.active_children()) - others if waiting else ():
             worker.kill()

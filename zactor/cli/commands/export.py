@@ -320,7 +320,7 @@ def _keys(made: Manifests, kubectl: Kubectl | None, kept: Path) -> Keys:
             return msgspec.convert({key: base64.b64decode(each).decode() for key, each in secret["data"].items()}, Keys)
         except (YAMLError, LookupError, TypeError, ValueError, AttributeError, msgspec.ValidationError):
             place = f"the Secret {made.name(KEYS)}" if applied else kept
-            raise UserError(f"{place} has no keys of zactor; remove it to get new ones") from None
+            raise UserError(f"{place} does not contain valid zactor keys; remove it to get new keys") from None
     return Keys(new_secret(), secrets.token_hex(16), run_id_after(""))
 
 
@@ -356,7 +356,7 @@ def systemd(
             )
         check_packages(schedule.url)
     if file == STANDARD:
-        raise UserError("a unit reads its topology at each start, so it needs a file: name one")
+        raise UserError("a systemd unit reads its topology at each start, so name a topology file")
     given = given_file(file, set_ or ())
     if given.chosen:
         raise UserError(
@@ -421,6 +421,6 @@ def perfetto(
     from zactor.view.perfetto import trace
 
     if output is None and sys.stdout.isatty():
-        raise UserError("a trace is binary, and is not written to a terminal: name a file, such as -o run.pftrace")
+        raise UserError("a trace is binary, and cannot be written to a terminal: name a file, such as -o run.pftrace")
     whole = read_run(place_of(run, topology, folder)[1])
     write_pieces(trace(whole, times_of(whole, since, until)), output)

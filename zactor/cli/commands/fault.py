@@ -84,7 +84,7 @@ def slow(
     No message is lost, and all keep their order.
     """
     if disk and others:
-        raise UserError("--disk slows the disk of a node, and --from its traffic; give only one of them")
+        raise UserError("--disk slows the disk of a node, and --from slows its network traffic; give only one of them")
     kind: Kind = "slow_disk" if disk else "slow"
     by_ns = parse_duration(by)
     _ask(

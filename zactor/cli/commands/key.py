@@ -101,7 +101,7 @@ def new(
     balancers = [name for each in nodes if each.only_drains and each.listen for name in each.instances()]
     if rights.may_work and not any(map(rights.concern, balancers)):
         there = f"write --node {node_name(balancers[0])}" if balancers else f"{place.home.name} has none"
-        raise UserError(f"the right work is for a balancer with the setting `listen`; {there}")
+        raise UserError(f"the permission `work` is only for a balancer with the setting `listen`; {there}")
     if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
         hint = "for an HTTP gateway make a token, with --token"
         lacks = "neither hosts nor a gateway.zeromq nor a balancer that listens"
@@ -132,12 +132,14 @@ def _new_token(place: _KeyStore, rights: Rights, file: Path | None) -> None:
     """Make a token, and print it or write it to a file. The topology stores only the token's hash."""
     if rights.may_erase:
         raise UserError(
-            "gateways cannot erase, so a token cannot have the right erase; leave it out, or make a key file"
+            "gateways cannot erase, so a token cannot have the permission `erase`; leave it out, or make a key file"
         )
     if rights.may_query:
-        raise UserError("no gateway runs SQL, so a token cannot have the right query; leave it out, or make a key file")
+        raise UserError(
+            "no gateway runs SQL, so a token cannot have the permission `query`; leave it out, or make a key file"
+        )
     if rights.may_work:
-        raise UserError("workers connect by ZeroMQ, so a token cannot have the right work; make a key file")
+        raise UserError("workers connect by ZeroMQ, so a token cannot have the permission `work`; make a key file")
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     token = new_token()
     request = Admit(hash_of_token(token.encode()), rights)
@@ -154,7 +156,7 @@ def _issue(place: _KeyStore, request: Admit, file: Path, content: bytes) -> None
     try:
         handle = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
-        raise UserError(f"{file} is there already; name another file with -o") from None
+        raise UserError(f"{file} already exists; name another file with -o") from None
     try:
         with open(handle, "wb") as opened:
             opened.write(content + b"\n")
@@ -211,7 +213,9 @@ def rotate(
     if place.book is not None:
         raise UserError(f"{home.name} runs; stop it with `{command_name()} down`, and name its file with -t")
     if not home.has_curve():
-        raise UserError(f"{shown(home.folder)} has no key of {home.name}; do this where `up` was called")
+        raise UserError(
+            f"{shown(home.folder)} has no key of {home.name}; run this command in the folder where `up` was called"
+        )
     with home.at_rest("getting a new key", allows_agent=True):
         if place.topology.hosts:  # `up --take` would bring the old key back from a process that still runs
             check_free(home.name, asyncio.run(survey(place.topology, home.folder.parent)))
@@ -267,7 +271,9 @@ class _KeyStore(NamedTuple):
             if any(each.granted for each in stored):
                 ask_launcher(self.home, RevokeRequest(wanted.name))
             hint = "`down` and `up` start a new launcher"
-            raise UserError(f"the launcher of {self.home.name} is too old for the right {wanted.granted[-1]}; {hint}")
+            raise UserError(
+                f"the launcher of {self.home.name} is too old for the permission {wanted.granted[-1]}; {hint}"
+            )
 
 
 def _find(topology: str | None, folder: Path | None) -> _KeyStore:
@@ -303,7 +309,7 @@ def _rights(name: str, written: Sequence[str] | None, nodes: tuple[str, ...]) ->
         if word not in get_args(Right):
             raise UserError(f"--may takes {', '.join(get_args(Right))}, not {word!r}")
     if "read" in words and set(words) != {"read"}:
-        raise UserError("--may read makes a key that only reads, so it takes no other right; make a second key")
+        raise UserError("--may read makes a read-only key, which cannot have other permissions; make a second key")
     may = tuple(right for right in RIGHTS if right in words)
     return Rights(
         _checked_name(name),
@@ -324,7 +330,7 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
     for pattern in patterns:
         node, colon, _ = pattern.partition(":")
         if colon and node in topology.nodes:
-            raise UserError(f"a right is for a whole node with all its entities: write --node {node}")
+            raise UserError(f"a permission applies to a whole node with all its entities: write --node {node}")
         chosen([pattern], names)
     return tuple(patterns)
 

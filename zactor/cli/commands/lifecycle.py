@@ -126,9 +126,7 @@ def _operate(
     A restart without `nodes` means `--changed`.
     """
     refuse_entities(nodes, verb)
-    with time_limit(
-        given_timeout_s(), "nothing was changed, since the checks used up the time; give a longer --timeout"
-    ):
+    with time_limit(given_timeout_s(), "nothing was changed, since the checks took too long; give a longer --timeout"):
         _check_and_ask(verb, nodes, timeout, *find_running(topology, folder), is_dry=is_dry, yes=yes)
 
 
@@ -282,7 +280,9 @@ def _with_new(running: Topology, changed: tuple[Process, ...]) -> Iterator[Proce
 def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
     """Show and return the instances whose processes run old code. Raises `UserError` and `Refused`."""
     if topology.has_pods:
-        raise UserError(f"pods get new code with their manifests: {command_name()} export kubernetes")
+        raise UserError(
+            f"to deploy new code to pods, export and apply their manifests: {command_name()} export kubernetes"
+        )
     if is_inline(topology):
         raise UserError(f"{topology.name} runs inline, in one process; load new code with: {how_to_load(topology)}")
     for process in topology.processes:
@@ -292,9 +292,9 @@ def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
             hint = f"try again, or first: {command_name()} restart {names}"
             raise Refused(f"nothing was changed: {process.name} does not answer, so its code is unknown; {hint}")
         if names and state == "away":
-            say(f"the host of {process.name} does not answer, so old code may go on there; call this again later")
+            say(f"the host of {process.name} does not answer, so old code may still run there; call this again later")
         elif names and state == "gone":
-            say(f"{process.name} is gone, and gets its present code by: {command_name()} start {names}")
+            say(f"{process.name} is not running; start it with the present code: {command_name()} start {names}")
     try:
         changed = changed_processes(survey, topology)
     except UserError as problem:

@@ -53,7 +53,7 @@ def new(
     you switch to the new file.
     """
     if source is not None and examples:
-        raise UserError("--from writes a topology, and --examples copies others; give only one of them")
+        raise UserError("--from writes a topology, and --examples copies the example topologies; give only one of them")
     if source is not None:
         _write_topology(source, name or DEFAULT_FILE.name, http)
         return
@@ -108,7 +108,7 @@ def _write_topology(source: Path, name: str, http_port: int | None) -> None:
         raise UserError(
             f"{path} exists already: remove it, or name another file: zactor new other.yaml --from {source}"
         )
-    with time_limit(LOAD_S_MAX, f"the import of {file} does not end; move its work under `if __name__ == ...`"):
+    with time_limit(LOAD_S_MAX, f"the import of {file} does not finish; move its work under `if __name__ == ...`"):
         text, open_links = apart(_topology_of, file, chosen, http_port)
     write_file(path, [text.encode()], mode=0o666)
     typer.echo(path)

@@ -138,9 +138,11 @@ def replay(
             f"{attributes[0] if attributes else '--message'} selects which changes are listed: add --changes"
         )
     if from_ is not None and (changes or stop_when is not None):
-        raise UserError("--changes and --stop-when follow the run as it was recorded, so they take no --from")
+        raise UserError(
+            "--changes and --stop-when follow the run as it was recorded, so they cannot be used with --from"
+        )
     if stop_when is not None and message is not None:
-        raise UserError("--stop-when looks at all inputs, so it takes no --message")
+        raise UserError("--stop-when looks at all inputs, so it cannot be used with --message")
     stop = 0 if stop_at is None else parse_id(stop_at)
     where = run_folder(topology, folder, run)
     report = None

@@ -130,7 +130,9 @@ def restore(
     source = _place(folder)
     later = None if purges is None else _place(purges)
     if [source, later, topology].count(places.STANDARD) > 1:
-        raise UserError("only one backup, or the topology, can come from standard input; name a file for the others")
+        raise UserError(
+            "only one input (a backup or the topology) can come from standard input; name a file for the others"
+        )
     if check:
         wanted = _topology_to_restore(topology) if topology else stopped_topology(None)
         with _interruptible(), places.as_folder(source, None, say) as unpacked:
@@ -161,7 +163,10 @@ def _check_place_of_rehearsal(wanted: Topology, home: Home, folder: Path | None)
     if folder is None or home.folder == _usual_home(wanted).folder:
         raise UserError(f"nothing was restored: a rehearsal needs a folder of its own; {fix}")
     if not home.is_rehearsal and (has_state(home) or (home.folder / MEMORY).exists()):
-        raise UserError(f"nothing was restored: {shown(home.folder)} has a {home.name} that is not a rehearsal; {fix}")
+        raise UserError(
+            f"nothing was restored: {shown(home.folder)} already holds the topology {home.name}, which is not a "
+            f"rehearsal; {fix}"
+        )
 
 
 def _check_real_place(wanted: Topology, home: Home) -> None:

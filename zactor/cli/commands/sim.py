@@ -109,15 +109,20 @@ def sim(
     if record not in (None, *RECORDS):
         raise UserError(f"--record takes {', '.join(RECORDS)}, not {record!r}")
     if changes and not story:
-        raise UserError("--changes adds to the story: give --story, too; or use: replay NODE -r FOLDER --changes")
+        raise UserError("--changes works only with --story; add that flag, or use: replay NODE -r FOLDER --changes")
     given = None if is_bundle(file) else given_file(file, set_ or ())
     bundle = read_bundle(file) if given is None else None
     if given is not None and file == STANDARD and '"zactor_bundle"' in given.text:
         bundle = read_bundle(file, given.text)
     if seeds is not None and (seed is not None or bundle is not None):
-        raise UserError("--seeds: one seed is named already; leave it out, or name the topology's file and no --seed")
+        raise UserError(
+            "--seeds cannot be used with --seed or with a saved failure; leave it out, or name the topology's file "
+            "without --seed"
+        )
     if set_ and bundle is not None:
-        raise UserError("--set: a saved failure has its settings already; name the topology's file and --seed instead")
+        raise UserError(
+            "--set cannot change the settings of a saved failure; name the topology's file and --seed instead"
+        )
     if bundle is not None:
         with capture.listening(InTurns(is_simulated=True)):
             with quietly():
@@ -162,7 +167,7 @@ def sim(
         campaign.end()
         raise typer.Exit(INTERRUPTED) from None
     if not campaign.summary.count:
-        raise UserError(f"--for {budget}: no seed was begun in that time")
+        raise UserError(f"--for {budget}: the time ran out before the first seed started")
     raise typer.Exit(campaign.end())
 
 

@@ -325,7 +325,7 @@ def down(
         home_found = home_of_file(path, folder)
         if (other := home_found.running()) is not None:
             same = f"{shown(Path(other.file))} is running with the same name and state as {path}"
-            raise UserError(f"nothing was done: {same}; if you mean that, name it with -t") from None
+            raise UserError(f"nothing was done: {same}; if you mean that topology, name it with -t") from None
         confirm_removal(home_found, yes=yes)
         _delete_state(home_found)
         return

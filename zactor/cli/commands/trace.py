@@ -117,8 +117,8 @@ def _trace_entity(traces: Traces, address: str, as_json: bool) -> None:
     """Show the last requests to an entity. A workflow's run has a request for its start, and for each signal."""
     requests = traces.requests_of(address)
     if not requests:
-        hint = "it got no message, or that was overwritten; `record: full` keeps all"
-        raise UserError(f"nothing of {word(address)} is in the recordings of this run: {hint}")
+        hint = "it got no message, or its messages were overwritten; `record: full` keeps all messages"
+        raise UserError(f"the recordings of this run have no message of {word(address)}: {hint}")
     if len(requests) > REQUESTS_MAX:
         _, first = requests[0]
         first_id = format_id(first)
@@ -132,7 +132,7 @@ def _trace_by_id(traces: Traces, trace_id: str, as_json: bool) -> None:
     roots = [root for root in traces.roots_in_trace(trace_id) if traces.root_of(root) is not None]
     if not roots:
         hint = "it did not reach this run, or was overwritten; `record: full` keeps all messages"
-        raise UserError(f"nothing of the trace {trace_id} is in the recordings of this run: {hint}")
+        raise UserError(f"the recordings of this run have no message of the trace {trace_id}: {hint}")
     if len(roots) > REQUESTS_MAX:
         next_id = format_id(roots[REQUESTS_MAX])
         say(f"these are the first {REQUESTS_MAX} of {len(roots):,} requests; see the next with: trace {next_id}")

@@ -59,7 +59,9 @@ def view(
     page's address, and serves the page until Ctrl-C. On a terminal it also opens the browser.
     """
     if replay and html is not None:
-        raise UserError("--replay needs the page's server, so it takes no --html; a saved page shows the command")
+        raise UserError(
+            "--replay needs the page's server, so it cannot be used with --html; a saved page shows the command"
+        )
     need_numpy()
     shown = _ViewedRun(*place_of(what, *flags), since, until, can_replay=replay)
     if html is None:
@@ -84,7 +86,7 @@ async def _serve(shown: _ViewedRun, port: int) -> int:
     try:
         server = ViewServer(port, shown.read, lambda: asyncio.run_coroutine_threadsafe(shown.look(), loop).result())
     except OSError as problem:
-        raise UserError(f"--port {port}: {problem.strerror}; name another one, or none") from None
+        raise UserError(f"--port {port}: {problem.strerror}; choose another port, or leave out --port") from None
     server.has_runs = shown.has_runs
     server.ask_runs = lambda *asked: asyncio.run_coroutine_threadsafe(shown.ask_runs(*asked), loop).result()
     ended: asyncio.Queue[int] = asyncio.Queue()
@@ -167,7 +169,7 @@ class _ViewedRun:
     async def ask_runs(self, question: str, given: dict[str, str]) -> object:
         """Answer a question of the page about the runs of workflows. Raises `ZactorError`."""
         if self._home is None:
-            raise UserError("Only a topology that runs shows the runs of its workflows.")
+            raise UserError("Workflow runs can be shown only while the topology is running.")
         self._runs = self._runs or runs_page().new_reader(self._home)
         return await self._runs(question, given)
 

@@ -47,7 +47,7 @@ def change(wanted: WantedRelease, home: Home, lock: LockFile, timeout_s: float, 
     check_launcher(home, lock, topology)
     if not flags.is_dry:
         if lock.file != file_of(topology) and wanted.present is not None:
-            say(f"{topology.name} was launched from {shown(Path(lock.file))}; it is changed to what {flags.file} says")
+            say(f"{topology.name} was launched from {shown(Path(lock.file))}; it is now changed to match {flags.file}")
         warn_of_launcher(home, lock, topology)
     if not (flags.is_whole or wanted.is_kept):
         if flags.dropped:
@@ -119,7 +119,9 @@ class Deploy:
         running = command.running()
         name = command.home.name
         if running is not None and running.has_pods:
-            raise UserError(f"pods get new code with their manifests: {command_name()} export kubernetes")
+            raise UserError(
+                f"to deploy new code to pods, export and apply their manifests: {command_name()} export kubernetes"
+            )
         if running is None or not command.has_releases:
             if command.lock.is_hand or (running is not None and is_inline(running)):  # this request says why not
                 apply.preview(self.wanted.topology, command.home, command.lock, command.timeout_s, self.consent)

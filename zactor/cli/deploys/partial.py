@@ -37,7 +37,10 @@ def for_changes(wanted: Topology, running: Topology, changes: Sequence[NodeChang
         gets_a_node = not set(process.instance_names).issubset(old.instance_names)
         result = process
         if process.name in changed and gets_a_node:
-            because = f"its process gets a new node, and so loads the new code in {listing(changed[process.name])}"
+            because = (
+                "a node is added to its process, which therefore loads the new code in "
+                f"{listing(changed[process.name])}"
+            )
             result = replace(process, reload=Reload(process.code or "", because))
         elif process.name in changed or process not in touched:
             result = replace(process, code=old.code)

@@ -52,7 +52,7 @@ class ReleaseCommand:
                     stack.enter_context(self.store.locked(f"zactor {self.words}", self.timeout_s))
                 if (latest := self.store.latest()) is not None and latest.outcome == HALFWAY:
                     self._wait_for_launcher()
-                if_late("nothing was changed, since the checks used up the time; give a longer --timeout")
+                if_late("nothing was changed, since the checks took too long; give a longer --timeout")
             yield
 
     @contextlib.contextmanager

@@ -86,7 +86,10 @@ def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None
     for name, node in topology.nodes.items():
         if node.was != name and node.was in nodes:
             if node.was in known and not is_named(topology, node.was, (*consent.adopt, *consent.discard)):
-                text = f"a later release has given the state of {name} to {node.was}, and both are nodes again"
+                text = (
+                    f"a later release has given the state of {name} to {node.was}, but the release to restore has "
+                    "both nodes"
+                )
                 hint = (
                     f"restore an earlier backup, or leave the state where it is: {command_name()} up --back "
                     f"--adopt-state {node.was}"

@@ -62,7 +62,7 @@ def check_flags(
     given = {"--code": code, "--watch": watch, "--back": back, "--accepted": accepted}
     chosen = [flag for flag, is_on in given.items() if is_on]
     if len(chosen) > 1 and (back or accepted):
-        raise UserError(f"{' and '.join(chosen)} name different code; give one of them")
+        raise UserError(f"{' and '.join(chosen)} select different versions of the code; give only one of them")
     if inline and (back or accepted):
         raise UserError(f"--inline runs the present files; leave out {chosen[0]}")
     if take and (back or code):
@@ -109,8 +109,8 @@ def _say_what_starts(store: ReleaseStore, wanted: WantedRelease) -> None:
         say(f"release {latest.number} has stopped halfway, and the nodes start as they last ran; {way_on(latest)}")
     elif wanted.codes and present_code(wanted.topology).id not in wanted.codes:
         say(
-            f"the last deployed code starts, and your files differ from it; deploy them with: {command_name()} up "
-            "--code"
+            "starting the last deployed code, which differs from your files; deploy your files with: "
+            f"{command_name()} up --code"
         )
 
 

@@ -221,7 +221,7 @@ def home_with_releases(file: Path, folder: Path | None, overrides: Sequence[str]
         try:
             return find_running(None, folder)[0]
         except NotRunning:
-            raise UserError(f"there is no {shown(file)} in this folder; say which file is meant") from None
+            raise UserError(f"there is no {shown(file)} in this folder; name a topology file") from None
     return home_of_file(file, folder)
 
 

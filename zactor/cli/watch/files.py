@@ -131,7 +131,9 @@ class ProjectFiles:
             links.update(filter(os.path.islink, (os.path.join(folder, name) for name in inner)))
             if len(folders) > FOLDERS_MAX:
                 hint = "give the topology and its code a folder of their own"
-                raise UserError(f"--watch takes at most {FOLDERS_MAX:,} folders, and {self._folder} has more; {hint}")
+                raise UserError(
+                    f"--watch can watch at most {FOLDERS_MAX:,} folders, and {self._folder} has more; {hint}"
+                )
         self._folders = folders
         stamps = {path: stamp for path in paths | links if (stamp := _stamp_of(path, is_link=path in links))}
         self._poll_at_s = time.monotonic() + max(POLL_S, POLL_FACTOR * (time.thread_time() - began_s))

@@ -37,7 +37,9 @@ class ProjectWatcher:
 
     def __init__(self, order: ReloadOrder, topology: Topology, since_ns: int, *, is_quiet: bool = False) -> None:
         if is_inline(topology):
-            raise UserError(f"--watch restarts processes, and {topology.name} runs inline; give its nodes processes")
+            raise UserError(
+                f"--watch restarts processes, but {topology.name} runs inline; run its nodes in separate processes"
+            )
         self._order = order
         self._topology = topology
         self._is_quiet = is_quiet

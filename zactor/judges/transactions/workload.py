@@ -68,7 +68,9 @@ class TransactionWorkload(Workload):
             TransactionAborted: The transaction has certainly not committed.
             Failure: With any other failure, such as `AskTimeout`, the outcome counts as unknown.
         """
-        raise NotImplementedError(f"{type(self).__name__} has no `transact`, which runs one transaction")
+        raise NotImplementedError(
+            f"{type(self).__name__} must define the method `transact`, which runs one transaction"
+        )
 
     async def run(self) -> None:
         """Run one random transaction after another, for ever."""

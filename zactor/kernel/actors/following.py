@@ -66,7 +66,9 @@ class Following:
         cell = kernel.cells[name]
         link = describe(cell.kind).links[role]
         if not link.follow:
-            raise TypeError(f"{cell.kind.__name__}.{role} does not follow; declare it with link(follow=True)")
+            raise TypeError(
+                f"{cell.kind.__name__}.{role} cannot change while the actor runs; declare it with link(follow=True)"
+            )
         before = {ref.name: ref for ref in _refs(cell.given.get(role))}
         # A link that needs exactly one target keeps the old target if the book has none.
         if list(before) == list(names) or not (names or link.many or link.optional):

@@ -208,7 +208,7 @@ class Lifecycle:
             name = f"{kind.__name__.lower()}-{parent.spawned}"
             parent.spawned += 1
         elif not NAME.fullmatch(name):
-            raise ValueError(f"{name!r} is no name for a child: use a-z, 0-9, - and _")
+            raise ValueError(f"{name!r} is not a valid name for a child: use a-z, 0-9, - and _")
         if self._kernel.tap is not None:
             self._kernel.output(parent, "spawn", (name, kind.__name__))
         given = given and _copy_of(kind, given)
@@ -233,9 +233,11 @@ class Lifecycle:
     def create(self, name: str, kind: type[Actor], given: dict[str, object]) -> Cell:
         """Return a new cell, which has no object yet. Raises ValueError for a name that is taken or too long."""
         if name in self._kernel.cells:
-            raise ValueError(f"there is an actor {name} already")
+            raise ValueError(f"an actor named {name} already exists")
         if len(name) > NAME_LENGTH_MAX:
-            raise ValueError(f"the name {name[:40]}... has {len(name)} characters; at most {NAME_LENGTH_MAX} travel")
+            raise ValueError(
+                f"the name {name[:40]}... has {len(name)} characters; at most {NAME_LENGTH_MAX} are allowed"
+            )
         kind.__zactor_refresh__()
         cell = Cell(self._kernel, name, kind, given)
         if kind._is_pooled:
@@ -307,7 +309,7 @@ class Lifecycle:
         if target is None:
             return
         if target is not cell and target.parent is not cell:
-            raise ValueError(f"{cell.name} can stop itself and its children, not {target.name}")
+            raise ValueError(f"{cell.name} can stop only itself and its children, so it cannot stop {target.name}")
         if target is cell:
             cell.state = "stopping"
             cell.held = True

@@ -61,7 +61,7 @@ class MapOptions(NamedTuple):
         """Return these options. Raises ValueError for a number that makes no sense."""
         for name, value, least in (("window", self.window, 1), ("retries", self.retries, 0)):
             if not isinstance(value, int) or value < least:
-                raise ValueError(f"map got {name}={value!r}; expected a whole number from {least} on")
+                raise ValueError(f"map got {name}={value!r}; expected a whole number of at least {least}")
         if to_ns(self.timeout_s) <= 0:
             raise ValueError(f"map got timeout_s={self.timeout_s!r}; expected a time above 0")
         return self
@@ -163,7 +163,7 @@ class TaskWindow:
     def add(self, message: Message[object]) -> None:
         """Send a task. Raises TypeError for a stream, and for an object that is no message."""
         if not isinstance(message, Message) or is_stream(message):
-            raise TypeError(f"map takes messages that have one answer each, and got a {type(message).__name__}")
+            raise TypeError(f"map takes only messages with a single answer, but got a {type(message).__name__}")
         task = MapTask(detached(message), self.transport.now_ns() + self._timeout_ns)
         self.open_count += 1
         if self.options.ordered:

@@ -37,7 +37,7 @@ def check_repeatable(message: Message[object]) -> None:
         kind = type(message)
         name = kind.__name__
         fix = "@method(idempotent=True)" if is_of_method(kind) else f"class {name}(Message[...], idempotent=True)"
-        raise TypeError(f"with retry=True {name} may be handled twice; if that does no harm, write: {fix}")
+        raise TypeError(f"retry=True can cause {name} to be handled twice; if that does no harm, write: {fix}")
 
 
 def is_passing(error: BaseException | None) -> bool:

@@ -70,7 +70,7 @@ class LibraryItems(Generic[A]):
         if handle.has_ended:
             raise StopAsyncIteration
         if self._is_running:
-            raise RuntimeError("another handler waits for the next item of this self.iterate")
+            raise RuntimeError("another handler is already waiting for the next item of this self.iterate")
         self._is_running = True
         try:
             items: list[A] = await handle.take_next()

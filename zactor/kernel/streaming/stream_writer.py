@@ -91,7 +91,9 @@ class StreamWriter:
         ask = self._mail.ask
         streams = self._kernel.streams
         if ask is None:
-            raise Refused(f"{type(self._mail.message).__name__} is a Stream, and nobody reads it")
+            raise Refused(
+                f"{type(self._mail.message).__name__} is a Stream, but it was sent without a reader; use stream(...)"
+            )
         streams.sources[ask.process, ask.id] = self
         try:
             await self._pump()
@@ -197,7 +199,7 @@ class StreamWriter:
         if blobs or self._part_bytes + size > PART_BYTES:
             whole = size + sum(map(len, blobs))
             if whole > ITEM_BYTES_MAX:
-                raise TooLarge(f"an item has {whole} bytes, and at most {ITEM_BYTES_MAX} travel: yield it in pieces")
+                raise TooLarge(f"an item has {whole} bytes, but the limit is {ITEM_BYTES_MAX}: yield it in pieces")
             self._send_part()
         self._bodies.append(body)
         self._part_bytes += size

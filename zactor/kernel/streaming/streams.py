@@ -91,7 +91,7 @@ class Streams:
         """Ask for a stream. Raises TypeError for a message that is no `Stream`, and the errors of `Actor.ask`."""
         if not is_stream(message):
             name = message.name if message.__class__ is Opaque else type(message).__name__
-            raise TypeError(f"{name} is no Stream, so it has one answer: use ask in place of stream")
+            raise TypeError(f"{name} is not a Stream: use ask(...) instead of stream(...)")
         inflow = StreamInflow(self._kernel, Wait(cell, 0), timeout_ns)
         inflow.wait.reader = inflow
         inflow.wait.notify = inflow.on_answer
@@ -134,7 +134,9 @@ class Streams:
         mail = later.mail
         before = getattr(later, "relay", None)
         if before is not None and (before.has_parts or before.number in self._kernel.pending):
-            raise RuntimeError("this stream was forwarded before: its reader would get items twice")
+            raise RuntimeError(
+                "this stream was already forwarded; forwarding it again would give its reader duplicate items"
+            )
         wait = Wait(cell, 0)
         relay = StreamRelay(cell, mail)
         wait.reader = relay

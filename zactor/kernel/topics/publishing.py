@@ -416,7 +416,7 @@ class Publishing:
 
     def _state_of(self, cell: Cell) -> _PublisherState:
         if cell.linked is None:
-            raise TypeError(f"{cell.name} is no node, so nobody can subscribe to it: let its parent publish")
+            raise TypeError(f"{cell.name} is a child actor, and only nodes can publish: let its parent publish")
         return self._states.setdefault(cell.name, _PublisherState())
 
     def _find_fan(

@@ -237,7 +237,7 @@ def read_save(folder: Path) -> tuple[SaveHead, list[SavedFile]]:
     except (IndexError, ValueError, msgspec.ValidationError):
         raise UserError(f"{folder}: this backup of {head.topology} was not finished, or {ABOUT} is cut off") from None
     if crc32c(b"".join([first, *lines])) != end.checksum or len(lines) != end.files:
-        raise UserError(f"{path} is damaged: it is not what was written")
+        raise UserError(f"{path} is damaged: its content has changed since it was written")
     files = [msgspec.convert(json.loads(line), SavedFile) for line in lines]
     for file in files:
         if leads_outside(file.path):
@@ -258,7 +258,7 @@ def _read_head(line: bytes, path: Path) -> SaveHead:
             raise UserError(f"{path}: {wrote}, and this version reads {FORMAT}; restore it with that version")
         return msgspec.convert(about, SaveHead)
     except (ValueError, msgspec.ValidationError):
-        raise UserError(f"{path} is damaged: its first line does not say what it is") from None
+        raise UserError(f"{path} is damaged: its first line is not a valid header") from None
 
 
 def has_state(home: Home) -> bool:
@@ -280,7 +280,7 @@ def content_of(folder: Path, file: SavedFile) -> Iterator[bytes]:
     except FileNotFoundError:
         raise UserError(f"{path} is missing: the backup is damaged") from None
     if (size, checksum) != (file.size, file.checksum):
-        raise UserError(f"{path} is damaged: it is not what was saved")
+        raise UserError(f"{path} is damaged: its content has changed since it was saved")
 
 
 class Replacement:

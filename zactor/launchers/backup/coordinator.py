@@ -84,7 +84,7 @@ class Images:
         `Late` when a needed process does not answer.
         """
         if self.is_busy:
-            raise UserError("its state is being saved already")
+            raise UserError("another backup of this topology is in progress")
         self.is_busy = True
         try:
             for patience_s in PATIENCE_S:

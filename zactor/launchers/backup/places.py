@@ -99,7 +99,9 @@ def writing(target: str, expected_size: Callable[[], int] = lambda: 0, warn: War
     path = local_path(target)
     if target == STANDARD:
         if sys.stdout.isatty():
-            raise UserError("a backup is not written to a terminal: pipe it into a program, or name a folder or a URL")
+            raise UserError(
+                "a backup cannot be written to a terminal: pipe it into a program, or name a folder or a URL"
+            )
         yield _write_out
     elif path is not None:
         yield from _writing_file(path, target)
@@ -178,7 +180,7 @@ def _uploading(url: str, expected_size: Callable[[], int], warn: Warn) -> Iterat
     with reaching(), suppress(PermissionError):
         system.invalidate_cache()
         if (found := system.size(path)) not in (None, size):
-            raise OSError(f"it has {found:,} of the {size:,} bytes that were sent")
+            raise OSError(f"the file has {found:,} bytes, but {size:,} were sent")
 
 
 def _commit_new(file: Any, check_free: Callable[[], None]) -> None:
@@ -232,7 +234,7 @@ def as_folder(source: str, scratch: Path | None, warn: Warn = _warn) -> Iterator
     with _temporary(scratch) as temporary:
         if source == STANDARD:
             if sys.stdin.isatty():
-                raise UserError("a backup is not read from a terminal: pipe it in, or name a folder or a URL")
+                raise UserError("a backup cannot be read from a terminal: pipe it in, or name a folder or a URL")
             folder = unpack(sys.stdin.buffer, title_of(source), temporary)
         elif path is not None:
             with path.open("rb") as file:
@@ -327,7 +329,9 @@ def check_packages(url: str) -> None:
             raise UserError(f"{masked(url)} needs a package that cannot be imported: {problem}") from None
         except ValueError:
             if f"{protocol}://" in url:
-                raise UserError(f"fsspec knows no {protocol}://; correct the URL, or install its package") from None
+                raise UserError(
+                    f"fsspec does not know the protocol {protocol}://; correct the URL, or install its package"
+                ) from None
 
 
 def _file_system(url: str, reaching: Callable[[], Any], warn: Warn) -> tuple[Any, str]:
@@ -362,7 +366,7 @@ def _reaching(what: str, url: str) -> Iterator[None]:
             raise
         raise Refused(f"{what}: {masked(str(problem), url)}") from None
     except NotImplementedError:
-        raise Refused(f"{what}: its file system cannot do that as a stream; use - and a pipe") from None
+        raise Refused(f"{what}: its file system does not support streaming; use - and a pipe") from None
     except Exception as problem:
         reason = getattr(problem, "strerror", None) or f"{type(problem).__name__}: {problem}"
         raise Refused(f"{what}: {masked(str(reason), url)}") from None

@@ -80,7 +80,7 @@ class CheckedSftp(SFTPFileSystem):  # type: ignore[misc]
         try:
             file.chmod(0o600)
         except OSError as problem:  # a server in front of an object store has no modes
-            self.warn(f"the server does not make {path} private, so see who may read it: {problem}")
+            self.warn(f"the server cannot make {path} private, so check who may read it: {problem}")
         return file
 
 

@@ -88,7 +88,7 @@ class Frames:
     def _read(self, size: int) -> bytes:
         content = self._source.read(size)
         if len(content) < size:
-            raise EOFError("the other side has ended")
+            raise EOFError("the other side has closed the connection")
         return content
 
     def send_file(self, path: str, pieces: Iterable[bytes]) -> None:

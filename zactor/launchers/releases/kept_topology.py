@@ -174,7 +174,9 @@ class _PresentSecrets:
             for tree, reader in self._written(("nodes", each, "settings", *steps)):
                 return reader.value_of(tree, steps, environment)
         hint = f"give it: --set {name}=@FILE"
-        raise UserError(f"{name} is a secret, so it was not kept, and the file lacks it now; {hint}")
+        raise UserError(
+            f"{name} is a secret, so the release did not store it, and the topology file no longer has it; {hint}"
+        )
 
     def _variable(self, process: Process, name: str) -> str:
         nodes = self._names_of(process.instances[0].node)
@@ -186,7 +188,10 @@ class _PresentSecrets:
             for tree, _ in self._written((*place, "env", name)):
                 return str(tree.plain())
         if (value := self.environments.take(name)) is None:
-            raise UserError(f"env.{name} may be a secret, so it was not kept, and the file lacks it now; export {name}")
+            raise UserError(
+                f"env.{name} may be a secret, so the release did not store it, and the topology file no longer has "
+                f"it; export {name}"
+            )
         return value
 
     def _names_of(self, node: str) -> list[str]:

@@ -150,7 +150,9 @@ def check_unswapped(topology: Topology, found: HostSurvey, with_state: Collectio
         if name in with_state and met.host != name and met.host in topology.hosts:
             host = topology.hosts[name]
             file = f"{host.folder or '~/.zactor'}/{topology.name}/{HOST_FILE}"
-            raise UserError(f"host {name}: {_swapped(host, met.host)}; if it is {name} after all, remove {file} there")
+            raise UserError(
+                f"host {name}: {_swapped(host, met.host)}; if this really is host {name}, remove {file} there"
+            )
 
 
 def _swapped(host: Host, owner: str) -> str:
@@ -479,7 +481,9 @@ class Hosts(Engine):
             lacks = "no `env`, no `files`, and no code from outside the topology's folder"
             raise UserError(f"host {host} has zactor {met.zactor}, which supports {lacks}; install {VERSION} there")
         if place.listen and not met.can_listen:
-            raise UserError(f"host {host} has zactor {met.zactor}, which knows no `listen`; install a later one there")
+            raise UserError(
+                f"host {host} has zactor {met.zactor}, which does not support `listen`; install a later version there"
+            )
         if assignment.is_on_hold and not met.can_hold:
             lacks = "cannot hold its nodes"
             raise UserError(f"host {host} has zactor {met.zactor}, which {lacks}; install {VERSION} there")
@@ -540,7 +544,9 @@ class Hosts(Engine):
             free = (port for port in range(ports[0], ports[1], 2) if port not in taken)
             port = next(free, None)
             if port is None:
-                raise OSError(f"host {host} has no more ports: {ports[0]}..{ports[1]} are for {len(taken)} processes")
+                raise OSError(
+                    f"host {host} has no more ports: {ports[0]}..{ports[1]} are enough for only {len(taken)} processes"
+                )
             self._ports[process] = port
         return self._ports[process]
 

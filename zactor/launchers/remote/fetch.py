@@ -63,7 +63,7 @@ def answer(folder: Path, request: bytes, out: IO[bytes]) -> None:
     """Write the blocks of a run's folder that the requester does not have."""
     wanted = _decode_request(request)
     if Path(wanted.run).name != wanted.run:
-        raise UserError(f"{wanted.run!r} is no run")
+        raise UserError(f"{wanted.run!r} is not the name of a run")
     if wanted.folder and wanted.folder == folder_identity(folder / "runs" / wanted.run):
         return
     for path in sorted(_files(folder / "runs" / wanted.run, wanted.only_logs)):
@@ -135,7 +135,7 @@ def _keep(path: Path, part: FilePart, block: bytes) -> None:
     A local file that is longer than the host's is begun again.
     """
     if path.suffix not in SUFFIXES or len(block) != part.length:
-        raise ValueError(f"a host sent {part.name!r}, which is no file of a run")
+        raise ValueError(f"a host sent {part.name!r}, which is not a file of a run")
     if path.exists() and path.stat().st_size > part.size:
         path.unlink()  # a new file: readers of the old file must not find other content there
     with os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600), "r+b") as file:

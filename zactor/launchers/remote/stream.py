@@ -73,7 +73,7 @@ class ReliableStream:
             said = int(number)
             confirmed = int(heard)
         except ValueError:
-            raise Garbled(f"this is no line of a session: {line[:80]!r}") from None
+            raise Garbled(f"received a line that does not follow the agent's protocol: {line[:80]!r}") from None
         if said > self.heard + 1 or confirmed > self._said:
             raise Garbled(
                 f"wrong line numbers: received line {said} (expected at most {self.heard + 1}), "

@@ -160,7 +160,7 @@ class StateFiles:
             case StateJob(do="receive", note=StateNote() as note) if files is not None:
                 return StateJobResult(written=self.receive(note, files))
             case _:
-                raise UserError(f"{job.do} is no whole job")
+                raise UserError(f"the request {job.do} for the state files is unknown or incomplete")
         return StateJobResult()
 
     def survey(self) -> StateSurvey:

@@ -130,7 +130,9 @@ def read_memory(home: Home, file: str = MEMORY) -> StateMemory | None:
         return None
     except (msgspec.MsgspecError, UnicodeDecodeError) as problem:
         hint = "if you remove this file, the nodes use the state that they find"
-        raise UserError(f"{path}, which says where the state of the nodes is, is damaged: {problem}; {hint}") from None
+        raise UserError(
+            f"{path} (the record of where each node's state is stored) is damaged: {problem}; {hint}"
+        ) from None
 
 
 def write_memory(home: Home, memory: StateMemory, file: str = MEMORY) -> None:

@@ -203,7 +203,7 @@ class _Planner:
         elif not record.is_released and not self._is_empty(old):
             hint = f"give it to {new}: {up} --adopt-state {new}"
             if node.repairs:
-                hint = f"the peers of a {node.kind} know it by its name, so keep that name"
+                hint = f"the peers of a {node.kind} identify each other by name, so keep the old name"
             self._problems.append(
                 f"{new} would start without the state of {old}; {hint}; or start empty: {up} --discard-state {old}"
             )
@@ -305,7 +305,9 @@ class _Planner:
         elif source.runs and self._wish.starting is None:
             self._problems.append(f"{self._wanted.name} still runs on {record.place}, which has the state of {name}")
         elif target.cluster not in ("", source.cluster or target.cluster):
-            self._problems.append(f"the state of {name} cannot be moved to {place}, which has that of another topology")
+            self._problems.append(
+                f"the state of {name} cannot be moved to {place}, which holds the state of another topology"
+            )
         elif not self._check(name, record, source):
             self._plan.moves[name] = place
             self._plan.notes.append(f"{name}: its state moves from {record.place} to {place}")
@@ -364,8 +366,8 @@ class _Planner:
         elif node is not None and node.asked and not node.sharding and len(damaged) >= len(whole):
             family = "paxos" if node.kind.startswith("paxos") else "raft"
             self._plan.notes.append(
-                f"{node.name}: only {listing(whole)} has all of its state, which is no majority; if the group finds "
-                f"no leader, `zactor {family} recover {whole[0]}` continues with what that peer has"
+                f"{node.name}: only {listing(whole)} has all of its state, which is not a majority; if the group "
+                f"finds no leader, `zactor {family} recover {whole[0]}` continues with what that peer has"
             )
 
     def _refuse(self, names: list[str], cause: str) -> None:

@@ -49,7 +49,7 @@ class HttpExchange:
             raise HttpFault("timeout", f"no byte of the body came for {SILENT_S:g} s") from None
         self.has_body = message.get("more_body", False)
         if message["type"] != "http.request":
-            raise HttpFault("incomplete_body", "the connection has ended before the body")
+            raise HttpFault("incomplete_body", "the connection was closed before the whole body had arrived")
         return bytes(message["body"])
 
     async def skip_body(self) -> None:
@@ -82,7 +82,7 @@ class HttpExchange:
     async def write(self, piece: bytes, *, is_last: bool = False) -> None:
         """Send a piece of the answer. Raises `HttpFault` when the client has gone."""
         if not self.is_connected:
-            raise HttpFault("timeout", "the connection has ended before the answer")
+            raise HttpFault("timeout", "the connection was closed before the response was sent")
         await self._send({"type": "http.response.body", "body": piece, "more_body": not is_last})
 
     async def answer(self, status: int, lines: list[tuple[bytes, bytes]], body: bytes) -> None:

@@ -25,7 +25,7 @@ DRAIN_S = 2.0
 """Seconds in which the rest of a refused request is discarded. Many clients read only after they have sent all."""
 
 NOT_HTTP = "this is not HTTP, or a body is longer than Content-Length"
-CR_TWICE = "a header ends with CR twice; if its value is from a file, remove the line end of Windows there"
+CR_TWICE = "a header ends with CR twice; if its value is from a file, remove the Windows line ending there"
 LONG_HEAD = f"the request line and the headers may have at most {HEAD_BYTES_MAX} bytes"
 
 STATUS_LINE = {code: b"HTTP/1.1 %d \r\n" % code for code in range(100, 600)}
@@ -94,7 +94,7 @@ def check_head(version: str, headers: HeaderPairs) -> None:
     if not hosts and version == "1.1":
         raise HttpFault("not_http", "a request needs the header Host")
     if hosts and not _HOST.fullmatch(hosts[0]):
-        raise HttpFault("not_http", "expected a name and perhaps a port in the header Host")
+        raise HttpFault("not_http", "expected a host name with an optional port in the header Host")
     codings = [value for name, value in headers if name == b"transfer-encoding"]
     if codings:
         _check_codings(version, [each.strip(b" \t").lower() for each in b",".join(codings).split(b",")])
@@ -105,9 +105,9 @@ def _check_codings(version: str, codings: list[bytes]) -> None:
     if version == "1.0":
         raise HttpFault("not_http", "HTTP/1.0 has no Transfer-Encoding: send Content-Length")
     if codings[-1] != b"chunked" or codings.count(b"chunked") > 1:
-        raise HttpFault("not_http", "Transfer-Encoding must end with chunked, and have it once")
+        raise HttpFault("not_http", "Transfer-Encoding must end with chunked, and may contain chunked only once")
     if any(codings[:-1]):
-        raise HttpFault("unknown_coding", "this server takes no Transfer-Encoding but chunked")
+        raise HttpFault("unknown_coding", "this server supports only the Transfer-Encoding chunked")
 
 
 def in_origin_form(target: bytes, headers: HeaderPairs) -> tuple[bytes, HeaderPairs]:

@@ -102,10 +102,10 @@ def upgrade(
             async for progress in upgrade_node(partial(client.ask, timeout_s=timeout_s), node):
                 line.show(f"{progress.node}: {progress.seen:,} of {progress.stored:,} done")
         except Unhandled:
-            raise Refused(f"{node} runs an older zactor; first: {command_name()} restart {node}") from None
+            raise Refused(f"{node} runs an older zactor; restart it first: {command_name()} restart {node}") from None
         except Failure as problem:
             hint = "run the same command again to rewrite the rest"
-            raise OutcomeUnknown(f"{node} is not wholly upgraded: {problem}; {hint}") from None
+            raise OutcomeUnknown(f"{node} is only partly upgraded: {problem}; {hint}") from None
         finally:
             line.clear()
         _report(progress, as_json=as_json)

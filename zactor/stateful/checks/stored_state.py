@@ -236,7 +236,10 @@ def warning_of_orphan(kind: type[Actor], entries: Entries) -> str:
     stored = split_attributes(attributes).keys() - {STEPS}
     is_workflow = issubclass(kind, Workflow)
     if is_workflow and stored and HEADER not in stored:
-        return f"a keyed actor stored it, and {kind.__name__} is a Workflow: such entities are out of reach. {_ADVICE}"
+        return (
+            f"a keyed actor stored it, and {kind.__name__} is a Workflow: such entities can no longer be reached. "
+            f"{_ADVICE}"
+        )
     if not is_workflow and is_run(attributes):
-        return f"it is a run, and {kind.__name__} is not a Workflow: such runs are out of reach. {_ADVICE}"
+        return f"it is a run, and {kind.__name__} is not a Workflow: such runs can no longer be reached. {_ADVICE}"
     return ""

@@ -107,7 +107,7 @@ def _tried(
             trial = StateTrial(client, home, topology, rows, timeout_s, shard_s)
             objection = await trial.run(names)
         if is_strict and trial.untried and not objection:
-            hint = f"try again; or, to restart all the same, name the nodes: {command_name()} restart NODE..."
+            hint = f"try again; or, to restart anyway, name the nodes: {command_name()} restart NODE..."
             return trial.notes, "nothing was changed: " + "\n".join([*trial.untried, hint]), trial.losses
         notes = [*trial.untried, *dict.fromkeys(trial.notes)]
         return notes, objection and f"nothing was changed: {objection}", trial.losses

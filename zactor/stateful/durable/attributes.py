@@ -397,7 +397,7 @@ def warn_of_stored_defaults(cell: Cell, actor: Actor, warned: set[str]) -> None:
         value = vars(actor)[name]
         if same(value, settings[name].default) and not same(value, cell.given[name]):
             warned.add(name)
-            because = "the stored state has the default of this setting, and wins over the topology"
+            because = "the stored state holds the default of this setting, which overrides the value in the topology"
             fix = f"if no handler has set it, raise `version` and assign self.{name} in `upgrade`"
             # The event is no output of the actor, so earlier recordings replay as they were.
             cell.kernel.world.log(

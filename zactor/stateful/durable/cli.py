@@ -259,7 +259,7 @@ def _confirm_erasure(entities: list[str], what: str, *, yes: bool) -> None:
                 f"{one_line(address)} is not an entity; write NODE:KEY, and list keys with: zactor state list"
             )
     if not yes:
-        confirm(f"Erase {what}?", f"this erases {what}; add --yes if that is meant")
+        confirm(f"Erase {what}?", f"this erases {what}; add --yes to confirm")
 
 
 def _show_unreached(erasure: Erasure) -> None:
@@ -318,7 +318,7 @@ def timers(
     timeout_s = seconds(timeout)
     if remove is not None and not yes:
         what = f"all timers of {one_line(node)} with {one_line(remove)}"
-        confirm(f"Remove {what}?", f"this removes {what}; add --yes if that is meant")
+        confirm(f"Remove {what}?", f"this removes {what}; add --yes to confirm")
 
     async def work(client: TopologyClient) -> None:
         if workflow_runs.is_workflow(client, node_of(node)):
@@ -386,7 +386,7 @@ def restore(
     except Corrupt as problem:
         raise UserError(f"{source}: {problem}") from None
     if not yes:
-        refusal = f"this replaces the state of {node}; add --yes if that is meant"
+        refusal = f"this replaces the state of {node}; add --yes to confirm"
         confirm(f"Replace the state of {one_line(node)}?", refusal)
 
     async def work(client: TopologyClient) -> None:
@@ -395,9 +395,11 @@ def restore(
             for piece in pieces_of(content):
                 await client.ask(node, piece, timeout_s)
         except Refused as problem:
-            raise Refused(f"{node} keeps the state that it has: {problem}") from None
+            raise Refused(f"{node} keeps its present state: {problem}") from None
         except (AskTimeout, ConnectionLost) as problem:
-            raise OutcomeUnknown(f"{node} has its old state or all of the new one; try again: {problem}") from None
+            raise OutcomeUnknown(
+                f"{node} now has either its old state or the whole new state; try again: {problem}"
+            ) from None
         typer.echo(f"{one_line(node)}: restored from {source}")
 
     run(work, *flags)
@@ -483,7 +485,7 @@ async def _remove(
             count += await client.ask(address, RemoveTimers(message=message), timeout_s)
         except Unhandled:
             whole = node_of(node)
-            raise Refused(f"{whole} runs an older zactor; first: {command_name()} restart {whole}") from None
+            raise Refused(f"{whole} runs an older zactor; restart it first: {command_name()} restart {whole}") from None
     if declared := sum(timer.sort >= DECLARED for _, timer in meant):
         say(f"{declared:,} stay, since `on_start` declares them; they end when you remove that `every`")
     if as_json:

@@ -40,7 +40,9 @@ async def give_back(client: TopologyClient, name: str, timeout_s: float, *, drop
     except (ActorFailed, Unhandled, Overloaded) as problem:
         raise Refused(f"{name} stays parked: {problem}") from None
     except ConnectionLost as problem:
-        raise Refused(f"{node} ended meanwhile; {name} stays parked unless it was handled: {problem}") from None
+        raise Refused(
+            f"{node} stopped during the request; {name} stays parked unless it was handled: {problem}"
+        ) from None
 
 
 async def parked_at(client: TopologyClient, node: str, timeout_s: float) -> list[ParkedMessage]:

@@ -89,10 +89,10 @@ REFUSED = {
 }
 """The parts of `self` that a durable actor does not have."""
 
-_OWN = dict.fromkeys(("checkpoint", "from_checkpoint"), "has its attributes as checkpoint; remove this method")
-_OWN |= dict.fromkeys(("tell", "after", "cancel", "rng"), "needs this name for itself; choose another one")
-_OWN["on_stop"] = "is the same after a stop and after a crash; do that in a plain actor beside it"
-_OWN["supervision"] = "undoes a handler that fails and goes on; remove this attribute"
+_OWN = dict.fromkeys(("checkpoint", "from_checkpoint"), "uses its attributes as its checkpoint; remove this method")
+_OWN |= dict.fromkeys(("tell", "after", "cancel", "rng"), "reserves this name; choose another name")
+_OWN["on_stop"] = "must behave the same after a stop as after a crash; move that code to a separate plain actor"
+_OWN["supervision"] = "rolls back a failed handler and keeps running; remove this attribute"
 
 
 class Durable:
@@ -258,7 +258,7 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
     snapshot_bytes = options.get("snapshot_bytes", getattr(kind._durability, "snapshot_bytes", SNAPSHOT_BYTES))
     for name, value, least in (("version", version, 1), ("snapshot_bytes", snapshot_bytes, SNAPSHOT_BYTES_MIN)):
         if value.__class__ is not int or not least <= value < 1 << 63:
-            raise TypeError(f"{kind.__name__} has {name}={value!r}; expected a whole number from {least} on")
+            raise TypeError(f"{kind.__name__} has {name}={value!r}; expected a whole number of at least {least}")
     feed_items = options.get("feed_items", getattr(kind._durability, "feed_items", ITEMS))
     if feed_items.__class__ is not int or not 1 <= feed_items <= ITEMS_MAX:
         raise TypeError(f"{kind.__name__} has feed_items={feed_items!r}; expected a number from 1 to {ITEMS_MAX:,}")
@@ -273,7 +273,10 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
         if is_keyed:
             _make_keyed(kind)
         elif getattr(kind._durability, "is_keyed", False):
-            raise TypeError(f"{kind.__name__} has keyed=False and a keyed base; give both a base without keys instead")
+            raise TypeError(
+                f"{kind.__name__} has keyed=False, but its base class is keyed; move the shared code to a base class "
+                "that is not keyed"
+            )
     kind._handlers = _STEPS_AND_ASKS | kind._handlers
     # The order matters: `Durable` keeps the handlers as they are before `_through_shell` wraps them.
     kind._durability = Durable(kind, version, snapshot_bytes, is_keyed, feed_items)
@@ -370,16 +373,16 @@ def _check(kind: type[Actor], version: int) -> None:
     if any(vars(base).get("__slots__") for base in kind.__mro__):
         where = f"{place_of_class(kind)}: {kind.__name__}"
         fix = "remove them, or write slots=False at @dataclass or @define"
-        raise TypeError(f"{where} has __slots__, which a durable actor would not keep; {fix}")
+        raise TypeError(f"{where} has __slots__, which a durable actor would not store; {fix}")
     for container in (dict, list, set, deque, bytearray):
         if container in kind.__mro__:
             where = f"{place_of_class(kind)}: {kind.__name__}"
             fix = "keep them in an attribute, and remove that base"
-            raise TypeError(f"{where} is a {container.__name__}, whose items a durable actor would not keep; {fix}")
+            raise TypeError(f"{where} is a {container.__name__}, whose items a durable actor would not store; {fix}")
     if "upgrade" in kind.__zactor_handler_names__:
         raise TypeError(f"{kind.__name__}.upgrade is a handler, but a durable actor {_OWN['tell']}")
     if "upgrade" in members and version == 1:
-        hint = f"count its changes: class {kind.__name__}(Actor, durable=True, version=2)"
+        hint = f"give the class a version: class {kind.__name__}(Actor, durable=True, version=2)"
         raise TypeError(f"{kind.__name__}.upgrade would never be called; {hint}")
     _check_code(kind, members)
     _check_messages(kind)
@@ -421,9 +424,12 @@ def _check_messages(kind: type[Actor]) -> None:
 
 def _check_message(kind: type, message: Any) -> None:
     if message is Opaque:
-        raise TypeError(f"{kind.__name__} has Opaque messages, but a durable actor passes nothing on unread; {BESIDE}")
+        raise TypeError(
+            f"{kind.__name__} has Opaque messages, but a durable actor cannot forward messages without decoding them; "
+            f"{BESIDE}"
+        )
     for each in (message, *arms_of(getattr(message, "answer", None))):
         if isinstance(each, type) and byte_fields(each):
-            hint = "let a plain actor beside it store the bytes, and tell it where they are"
+            hint = "let a separate plain actor store the bytes, and send the durable actor only their location"
             field = f"{each.__name__}.{byte_fields(each)[0]}"
-            raise TypeError(f"{field} is Bulk, which the durable actor {kind.__name__} cannot keep; {hint}")
+            raise TypeError(f"{field} is Bulk, which the durable actor {kind.__name__} cannot store; {hint}")

@@ -64,7 +64,7 @@ class ExportsInFlight:
 
     def _take(self, sender: str) -> list[bytes]:
         if sender not in self.pieces:
-            raise Refused(f"{self._name} was restarted meanwhile, or serves too many exports; try again")
+            raise Refused(f"{self._name} was restarted during the transfer, or is serving too many exports; try again")
         return self.pieces.pop(sender)
 
     def _keep(self, sender: str, export: list[bytes]) -> None:
@@ -117,7 +117,7 @@ class Operating:
                 return self.exports.get(f"{sender} {message.scan}", message.offset, lambda: shell.store.page(message))
             case PutCopy():
                 return self._put(request.key, sender, message)
-        raise Unhandled(f"{type(message).__name__} is no message of a tool")
+        raise Unhandled(f"{type(message).__name__} is not an operator's command")
 
     def _read_kept(self, message: ReadKept) -> KeptPage:
         """Answer a `ReadKept` from the entries, and then from the outboxes that the store has elsewhere."""
@@ -157,7 +157,7 @@ class Operating:
         parked = self._shell.parked
         number = message.number
         if number not in parked.numbers:
-            raise Refused(f"no message {parked.id_of(number)} is parked; `zactor lost` lists those that are")
+            raise Refused(f"no message {parked.id_of(number)} is parked; `zactor lost` lists the parked messages")
         about = parked.about(number)
         kept = parked.kept(number)
         if message.drop:

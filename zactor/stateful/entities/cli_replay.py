@@ -94,7 +94,7 @@ def _stays(where: Path, address: str) -> tuple[list[EntityStay], int]:
             say(text)
     if not stays:
         hint = "it got no message, or the recording was overwritten since; `record: full` keeps everything"
-        raise UserError(f"nothing of {address} was recorded in {where.name}: {hint}")
+        raise UserError(f"{where.name} has no recording of {address}: {hint}")
     return sorted(stays, key=lambda stay: stay.stamp), code
 
 

@@ -34,7 +34,7 @@ class RoutedAskFuture(AskFuture):
         try:
             connection, target, is_routed = aim(last.target.name, last.message, "ask")
             if not is_routed:
-                raise ConnectionLost(f"{target.name} has no copies since the topology was stopped", "not sent")
+                raise ConnectionLost(f"{target.name} cannot be reached, since the topology was stopped", "not sent")
             if last.parent is None:
                 wait = connection.kernel.ask(connection.cell, target, last.message, self._left_ns())
             else:  # the ask has an idempotency key

@@ -163,7 +163,7 @@ class EntityReplay(EntityTap, IdleTap):
             error = self._entity.open()
             self._is_shown = True
             if error is not None and not stay.is_new:
-                raise Differs("its start", "it runs", str(error))
+                raise Differs("the start of the entity", "the entity starts", str(error))
             self._end_input(was_stored=False)
         for each in stay.inputs:
             self._begin(each)
@@ -253,7 +253,7 @@ class EntityReplay(EntityTap, IdleTap):
     def _handle(self, message: Message[object], each: EntityInput, is_asked: bool) -> None:
         entity = self._entity
         if entity.actor is None:
-            raise Differs("its object", "it is there for this message", "it was erased, or nothing was stored")
+            raise Differs("the entity", "it exists when this message arrives", "it was erased, or nothing was stored")
         if each.timer:
             if f"{TIMER}{each.timer}" not in entity.entries.values:
                 raise Differs(f"the timer {format_id(each.id)}", text_of(message), "it is not set")
@@ -268,10 +268,12 @@ class EntityReplay(EntityTap, IdleTap):
             raise _NotKept(f"the recording does not have {what}: {each.body.because}")
         handler = self._entity.cell.kind._wires.get(each.wire)
         if handler is None:
-            raise Differs("an input", what, "no handler for it")
+            raise Differs("an input", what, "the class has no handler for this message")
         is_own = each.wire.startswith(BUILT_IN)  # the fields of zactor's messages only grow at their end
         if each.mark and not is_own and each.mark != layout_of(handler.message).mark:
-            raise Differs("an input", what, "it has other fields in this source: replay it with the recorded code")
+            raise Differs(
+                "an input", what, "the message has other fields in the present code; replay with the recorded code"
+            )
         if any(isinstance(piece, ElidedBytes | ElidedPiece) for piece in each.pieces):
             raise _NotKept(f"the recording has only length and checksum of the arrays of {what}")
         try:
@@ -380,7 +382,7 @@ class EntityReplay(EntityTap, IdleTap):
         if not self._readings:
             if self._input.outputs is None:  # the recording ends here, or only the replay starts an object here
                 return value
-            raise Differs("what it does: clock", "it does not read the clock here", "it reads the clock")
+            raise Differs("a reading of the clock", "it does not read the clock here", "it reads the clock")
         told = self._readings.popleft()
         if told.__class__ is int:
             return told

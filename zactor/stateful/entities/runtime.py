@@ -95,7 +95,9 @@ def prepare(cell: Cell) -> None:
     """Give a new cell the handlers for the messages of routers, tools and launchers. Raises `UserError`."""
     node, _, _ = cell.name.partition("/")
     if class_of(cell.kind).is_keyed and len(node) > NODE_LENGTH_MAX:
-        raise UserError(f"the name of a keyed node has at most {NODE_LENGTH_MAX} characters; {node} has {len(node)}")
+        raise UserError(
+            f"the name of a keyed node may have at most {NODE_LENGTH_MAX} characters; {node} has {len(node)}"
+        )
     cell.sharding = cell.sharding or Sharding()
     passed = [each.message for each in placement_kind()._handlers.values() if each.message.wire.startswith("zactor.")]
     own: dict[Any, Callable[..., object]] = {WhoLeads: _who_leads, ShareStrikes: _share_strikes}
@@ -442,7 +444,7 @@ class EntityRuntime:
 
     def replace_timer_message(self, _message: Message[object], _replacement: Message[Any], /) -> NoReturn:
         """Fail, since `timer_message` finds no timer here."""
-        raise AssertionError("the timers of entities are rows")
+        raise AssertionError("the timer messages of entities are stored as rows, and cannot be replaced here")
 
     def is_sync(self, _wait: Wait, /) -> bool:
         """Return False: the stores of the shards sync, and this runtime has no journal."""

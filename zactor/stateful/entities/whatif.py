@@ -86,7 +86,7 @@ class EntityWhatIf(EntityReplay):
             error = self._entity.open()
             self._is_opening = False
             if error is not None:
-                raise Differs("its start", "it runs", str(error))
+                raise Differs("the start of the entity", "the entity starts", str(error))
         super()._feed(each)
 
     def _message(self, each: EntityInput) -> Message[Any]:
@@ -100,7 +100,9 @@ class EntityWhatIf(EntityReplay):
             return message  # type: ignore[no-any-return]
         is_wrapped = each.wire in ENVELOPES
         if each.wire.startswith(BUILT_IN) and not is_wrapped:
-            raise UserError(f"{type(message).__name__} is a message of zactor; change one of your own")
+            raise UserError(
+                f"{type(message).__name__} is an internal message of zactor; you can change only your own messages"
+            )
         own: Message[Any] = self._change(unwrapped(entity.cell, message.message) if is_wrapped else message)
         self.changed = text_of(own)
         return msgspec.structs.replace(message, message=wrapped(own)) if is_wrapped else own
@@ -143,7 +145,7 @@ class EntityWhatIf(EntityReplay):
             if same is not None or self._input.outputs is None:
                 self._note(self._does(new))
             elif old is not None and old.sort == "step":
-                self._note(self._does(new), "other values; the entity gets the result for those, if there is one")
+                self._note(self._does(new), "other arguments; the entity gets the recorded result, if there is one")
             else:
                 self._note(self._does(new), "nothing of the kind" if old is None else self._does(old))
         for old in left:

@@ -92,7 +92,7 @@ async def erase(
     nodes = [_NodeErasure(client, node, keys, timeout_s, keep=keep) for node, keys in by_node.items()]
     count = sum(len(node.keys) for node in nodes)
     if purge and count > ENTITIES_MAX:
-        raise UserError(f"a purge takes at most {ENTITIES_MAX:,} entities, and these are {count:,}: split the list")
+        raise UserError(f"a purge takes at most {ENTITIES_MAX:,} entities, but got {count:,}: split the list")
     helpers = [asyncio.create_task(node.help_full_disks()) for node in nodes]
     try:
         await _all(node.erase() for node in nodes)
@@ -124,7 +124,9 @@ def _keys_by_node(client: AsyncClient, entities: Iterable[object]) -> dict[str, 
         address = entity.name if isinstance(entity, Ref) else entity
         if not isinstance(address, str):
             hint = "for several, write erase(*addresses)"
-            raise UserError(f"an entity is a text such as 'carts:ada', not a {type(address).__name__}; {hint}")
+            raise UserError(
+                f"the address of an entity must be a string such as 'carts:ada', not a {type(address).__name__}; {hint}"
+            )
         node, colon, key = address.partition(":")
         if not colon:
             raise UserError(f"{one_line(address)} is not an entity; write NODE:KEY")

@@ -100,7 +100,10 @@ def notes_on_purges(
         what = "the purged values of these entities are back; change and purge them again"
         notes.append(f"{what}: {_addresses(node, repeated.reverted)}")
     if earlier:
-        what = "these were purged before the backup was made, but not in the state that it has, so they stay"
+        what = (
+            "these entities stay: they were purged before the backup was made, but the state in the backup does not "
+            "include that purge"
+        )
         notes.append(f"{what}: {_addresses(node, earlier)}")
     return notes
 

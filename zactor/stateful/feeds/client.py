@@ -48,7 +48,7 @@ class FeedPolls:
         readers = self._readers.get(place)
         if readers is None:
             if len(self._readers) >= POLLS_MAX:
-                raise Overloaded(f"this client waits for {POLLS_MAX:,} feeds already")
+                raise Overloaded(f"this client is already waiting for {POLLS_MAX:,} feeds, which is the limit")
             poll = client.ask(place.address, ReadFeed(after=place.after, run=place.run, waits=True), POLL_S)
             asyncio.ensure_future(poll).add_done_callback(functools.partial(self._answered, place))
             readers = self._readers.setdefault(place, {})

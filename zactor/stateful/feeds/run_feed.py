@@ -73,7 +73,9 @@ def feed_owner(entity: Entity, followed_mark: int) -> FeedOwner:
         raise NoSuchEntity(f"there is no run {entity.name}: it was not started, or its retention is over")
     mark = mark_of(header)
     if followed_mark not in (0, mark):
-        raise NoSuchEntity(f"a new run of {entity.name} has replaced the run that this reader followed, and its feed")
+        raise NoSuchEntity(
+            f"the feed that you were following is gone, since a new run of {entity.name} has replaced the old run"
+        )
     if header.status == PARKED:
         return FeedOwner(mark, error=parked_error(entity.name, header))
     if header.status == WITHDRAWN:

@@ -111,4 +111,4 @@ def _check_is_not_later(load: dis.Instruction, code: CodeType, names: dict[str, 
     if any(each.co_name == load.argval for each in _later_code(names)):
         line, _ = start_of(load)
         fix = "define it before this class"
-        raise NameError(f"{code.co_filename}:{line}: the signal {load.argval} comes later in the file: {fix}")
+        raise NameError(f"{code.co_filename}:{line}: the signal {load.argval} is defined later in the file: {fix}")

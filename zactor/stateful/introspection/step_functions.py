@@ -66,12 +66,12 @@ def renamed(*, was: str) -> Callable[[F], F]:
         TypeError: `was` is not a dotted name, or the decorated object is not a function.
     """
     if not isinstance(was, str) or not all(part.strip("<>").isidentifier() for part in was.split(".")):
-        raise TypeError(f'renamed has was={was!r}; expected the former module and name, such as "hotels.book"')
+        raise TypeError(f'@renamed got was={was!r}; expected the former module and name, such as "hotels.book"')
 
     def mark(function: F) -> F:
         own: Any = function.__func__ if isinstance(function, staticmethod | classmethod) else function
         if not callable(own) or not hasattr(own, "__dict__") or isinstance(own, MethodType):
-            raise TypeError(f"@renamed stands above a function of yours, and got a {type(own).__name__}")
+            raise TypeError(f"@renamed must decorate one of your own functions, but got a {type(own).__name__}")
         real = inspect.unwrap(own)
         module = getattr(real, "__module__", "")
         path = was if "." in was else f"{module}.{was}"

@@ -14,7 +14,7 @@ _VERSIONS_WITHOUT_PAUSES = ("0.1.", "0.2.", "0.3.")
 
 def too_old(limit: str) -> Refused:
     """Return the error for a limit with a process that knows no pauses."""
-    return Refused(f"{limit} runs a zactor without pauses; first: zactor restart {limit}")
+    return Refused(f"{limit} runs an older zactor that cannot pause a limit; restart it first: zactor restart {limit}")
 
 
 def pause_of(limit: str, key: str | None, versions: list[str]) -> PauseLimit:
@@ -35,12 +35,15 @@ def resume_of(limit: str, key: str | None) -> ResumeLimit:
 def next_look(limit: str, key: str | None, pause: LimitPause, left_s: float) -> GetLimitPause | None:
     """Return the next message for a pause, or None when the pause holds. Raises `Refused` and `AskTimeout`."""
     if not pause.is_paused:
-        raise Refused(f"somebody has resumed {limit} meanwhile")
+        raise Refused(f"another client resumed {limit} while this call was waiting")
     if not pause.unrecalled:
         return None
     if left_s <= 0:
         workers = ", ".join(pause.unrecalled)
-        raise AskTimeout(f"{limit} is paused, but {workers} may still use a permit; pause it again to wait for that")
+        raise AskTimeout(
+            f"{limit} is paused, but {workers} may still use a permit; repeat the pause to wait until all permits are "
+            "returned"
+        )
     return GetLimitPause(key=key)
 
 

@@ -203,7 +203,7 @@ class SqlColumn:
         for kind, convert in _CONVERSIONS.items():  # the first match wins, so `datetime` stands before `date`
             if isinstance(value, kind):
                 return convert(self, value)
-        raise TypeError(f"a {type(value).__name__} is no value for SQL")
+        raise TypeError(f"a {type(value).__name__} cannot be used as a value in SQL")
 
 
 _CONVERSIONS: dict[type, Callable[[SqlColumn, Any], SqlValue]] = {

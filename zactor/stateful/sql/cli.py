@@ -76,7 +76,7 @@ def _format_of(form: str | None, file: Path | None, *, as_json: bool) -> str:
     by_file = "table" if file is None or is_stream else BY_SUFFIX.get(file.suffix.lower())
     form = "json" if as_json else form or by_file
     if form is None:
-        raise UserError(f"{file} names no format; end it with .csv, .jsonl or .sqlite, or add --format")
+        raise UserError(f"the format of {file} is unknown; end the name with .csv, .jsonl or .sqlite, or add --format")
     if form == "sqlite" and is_stream:
         raise UserError("a database needs a file; add -o FILE.sqlite")
     return form

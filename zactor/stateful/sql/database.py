@@ -210,7 +210,10 @@ class QueryDatabase:
                 self._arrange()
             elif not self._functions.lacks_limbs:
                 return
-        raise Refused("the sums of more than 15 digits differ each time; leave out random() and the present time")
+        raise Refused(
+            "sums of more than 15 digits need several passes, but each pass of this query gives other values; leave "
+            "out random() and the current time"
+        )
 
     def rows(self) -> Iterator[tuple[object, ...]]:
         """Yield the rows of the result. Each call begins again."""
@@ -249,7 +252,9 @@ class QueryDatabase:
         column = SqlColumn()
         self._sources[f"?{number}"] = [column]
         if is_secret(value):
-            raise UserError(f"parameter {number} is a secret, which no query compares; look the entity up by its key")
+            raise UserError(
+                f"parameter {number} is a secret, and queries cannot compare secrets; look the entity up by its key"
+            )
         try:
             cell = column.cell(value)
             if isinstance(cell, str):

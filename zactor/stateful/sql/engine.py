@@ -31,7 +31,7 @@ NAMES_SHOWN = 30
 ShowProgress: TypeAlias = Callable[[str, int, int], None]
 """A callback that gets a node, the number of entities read so far, and the node's total (0 if unknown)."""
 
-_ONLY_READS = "a query only reads, without pragmas and extensions"
+_ONLY_READS = "queries are read-only, and cannot use pragmas or extensions"
 
 
 class StateSource(Protocol):
@@ -156,7 +156,7 @@ class QueryEngine:
         if "authoriz" in text or "unsafe use" in text or near.lower() in ("insert", "update", "delete", "replace"):
             return UserError(f"{text}; {_ONLY_READS}")
         if near == "-" or near.isalpha():
-            return UserError(f'{text}; a name that is a word of SQL, or has a hyphen, needs double quotes: "order"')
+            return UserError(f'{text}; a name that is an SQL keyword, or has a hyphen, needs double quotes: "order"')
         return UserError(text)
 
     def _no_column(self, name: str, database: QueryDatabase) -> str:

@@ -122,7 +122,10 @@ class RunningState:
                 return await self._client.ask(address, message, left_s)
             except Unhandled:
                 node = address.partition("#")[0]
-                raise Refused(f"{title} runs a zactor without queries; first: zactor restart {node}") from None
+                raise Refused(
+                    f"{title} runs an older zactor that does not support queries; restart it first: zactor restart "
+                    f"{node}"
+                ) from None
             except Failure as problem:
                 if not isinstance(problem, ConnectionLost | ActorStopped) or self._now_s() + RETRY_S >= until_s:
                     raise type(problem)(f"{title} cannot be read: {problem}") from None

@@ -257,15 +257,15 @@ class SqlStatement:
             self.values.append(given[name])
             tokens[index] = token._replace(text=f"?{len(self.values)}")
         if isinstance(parameters, Sequence) and len(parameters) > highest:
-            raise UserError(f"the statement takes {highest} parameters, and has got {len(parameters)}")
+            raise UserError(f"the statement takes {highest} parameters, but got {len(parameters)}")
         return tokens
 
 
 def _checked_tokens(sql: object) -> list[SqlToken]:
     if not isinstance(sql, str):
-        raise UserError(f"a statement is a text, not a {type(sql).__name__}")
+        raise UserError(f"a statement must be a string, not a {type(sql).__name__}")
     if len(sql) > LENGTH_MAX:
-        raise UserError(f"a statement has at most {LENGTH_MAX:,} characters; pass a long list as one parameter")
+        raise UserError(f"a statement may have at most {LENGTH_MAX:,} characters; pass a long list as one parameter")
     if re.search("[\0\ud800-\udfff]", sql):
         raise UserError("the statement has a zero byte, or is not UTF-8; pass such a value as a parameter")
     tokens = tokens_of(sql)
@@ -274,12 +274,12 @@ def _checked_tokens(sql: object) -> list[SqlToken]:
     first = token_at(tokens, 0)
     if first.keyword not in ("select", "with", "values"):
         found = f"this one begins with {first.text[:40]!r}" if tokens else "this one is empty"
-        raise UserError(f"a query only reads, so a statement begins with select, with or values; {found}")
+        raise UserError(f"queries are read-only, so a statement must begin with `select`, `with` or `values`; {found}")
     for token, after in itertools.pairwise([*tokens, NO_TOKEN]):
         if token.text == ":" and after.text.startswith(":"):
             raise UserError("SQLite has no `::`; write cast(x as integer), as real or as text, and date(x) for a date")
         if token.text == ";":
-            raise UserError("a query has one statement; remove what follows the semicolon")
+            raise UserError("a query may have only one statement; remove what follows the semicolon")
         if token.text in ("'", '"', "`", "["):
             raise UserError(f"a {token.text} in the statement is not closed")
     return tokens

@@ -149,7 +149,7 @@ class LoadedTable:
                 yield f"{what}, and have NULL there; run: zactor state upgrade {node}"
         for name, count in sorted(self._doubtful.items()):
             what = f"{count:,} of {self._count:,} entities of {node} have not stored {name}, which on_start may set"
-            yield f"{what}; if that code is newer than they are, run: zactor state upgrade {node}"
+            yield f"{what}; if that code is newer than these entities, run: zactor state upgrade {node}"
         for name in self.tables.keys() & self.attributes.keys() & {self.request.table, *self.columns}:
             yield f"{name} is a Table in only some entities of {node}; the others have it in the column {name}"
         for field in sorted(self._unknown_fields):
@@ -159,7 +159,10 @@ class LoadedTable:
             if column is None:
                 continue
             if name != attribute:
-                yield f"the attribute {attribute} of {node} is the column {name}, since SQL has that name already"
+                yield (
+                    f"the attribute {attribute} of {node} is the column {name}, since its own name is already taken "
+                    "in SQL"
+                )
             if "nan" in column.sorts or (column.inner is not None and "nan" in column.inner.sorts):
                 yield f"{name} of {node} has NaN, which is NULL in SQL"
             missing = 0 if self.request.table else self._count - self._stored[attribute]

@@ -84,7 +84,7 @@ class TimeFunctions:
                 return "the format comes first: strftime('%Y-%m', time)"
             for code in re.findall("%.?", form):
                 if self._is_null("strftime(?, ?)", code, _ANY_TIME):
-                    return f"this SQLite has no {code}; each one has %Y %m %d %H %M %S %f %j %w %W %s"
+                    return f"this SQLite has no {code}; every version has %Y %m %d %H %M %S %f %j %w %W %s"
         time, *modifiers = arguments
         for each in modifiers:
             if each in ("unixepoch", "julianday", "auto"):

@@ -304,7 +304,7 @@ def _names_runs(
     if wanted.is_given or is_all:
         for each in addresses:
             if ":" in each:
-                raise UserError(f"{one_line(each)} is one run; with a filter or --all, name only its node")
+                raise UserError(f"{one_line(each)} names a single run; with a filter or --all, name only its node")
         return False
     for each in addresses or ["NODE"]:
         if ":" not in each:
@@ -312,7 +312,7 @@ def _names_runs(
                 _check_node(client, each)
             which = "parked and failing" if action is RETRY else "running and parked"
             ways = f"give a filter such as --error or --sql, or add --all for all {which} runs"
-            raise UserError(f"a run has a key: write {each}:KEY, {ways}")
+            raise UserError(f"the address of a run needs a key: write {each}:KEY, {ways}")
         _check_run(client, each)
     return True
 
@@ -363,7 +363,7 @@ def export(
 
     timeout_s = seconds(timeout)
     if output is None and sys.stdout.isatty():
-        raise UserError("histories are not written to a terminal: name a file, such as -o runs.jsonl")
+        raise UserError("histories cannot be written to a terminal: name a file, such as -o runs.jsonl")
 
     async def work(client: TopologyClient) -> None:
         for node in nodes or ():
@@ -418,7 +418,7 @@ def check(
         content = sys.stdin.buffer.read() if runs == STANDARD else runs.read_bytes()
         found = {each.node: each for each in verdicts_of_file(topology, content, name)}
         if not found:
-            raise UserError(f"{name} was exported without {', '.join(workflows)}")
+            raise UserError(f"{name} has no export of the workflows {', '.join(workflows)}")
         verdicts = [found.get(node, RunsVerdict(node)) for node in workflows]
     elif home.running() is not None:
         verdicts = try_workflows(home, topology, timeout_s)
@@ -455,14 +455,16 @@ def _check_node(client: TopologyClient, node: str) -> None:
     known = sorted(workflows_in(client.topology) if book.rights is None else keyed)
     if node not in known:
         hint = did_you_mean(node, known) or f" The workflows are: {', '.join(known) or 'none'}."
-        raise UserError(f"{node[:80]!r} is no workflow.{hint}")
+        raise UserError(f"{node[:80]!r} is not a workflow.{hint}")
 
 
 def _check_run(client: TopologyClient, address: str) -> None:
     node, colon, _ = address.partition(":")
     _check_node(client, node)
     if not colon:
-        raise UserError(f"a run has a key: write {node}:KEY, and list the runs with: zactor state list {node}")
+        raise UserError(
+            f"the address of a run needs a key: write {node}:KEY, and list the runs with: zactor state list {node}"
+        )
     check_started(client, node)
 
 
@@ -470,4 +472,4 @@ def _show(address: str, found: RunStatus, as_json: bool) -> None:
     show_run(address, found, as_json=as_json)
     if found.is_new is False and not as_json:
         hint = "; --again starts a new run" if found.ended_ns else ""
-        typer.echo(f"nothing was started, since this key has a run{hint}", err=True)
+        typer.echo(f"nothing was started, since a run with this key already exists{hint}", err=True)

@@ -77,7 +77,7 @@ def kept_pause(address: str) -> Refused:
 def too_old(address: str) -> Refused:
     """Return the error for a run whose node cannot do what a command asks."""
     node, _, _ = address.partition(":")
-    return Refused(f"{node} runs an older zactor; first: zactor restart {node}")
+    return Refused(f"{node} runs an older zactor; restart it first: zactor restart {node}")
 
 
 class OtherWork:

@@ -100,7 +100,7 @@ def _cancel(entity: Actor, _message: CancelRun | CancelFoundRun) -> RunStatus:
 def _for_found_run(entity: Actor, message: CancelFoundRun | RetryFoundRun) -> RunStatus:
     run = RunState(entity)
     if run.header.started_ns // 1000 != message.started_us:
-        raise NoSuchEntity(f"the run {run.context.name} that was found has been erased or replaced")
+        raise NoSuchEntity(f"the run {run.context.name} was erased or replaced after this command had selected it")
     return _cancel(entity, message) if isinstance(message, CancelFoundRun) else _retry(entity, message)
 
 

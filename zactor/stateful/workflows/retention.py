@@ -71,7 +71,7 @@ class RetentionLoss:
     def warning(self) -> str:
         """Return a sentence about the runs that stay for now, and for less time than before; or ""."""
         runs = counted(self._later_count, "run")
-        return f"{self._subject()} shortens the time of {runs}" if self._later_count else ""
+        return f"{self._subject()} erases {runs} earlier than before" if self._later_count else ""
 
     def _subject(self) -> str:
         return f"the lower retention of {self._node}, {format_duration(self._retention_ns)},"

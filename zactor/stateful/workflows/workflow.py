@@ -503,9 +503,7 @@ def _check_members(kind: type, own: list[type]) -> None:
     annotated = {name for base in own for name in written_annotations(base)}
     for base in own:
         for name in sorted(_OWN_NAMES & {*vars(base), *written_annotations(base)}):
-            raise TypeError(
-                f"{kind.__name__} has {name}, but a workflow needs this name for itself; choose another one"
-            )
+            raise TypeError(f"{kind.__name__} has {name}, but a workflow reserves this name; choose another name")
         for name, value in vars(base).items():
             is_generated = name == "__init__" and has_generated_init(base)  # it only assigns settings and links
             if name in _HOOKS and not is_generated and getattr(value, "__module__", "") != "zactor.durability.kinds":
@@ -513,26 +511,32 @@ def _check_members(kind: type, own: list[type]) -> None:
                 raise TypeError(f"{where} has {name}, but a workflow does all its work in `run`; remove it")
             if isinstance(value, property) and value.fset and name in annotated:
                 where = f"{place_of(value.fset)}: {kind.__name__}.{name}"
-                raise TypeError(f"{where} has a setter, but a run gets its settings without it; compute that in `run`")
+                raise TypeError(
+                    f"{where} has a setter, but a workflow does not call setters for its settings; compute the value "
+                    "in `run`"
+                )
         for name, field in own_fields(base).items():
             if field.factory is not None and (name[0] == "_" or not field.parameter):
                 where = f"{place_of_class(base)}: {kind.__name__}.{name}"
                 raise TypeError(f"{where} has a factory, but no `__init__` is called for a run; set it in `run`")
     if any(name in annotated and name[0] != "_" for name in slots_of(kind)):
         fix = "remove them, or write slots=False at @dataclass or @define"
-        raise TypeError(f"{place_of_class(kind)}: {kind.__name__} has settings in __slots__, which a run lacks; {fix}")
+        raise TypeError(
+            f"{place_of_class(kind)}: {kind.__name__} has settings in __slots__, which a workflow does not support; "
+            f"{fix}"
+        )
 
 
 def _check_query(kind: type, handler: Handler, *, is_taken: bool) -> None:
     """Raise TypeError unless a handler is a query: a plain `def` that answers a message which `run` does not take."""
     message = handler.message.__name__
-    signal = "take a message that changes the run in `run`, with await self.receive(...)"
+    signal = "to change the run, receive the message in `run` with await self.receive(...)"
     if handler.message.answer in (None, type(None)):
         problem = f"{message} has no answer: give it one, as in Message[int]; or {signal}"
     elif is_taken:
-        problem = f"the workflow itself takes {message}: give the query a message of its own"
+        problem = f"the workflow already uses {message}: give the query a message of its own"
     elif handler.mode & ~WITH_ENVELOPE != SYNC or handler.is_pooled or is_stream(handler.message):
-        problem = f"this one could wait: write a plain `@on def`; or {signal}"
+        problem = f"this handler could wait: write a plain `@on def`; or {signal}"
     else:
         return
     where = f"{place_of(handler.function)}: {kind.__name__}.{handler.function.__name__}"

@@ -590,7 +590,7 @@ def test_origins_are_matched_as_browsers_write_them() -> None:
     ("settings", "says"),
     [
         ("origins: app.example", "expected origins"),
-        ("origins: ['*']", "without keys"),
+        ("origins: ['*']", "there are no keys"),
         ("domains: ['a b']", "expected names"),
         ("key_table: 'a: {secret: hush}'", "length >= 8"),
         ("key_table: '', keys: k", "not both"),

@@ -130,7 +130,10 @@ class _BoundOperation:
             if not is_equal(own.messages, messages):
                 changed.append("messages")
             if changed:
-                fix = "the changes of a step are lost, at the latest in a replay: return what the run has to know"
+                fix = (
+                    "changes that a step makes to these values are lost, at the latest in a replay; return the data "
+                    "that the run needs"
+                )
                 structlog.get_logger().warning("deps_changed", step=name, found=changed, fix=fix)
             outcome = {"result": operation.result_codec.dump(result)}
             if pieces and not tool:
