@@ -7,10 +7,12 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
+from zactor.cli.campaigns.campaign import Campaign
+from zactor.cli.campaigns.seeds import SeedReport
 from zactor.sim import runner
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS
 from zactor.sim.search.rule import counting_run
-from zactor.sim.search.seed import NEEDS_LONG_RUN, search
+from zactor.sim.search.seed import NEEDS_LONG_RUN, DoubtfulFailure, search
 from zactor.sim.world import Knobs
 from zactor.topology.read import load
 from zactor.topology.trials import Fault
@@ -140,3 +142,19 @@ def test_a_check_at_rest_may_rely_on_the_length_of_a_long_run(trial):
     outcome = search(topology, plan, replace(runner.run(topology, plan), events=10_000, operations=1000))
 
     assert (outcome.result.rule, [doubt.because for doubt in outcome.doubts]) == ("", [NEEDS_LONG_RUN])
+
+
+@pytest.mark.parametrize("obstacle", ["tank/sim", "tank/sim/seed-1-warning-1.json/file"])
+def test_a_warning_whose_bundle_cannot_be_written_fails_no_campaign(trial, tmp_path, capsys, obstacle):
+    topology = trial(JUDGED)
+    plan = runner.plan_of(topology, 1)
+    passed = runner.SeedResult(seed=1, verdict="ok")
+    doubt = DoubtfulFailure(plan, replace(passed, verdict="violation"), NEEDS_LONG_RUN)
+    campaign = Campaign(topology, tmp_path, smaller=False, record=None, as_json=False)
+    (tmp_path / obstacle).parent.mkdir(parents=True)
+    (tmp_path / obstacle).touch()
+
+    campaign.add_report(SeedReport(plan, passed, doubts=(doubt,)))
+
+    said = capsys.readouterr().err
+    assert (campaign.end(), NEEDS_LONG_RUN in said, "cannot be written" in said) == (0, True, True)

@@ -21,6 +21,7 @@ from zactor.cli.campaigns.summary import CampaignSummary, coverage_lines, reason
 from zactor.cli.common import FAILED, OK, VIOLATION, say, shown
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
+from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.sim import runner
 from zactor.sim.runner import SeedPlan, SeedResult
@@ -81,8 +82,12 @@ class Campaign:
             return
         self._doubts.add(doubt.because)
         result = doubt.result
-        path = keep(self._topology, doubt.plan, result, self.bundles, f"-warning-{len(self._doubts)}")
         say(f"seed {result.seed}: warning: a rule was broken {doubt.because}:\n{reason_of(result)}")
+        try:
+            path = keep(self._topology, doubt.plan, result, self.bundles, f"-warning-{len(self._doubts)}")
+        except (OSError, UserError) as problem:  # the seed has passed, so the campaign goes on
+            say(f"seed {result.seed}: the bundle of that run cannot be written: {problem}")
+            return
         say(f"seed {result.seed}: look at that run with: {command_name()} sim {shown(path)} --story")
 
     @capture.listening(InTurns(is_simulated=True))
