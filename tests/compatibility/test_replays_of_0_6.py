@@ -38,3 +38,38 @@ def test_each_output_of_a_peer_is_as_recorded(tmp_path, tmp_path_factory, capsys
     assert run(["logs", "-r", folder]) == OK
     assert event in capsys.readouterr().out
     assert [run(["replay", peer, "-r", folder]) for peer in ("peer/0", "peer/1")] == [OK, OK]
+
+
+MONITOR = """
+from nodes.balancer.messages import Status
+from zactor import Actor, Ref, link
+
+class Monitor(Actor):
+    pool: Ref[Status] = link()
+
+    async def on_start(self) -> None:
+        await self.sleep(0.5)
+        await self.ask(self.pool, Status())
+        self.log.info("report_read")
+"""
+POOL = """
+name: old
+nodes:
+  pool: {kind: balancer.broker, links: {workers: worker}, settings: {policy: least_request}}
+  worker: {kind: balancer.worker, replicas: 2}
+  monitor: {kind: ./pool_monitor.py:Monitor, links: {pool: pool}}
+sim: {workload: balancer.workload, links: {target: pool}, clients: 2, for: 1s, heal: 1s}
+nemesis: [{at: 900ms, do: kill, node: worker/1}]
+"""
+
+
+def test_a_balancer_and_an_actor_that_has_asked_for_its_status_replay(tmp_path, tmp_path_factory, capsys):
+    (tmp_path / "pool_monitor.py").write_text(MONITOR)
+    (tmp_path / "old.yaml").write_text(POOL)
+    older = python_with("0.6.0", tmp_path_factory)
+    subprocess.run([older, "-m", "zactor", "sim", "old.yaml", "--seed", "1", "--record=full", "--dir=."], cwd=tmp_path)
+    folder = str(min(tmp_path.rglob("*.rec")).parent)
+
+    assert run(["logs", "-r", folder]) == OK
+    assert "report_read" in capsys.readouterr().out
+    assert [run(["replay", name, "-r", folder]) for name in ("pool", "monitor")] == [OK, OK]
