@@ -76,7 +76,6 @@ class BalancerGateway:
         self.untold = 0  # errors that were not sent to Majordomo clients
         # For errors and the log: how plain workers come back after a restart.
         self.hint = READY_AGAIN if has_keys else READY_AGAIN + BY_ROUTING_ID
-        self._has_keys = has_keys
         self._rights: dict[bytes, Frames] = {}  # by routing id
         self._askers: dict[bytes, Asker] = {}  # the client of each connection's last request, by routing id
         self._run: list[Request] = []  # requests for one service, which are admitted together
@@ -92,9 +91,9 @@ class BalancerGateway:
         """
         zeromq = self._actor.zeromq
         await self.workers.load()
-        listen = zeromq._listen_with_keys if self._has_keys else zeromq.listen
+        listen = zeromq._listen_with_keys if self.port.has_keys else zeromq.listen
         address = await listen(self._services.listen)
-        self._actor.log.info("listening", address=address, keys=self._has_keys, note=self.hint)
+        self._actor.log.info("listening", address=address, keys=self.port.has_keys, note=self.hint)
         self.workers.expect_all()
 
     def flush(self) -> None:
@@ -158,7 +157,7 @@ class BalancerGateway:
         dialect = known or learn(content, has_envelope=bool(envelope), tag_start=tag_prefix)
         if isinstance(dialect, ClientDialect):
             self._on_request(dialect, address, content, now_ns)
-        elif self._has_keys and b"work" not in self._rights.get(routing_id, ()):
+        elif self.port.has_keys and b"work" not in self._rights.get(routing_id, ()):
             # The worker gets no error: a plain worker would take the error for a request.
             self._forbid(routing_id, "work", "work for")
         else:
@@ -224,9 +223,9 @@ class BalancerGateway:
         request_head = [*address, *content[: -len(body)]]
         asker = Asker(address, dialect, service, request_head)
         size = len(body[0]) if len(body) == 1 else sum(map(len, body))
-        if self._has_keys and b"ask" not in self._rights.get(routing_id, ()):
+        if self.port.has_keys and b"ask" not in self._rights.get(routing_id, ()):
             self.fail(asker, self._forbid(routing_id, "ask", "ask"))
-        elif self._has_keys and self._services._is_for_operators(service):
+        elif self.port.has_keys and self._services._is_for_operators(service):
             self.fail(asker, Forbidden(f"no key lets you ask for {service[:100]}; do it where `up` was called"))
         elif size > MESSAGE_SIZE_MAX:
             self.fail(asker, TooLarge(f"{size} bytes; a request has at most {MESSAGE_SIZE_MAX}"))

@@ -75,8 +75,14 @@ WARINESS_MAX = 7 / 8
 WARINESS_FALL = WARINESS_STEP / 16
 """Each timely answer lowers the wariness by so much. So in a lasting overload, about one request in 17 is late."""
 
-DEMOTING_NS = 60 * SECOND_NS
-"""Requests may be demoted for so long after a missed deadline, and for the timeout of that request in addition."""
+WASTE_SHARE = 1 / 32
+"""Each timely answer lowers `WorkerPool.waste` by so much. So rare late requests never add up to `WASTE_LIMIT`."""
+
+WASTE_LIMIT = 2
+"""The number of service times that the workers may waste before requests are demoted."""
+
+DEMOTING_TIMEOUTS = 10
+"""When a late request brings the waste to its limit, requests are demoted for so many times its timeout."""
 
 NEVER = 1 << 63
 
@@ -97,7 +103,8 @@ class WorkerPool:
         self.held_count = 0  # the requests at all workers; a hedged request counts twice
         self.leaving: list[PoolWorker] = []  # workers that are gone, while the outcome of a request there is open
         self.resting: list[PoolWorker] = []
-        self.demotes_until_ns = 0  # while all deadlines are met, each request keeps its turn
+        self.demotes_until_ns = 0  # while little time is wasted, each request keeps its turn
+        self.waste = 0.0  # the service times that were recently spent on late requests
         self._policy = policy
         self._decisions = decisions
         self._rng = rng
@@ -276,7 +283,8 @@ class WorkerPool:
         sent_ns = self._release(request, worker)
         if request.has_ended or 0 < request.deadline_ns < now_ns:
             self._note_if_late(request, worker, sent_ns, now_ns)
-        elif worker.wariness:
+        elif worker.wariness or self.waste:
+            self.waste = max(0.0, self.waste - WASTE_SHARE)
             worker.wariness = max(0.0, worker.wariness - WARINESS_FALL)
         if worker.failures_in_a_row or worker.is_resting:
             self._on_recovered(worker)
@@ -293,7 +301,6 @@ class WorkerPool:
         self._count_failure(worker, sent_ns, now_ns)
         self._policy.on_reply(worker, request, now_ns, now_ns - sent_ns)
         self._count_refusal(worker, sent_ns, now_ns)
-        worker.errors_in_a_row = 0
         self._on_response(worker)
         is_first = not request.has_ended
         request.has_ended = True
@@ -307,7 +314,6 @@ class WorkerPool:
         self._policy.on_error(worker, request, now_ns)
         if is_refusal:
             self._count_refusal(worker, sent_ns, now_ns)
-            worker.errors_in_a_row = 0
         else:
             worker.errors += 1
             if not worker.batch or worker.failed_ns != now_ns:  # a failed batch is one error
@@ -319,18 +325,20 @@ class WorkerPool:
 
     def _count_refusal(self, worker: PoolWorker, sent_ns: int, now_ns: int) -> None:
         worker.count_refusal(sent_ns, now_ns)
-        is_users_policy = bool(self._policy._declined_reason)
-        if is_users_policy and worker.answered == worker.refusals:
+        worker.errors_in_a_row = 0
+        if self._policy._is_custom and worker.answered == worker.refusals:
             # The policy may divide by the estimate of each worker that has answered. A real answer replaces this value.
             worker.execution_ns = float(now_ns - sent_ns)
 
     def given_back(self, request: Request, worker: PoolWorker, now_ns: int) -> None:
         """Free the place of a request that a worker has returned unbegun, or has dropped after its end."""
+        is_begun = worker.is_parallel or request.number == next(iter(worker.held))
         sent_ns = self._release(request, worker)
         worker.given_back_ns = now_ns
         self._policy.on_error(worker, request, now_ns)
         if request.has_ended:
-            self._note_if_late(request, worker, sent_ns, now_ns)
+            if is_begun:
+                self._note_if_late(request, worker, sent_ns, now_ns)
             if now_ns - sent_ns > worker.execution_ns:  # else its client has given up early
                 self._count_failure(worker, sent_ns, now_ns)
         if worker.held:
@@ -347,18 +355,26 @@ class WorkerPool:
         return sent_ns
 
     def _note_if_late(self, request: Request, worker: PoolWorker, sent_ns: int, now_ns: int) -> None:
-        """Begin to demote if a request has reached its deadline at a worker. If it had waited, raise the wariness.
+        """Count the time that a worker has wasted on a request that had waited, and then reached its deadline.
 
-        Such a request gives no sample of the service time, so the estimate alone would never learn from it.
+        Such a request gives no sample of the service time, so the estimate alone would never learn from it. Other late
+        requests do not count, since no other order of the queue would have saved the worker any time.
         """
         timeout_ns = request.deadline_ns - request.arrived_ns
         tenth_ns = timeout_ns // 10
         if not 0 < request.deadline_ns <= now_ns + tenth_ns:
             return
-        self.demotes_until_ns = max(self.demotes_until_ns, now_ns + DEMOTING_NS + timeout_ns)
-        begun_ns = sent_ns if worker.is_parallel else max(sent_ns, worker.answered_ns, worker.failed_ns)
-        if begun_ns - request.arrived_ns > tenth_ns:
-            worker.wariness = min(WARINESS_MAX, worker.wariness + WARINESS_STEP)
+        begun_ns = sent_ns if worker.is_parallel else max(sent_ns, worker.answered_ns, worker.late_ns)
+        worker.late_ns = now_ns
+        if begun_ns - request.arrived_ns <= tenth_ns:
+            return
+        worker.wariness = min(WARINESS_MAX, worker.wariness + WARINESS_STEP)
+        usual_ns = min(worker.execution_ns, timeout_ns)
+        # A demoted request counts in full: it has confirmed the estimate, and its handler may run on.
+        wasted = 1.0 if request.is_late else min(1.0, (now_ns - begun_ns) / (1 + usual_ns))
+        self.waste = min(WASTE_LIMIT + 1, self.waste + wasted)
+        if self.waste >= WASTE_LIMIT:
+            self.demotes_until_ns = max(self.demotes_until_ns, now_ns + DEMOTING_TIMEOUTS * timeout_ns)
 
     def doubt_idle_workers(self, since_ns: int) -> bool:
         """Stop expecting late answers of the available workers that are idle since `since_ns`. Return whether any is.
@@ -374,7 +390,7 @@ class WorkerPool:
 
     # --- rests
     # A worker that has failed `RESTS_AFTER` times in a row rests for two rounds of turns, so it gets less than its even
-    # share. That costs nothing if the requests are bad: the rest ends as soon as no other worker has a free place.
+    # share. That costs nothing if the requests are bad: the rest ends as soon as all other workers are busy.
     #
     # If another worker shows that the requests are good, the worker is *failing*. It then rests for a round for each
     # failure in a row, and for a time even while requests wait. Else it would empty the queue of the busy workers.
@@ -437,6 +453,12 @@ class WorkerPool:
             self._wake(min(rested, key=lambda each: (each.is_failing, each.rests_until_turn)))
         return bool(rested)
 
+    def wake_unless_failing(self) -> None:
+        """End the rest of an idle worker that may only have had bad requests, if all available workers are busy."""
+        idle = [each for each in self.resting if not (each.is_failing or each.held) and each.is_well]
+        if idle and not any(each.idle_places for each in self.workers):
+            self._wake(min(idle, key=lambda each: each.rests_until_turn))
+
     def _wake(self, worker: PoolWorker) -> None:
         if worker.is_resting:
             worker.is_resting = False
@@ -465,6 +487,7 @@ class WorkerPool:
             if worker.is_failing and self._better_than(worker) is None:
                 self._set_failing(worker, is_failing=False)
                 worker.rests_until_ns = 0
+                self._decisions.note("worker_well", worker.name, "no other worker does better")
             if self._has_stalled(worker, now_ns):
                 worker.is_stalled = True
                 self._on_health_changed(worker)

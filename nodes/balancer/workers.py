@@ -148,6 +148,7 @@ class PoolWorker:
         "is_resting",
         "is_stalled",
         "is_stuck",
+        "late_ns",
         "latencies",
         "left",
         "load",
@@ -191,6 +192,7 @@ class PoolWorker:
         self.execution_ns = 0.0
         self.deviation_ns = 0.0  # the mean deviation of the service time
         self.wariness = 0.0  # the share of its timeout that a request must have to spare; late requests raise it
+        self.late_ns = 0  # when a request that the worker had begun was last late
         self.latencies = [0] * BUCKETS
         self.rate = 0.0
         self.rated = 0  # the value of `answered` when `rate` was measured

@@ -8,7 +8,7 @@ import pytest
 
 from nodes.balancer import Broker, Policy
 from nodes.balancer.policies import LeastRequest
-from zactor import Actor, Message, Refused, on
+from zactor import Actor, AskTimeout, Message, Refused, on
 from zactor.testing import Stage
 
 
@@ -54,11 +54,19 @@ def pool_of(stage: Stage, names: str, kind: type[Broker] = Broker, **settings):
     return pool
 
 
+@pytest.mark.parametrize("missed", ["none", "too long", "never begun", "begun late"])
 @pytest.mark.parametrize("policy", ["late_binding", "round_robin", f"{__name__}:Pinning"])
-def test_quick_requests_behind_a_slow_request_are_answered(virtual, policy):
+def test_quick_requests_behind_a_slow_request_are_answered(virtual, policy, missed):
     pool = pool_of(virtual, "a", policy=policy)
     for _ in range(40):
         virtual.ask(pool, Work(takes_s=0.3))
+    for _ in range({"none": 0, "begun late": 1}.get(missed, 5)):
+        if missed != "too long":
+            virtual.start_ask(pool, Work(takes_s=0.3))
+        late = virtual.start_ask(pool, Work(takes_s=0.6), 0.25 if missed == "never begun" else 0.5)
+        virtual.run(1)
+        with pytest.raises(AskTimeout):
+            late.result()
 
     answers = [virtual.start_ask(pool, Work(takes_s=0.3))]
     answers += [virtual.start_ask(pool, Work(), 0.5) for _ in range(10)]
@@ -75,6 +83,20 @@ def test_a_policy_goes_on_using_a_worker_that_has_refused_bad_requests(virtual, 
             virtual.ask(pool, Work(is_bad=True))
 
     assert virtual.ask(pool, Work()) == "a"
+
+
+@pytest.mark.parametrize("policy", ["late_binding", "least_request"])
+def test_a_request_does_not_wait_for_a_busy_worker_while_one_that_had_bad_requests_is_idle(virtual, policy):
+    pool = pool_of(virtual, "ab", policy=policy)
+    for _ in range(30):
+        virtual.ask(pool, Work(takes_s=0.3))
+    virtual.start_ask(pool, Work(takes_s=1))
+    virtual.run(0.4)
+    for _ in range(2):
+        with pytest.raises(Refused, match="a bad request"):
+            virtual.ask(pool, Work(is_bad=True))
+
+    assert virtual.ask(pool, Work(), 0.1) in "ab"
 
 
 def test_a_subclass_keeps_its_own_private_methods(virtual):

@@ -106,6 +106,8 @@ def _inherits_choice_by_load(kind: type[Policy]) -> bool:
 class CheckedPolicy(Policy):
     """Wraps a user's policy, and checks each call. `report` gets the method's name and the error of each bug."""
 
+    _is_custom = True
+
     def __init__(self, policy: Policy, report: Callable[[str, ActorFailed], None]) -> None:
         self.name = type(policy).__name__
         self._declined_reason = (

@@ -43,7 +43,8 @@ class Policy:
 
     # Only for the policies of this folder.
     _chooses_by_load = False  # a worker that fails fast would attract requests, so such a worker rests (`../pool.py`)
-    _declined_reason = ""  # set by `CheckedPolicy`, and so the mark of a user's policy
+    _is_custom = False  # a user has written the policy, so the balancer never overrides its choice
+    _declined_reason = ""  # for errors and the log: why a custom policy may have kept a request from idle workers
 
     def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Return the worker for a request, or None (`HOLD`) to keep the request waiting until the next decision.

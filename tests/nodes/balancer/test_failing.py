@@ -155,6 +155,18 @@ def test_the_last_worker_gets_all_requests_though_it_was_failing() -> None:
     assert shop.world.now_ns - begun_ns < 50 * MS_NS
 
 
+def test_the_log_says_that_a_worker_is_no_longer_failing_when_no_other_does_better() -> None:
+    shop = Shop("late_binding")
+    shop.bad = {"a"}
+    shop.run(100)
+    shop.world.balancer.gone("b")
+    shop.world.balancer.gone("c")
+
+    ready = shop.world.balancer.ready(shop.world.now_ns + 50 * MS_NS)
+
+    assert [(each.event, each.worker) for each in ready.noted] == [("worker_well", "a")]
+
+
 def test_a_retry_goes_to_a_resting_worker_only_if_no_other_is_left() -> None:
     shop = Shop("least_request")
     shop.bad = {"a"}

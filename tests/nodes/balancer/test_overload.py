@@ -9,7 +9,7 @@ import pytest
 
 from nodes.balancer.core import BalancerSettings, Places
 from nodes.balancer.policies import BY_NAME
-from nodes.balancer.pool import DEMOTING_NS
+from nodes.balancer.pool import DEMOTING_TIMEOUTS, WASTE_LIMIT
 from nodes.balancer.workers import Request
 from tests.nodes.balancer.test_core import MS_NS, World
 from tests.nodes.balancer.test_limits import admit
@@ -17,6 +17,7 @@ from zactor.errors import Overloaded
 
 STEP_MS = 10
 TIMEOUT_MS = 500
+MINUTE_NS = 60_000 * MS_NS
 
 
 class Storm:
@@ -119,6 +120,7 @@ def test_a_worker_that_was_slow_or_late_is_used_again_when_it_is_needed(policy, 
     worker = storm.world.balancer.workers.all["b"]
     worker.execution_ns = execution_ms * MS_NS
     worker.wariness = wariness
+    storm.world.balancer.pool.demotes_until_ns = storm.world.now_ns + MINUTE_NS
 
     storm.run(3, 0.7)
 
@@ -156,18 +158,20 @@ def test_workers_that_join_in_an_overload_get_requests_that_they_can_finish() ->
     assert storm.run(5, 1.0) > 0.8
 
 
-def busy_world(settings: BalancerSettings = BalancerSettings()) -> tuple[World, Request]:  # noqa: B008
-    """Return a pool of one worker that takes 100 ms and was late once, and the request that it has just begun."""
-    world = World(workers=1, settings=settings)
-    missed = world.admit(50)
-    world.act()
-    world.act(100)
-    world.answer(missed)
-    for _ in range(40):
-        request = world.admit()
-        world.act()
+def answer_in_100_ms(world: World, count: int, waits_ms: int = 0) -> None:
+    """Let the worker do requests one by one, each of which has waited at the balancer for `waits_ms`."""
+    for _ in range(count):
+        request = world.admit(TIMEOUT_MS)
+        world.act(waits_ms)
         world.act(100)
         world.answer(request)
+
+
+def busy_world(settings: BalancerSettings = BalancerSettings()) -> tuple[World, Request]:  # noqa: B008
+    """Return a pool of one worker that takes 100 ms and was late 4 s ago, and the request that it has just begun."""
+    world = World(workers=1, settings=settings)
+    answer_in_100_ms(world, 3, waits_ms=450)
+    answer_in_100_ms(world, 40)
     current = world.admit()
     world.act()
     world.sent.clear()
@@ -185,11 +189,24 @@ def test_a_younger_request_passes_a_request_that_would_be_late() -> None:
     assert world.ends[late.number] == ["DeadlineExceeded"]
 
 
-def test_requests_keep_their_turn_again_a_minute_after_the_last_missed_deadline() -> None:
+def test_rare_late_requests_do_not_add_up() -> None:
+    world = World(workers=1)
+    for _ in range(5):
+        answer_in_100_ms(world, 1, waits_ms=450)
+        answer_in_100_ms(world, 40)
+    world.sent.clear()
+    requests = [world.admit(), world.admit(150)]
+
+    world.act()
+
+    assert world.sent == requests
+
+
+def test_requests_keep_their_turn_again_ten_timeouts_after_the_last_waste() -> None:
     world, current = busy_world()
     world.act(100)
     world.answer(current)
-    world.act(DEMOTING_NS // MS_NS)
+    world.act(DEMOTING_TIMEOUTS * TIMEOUT_MS)
     requests = [world.admit(), world.admit(150)]
 
     world.act()
@@ -219,9 +236,12 @@ def test_a_free_worker_gets_requests_whose_timeout_is_shorter_than_its_usual_tim
     assert list(world.ends.values())[-3:] == [["answered"]] * 3
 
 
-@pytest.mark.parametrize(("count", "sent_count"), [(1, 1), (2, 0)])
-def test_an_idle_worker_gets_a_request_without_a_chance_only_if_no_other_waits(count: int, sent_count: int) -> None:
+@pytest.mark.parametrize(
+    ("count", "waste", "sent_count"), [(1, WASTE_LIMIT + 1, 1), (2, WASTE_LIMIT + 1, 0), (2, 1, 1)]
+)
+def test_an_idle_worker_gets_a_request_without_a_chance_if_it_is_alone_or_little_was_wasted(count, waste, sent_count):
     world, current = busy_world()
+    world.balancer.pool.waste = waste
     for _ in range(count):
         world.admit(150)
     world.act()
@@ -248,7 +268,7 @@ def test_a_request_waits_for_a_fast_worker_rather_than_be_late_at_a_slow_one() -
     world = World("least_recently_used", workers=2)
     fast, slow = world.balancer.workers.all.values()
     fast.answered = slow.answered = 20
-    world.balancer.pool.demotes_until_ns = world.now_ns + DEMOTING_NS
+    world.balancer.pool.demotes_until_ns = world.now_ns + MINUTE_NS
     fast.execution_ns, slow.execution_ns = 10.0 * MS_NS, 100.0 * MS_NS
     current = world.admit()
     world.act()
