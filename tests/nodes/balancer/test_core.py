@@ -10,7 +10,7 @@ from nodes.balancer.core import EJECTED_NS, ERRORS_MAX, TICK_NS, Balancer, Balan
 from nodes.balancer.messages import DeadlineExceeded, WorkerLost
 from nodes.balancer.policies import BY_NAME
 from nodes.balancer.policies.late_binding import LateBinding
-from nodes.balancer.workers import SECOND_NS, PoolWorker, Request
+from nodes.balancer.workers import SECOND_NS, PoolWorker, Request, percentile
 from tests.support import invariants
 from zactor.errors import ActorFailed, Failure, Overloaded
 from zactor.message import Load
@@ -539,3 +539,16 @@ def test_seed_190_an_idle_balancer_watches_the_time_while_a_worker_is_ejected() 
     world.balancer.workers.all["w0"].ejected_until_ns = world.now_ns + EJECTED_NS
 
     assert world.balancer.is_busy
+
+
+def test_answers_that_come_together_all_count_with_their_latency() -> None:
+    world = World(workers=0)
+    worker = world.balancer.join("fast", wants=32)
+    for _ in range(20):
+        requests = [world.admit() for _ in range(worker.free)]
+        world.act()
+        world.act(1)
+        for request in requests:
+            world.answer(request)
+
+    assert percentile(worker.latencies, 1.0) == pytest.approx(1, rel=0.1)

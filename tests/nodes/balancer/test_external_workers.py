@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
+from msgspec import msgpack
 
 from nodes.balancer.external import BEAT_S, BEATS_MISSED_MAX
+from nodes.balancer.invariants import RequestsAddUp
 from tests.nodes.balancer.test_envelopes import ANSWER, OLD, READY, WORKER, Outside
+from zactor import Actor, Message, on
 from zactor.testing import Stage
 
 
@@ -78,3 +83,37 @@ def test_rfc_7_a_busy_worker_may_be_silent_for_as_long_as_it_works(outside: Outs
     assert outside.hear(2 * BEATS_MISSED_MAX * BEAT_S) == []
 
     assert outside.say(b"w", b"", WORKER, ANSWER, tag, b"", b"done") == [(b"c", b"", OLD, b"cook", b"done")]
+
+
+class Greet(Message[str]):
+    name: str
+
+
+class Greeter(Actor):
+    @on
+    def greet(self, message: Greet) -> str:
+        return f"hello {message.name}"
+
+
+def test_a_program_gets_the_answer_of_an_actor(virtual) -> None:
+    outside = Outside(virtual, workers=[virtual.add("greeter", Greeter)])
+
+    [said] = outside.say(b"c", b"", OLD, Greet.wire.encode(), msgpack.encode(["world"])) + outside.hear(1)
+
+    assert msgpack.decode(said[-1]) == "hello world"
+
+
+def test_the_size_limit_of_external_workers_does_not_hold_for_actors(virtual, monkeypatch) -> None:
+    monkeypatch.setattr("nodes.balancer.actor.MESSAGE_SIZE_MAX", 4)
+    Outside(virtual, workers=[virtual.add("greeter", Greeter)])
+
+    assert virtual.ask("door", Greet(name="world")) == "hello world"
+
+
+def test_the_judge_of_trials_notices_a_request_that_has_vanished(virtual, outside: Outside) -> None:
+    job_of(outside, b"w")
+    door = virtual.actor("door")
+    assert RequestsAddUp()({"door": door}) is None
+
+    with mock.patch.object(door, "asked", 2):
+        assert RequestsAddUp()({"door": door}) == "door was asked for 2, of which 0 have ended and 1 are here"

@@ -7,8 +7,10 @@ from random import Random
 
 import pytest
 
-from nodes.balancer.core import BalancerSettings, Places
+from nodes.balancer.core import Balancer, BalancerSettings, Places
 from nodes.balancer.policies import BY_NAME
+from nodes.balancer.policies.checked import CheckedPolicy
+from nodes.balancer.policies.policy import Policy
 from nodes.balancer.pool import DEMOTING_TIMEOUTS, WASTE_LIMIT
 from nodes.balancer.workers import Request
 from tests.nodes.balancer.test_core import MS_NS, World
@@ -279,3 +281,50 @@ def test_a_request_waits_for_a_fast_worker_rather_than_be_late_at_a_slow_one() -
     world.act()
 
     assert (request.worker, request.is_late) == (fast, False)
+
+
+@pytest.mark.parametrize("is_begun", [False, True])
+def test_requests_that_expire_in_a_mailbox_or_just_after_their_start_waste_too_little(is_begun: bool) -> None:
+    world = World(workers=1)
+    answer_in_100_ms(world, 40)
+    for _ in range(5):
+        current, expiring = world.admit(), world.admit(TIMEOUT_MS)
+        world.act(TIMEOUT_MS - 100)
+        world.act(99)
+        if is_begun:
+            world.answer(current)
+        world.act(1)
+        world.balancer.withdraw(expiring)
+        world.balancer.given_back(expiring, world.worker(expiring), world.now_ns)
+        if not is_begun:
+            world.answer(current)
+    world.sent.clear()
+    requests = [world.admit(), world.admit(150)]
+
+    world.act()
+
+    assert world.sent == requests
+
+
+class FirstByName(Policy):
+    def pick(self, workers, request, now_ns, rng):
+        return min(workers, key=lambda each: each.name)
+
+
+@pytest.mark.parametrize("waits_ms", [0, 90], ids=["in time at the idle worker", "demoted"])
+@pytest.mark.parametrize(("is_custom", "name"), [(False, "idle"), (True, "busy")])
+def test_a_pick_that_would_be_late_stands_only_for_the_policy_of_a_user(is_custom, name, waits_ms) -> None:
+    world = World(workers=0)
+    policy = CheckedPolicy(FirstByName(), print) if is_custom else FirstByName()
+    world.balancer = Balancer(policy, BalancerSettings(), Random(1), world.now_ns)
+    for each in ("idle", "busy"):
+        world.balancer.join(each)
+        answer_in_100_ms(world, 40)
+    world.balancer.workers.all["idle"].answered_ns = world.now_ns  # the estimate of a long idle worker is not trusted
+    world.balancer.pool.demotes_until_ns = world.now_ns + MINUTE_NS
+    world.admit()
+    request = world.admit(150)
+
+    world.act(waits_ms)
+
+    assert (world.worker(request).name, request.is_late) == (name, waits_ms > 0)
