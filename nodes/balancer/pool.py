@@ -18,6 +18,7 @@ A *failure* is an error, a refusal, or no answer until the deadline. Its time ne
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -432,7 +433,9 @@ class WorkerPool:
         worker.rests_until_ns = 0
         if better is not None:
             rounds = worker.failures_in_a_row
-            for_ns = (rounds - RESTS_AFTER) * max(REST_NS, int(better.execution_ns))
+            # Where many requests are bad, any worker has some failures in a row. Only the further failures count.
+            by_chance = int(math.log(UNLIKELY, max(better.failure_share, UNLIKELY)))
+            for_ns = (rounds - max(RESTS_AFTER, by_chance)) * max(REST_NS, int(better.execution_ns))
             worker.rests_until_ns = now_ns + min(for_ns, EJECTED_NS_MAX)
         worker.rests_until_turn = self._turn + rounds * self.workers.well_count
         self._waking_turn = min(self._waking_turn, worker.rests_until_turn)

@@ -142,6 +142,21 @@ def test_bad_requests_of_a_single_caller_make_no_worker_of_a_larger_pool_failing
         assert shop.failing() == []
 
 
+@pytest.mark.parametrize(("share", "is_used"), [(0.0, False), (0.6, True)])
+def test_a_rest_is_short_if_the_other_worker_has_many_bad_requests_too(share: float, is_used: bool) -> None:
+    world = World("least_recently_used", workers=2)
+    busy, unlucky = world.balancer.workers.all.values()
+    busy.failure_share = share
+    unlucky.failures_in_a_row = 9
+    _, bad, waiting = [world.admit() for _ in range(3)]
+    world.act()
+    world.balancer.refused(bad, unlucky, world.now_ns)
+
+    world.act(50)
+
+    assert (waiting.worker is unlucky) == is_used
+
+
 def test_the_last_worker_gets_all_requests_though_it_was_failing() -> None:
     shop = Shop("late_binding")
     shop.bad = {"a"}
