@@ -10,7 +10,7 @@ import pytest
 from nodes.balancer.actor import Broker
 from nodes.balancer.messages import Status, lost
 from tests.kernel.balance import assert_balanced
-from zactor import Actor, ActorFailed, Later, Message, Overloaded, Refused, on
+from zactor import Actor, ActorFailed, Down, Later, Message, Overloaded, Refused, on
 from zactor.debug.dead_letters import Losses
 from zactor.debug.replay import Replay
 from zactor.kernel.formats.wire import ACCEPTANCE, JOB, PATIENT
@@ -308,6 +308,20 @@ def test_a_worker_that_stays_stuck_ends_its_process(message, count, stuck_timeou
     pool.virtual.run(2)
 
     assert (pool.worker.fatal or "").startswith("worker is stuck: ") == bool(stuck_timeout_s)
+
+
+def test_a_stuck_worker_that_is_away_at_its_timeout_is_not_restarted():
+    pool = Pool(stuck_timeout=20 * SECOND_NS)
+    for _ in range(2):
+        pool.start(Threaded(), timeout_s=1)
+        pool.virtual.run(1.1)
+    workers = pool.pool.cells["pool"].actor.linked_workers
+    assert pool.status()[0] == "stuck"
+
+    workers.down(Down(ref=workers.all["worker"].ref, reason="it restarts", final=False))
+    pool.virtual.run(30)
+
+    assert (pool.worker.fatal, pool.logged("worker_restarted")) == (None, [])
 
 
 # --- advice and failures
