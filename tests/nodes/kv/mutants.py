@@ -337,8 +337,8 @@ MUTANTS = (
     Mutant(
         "a read of the session that waits is answered one command too early",
         READS,
-        "self._for_commands.add(message.at_least,",
-        "self._for_commands.add(message.at_least - 1,",
+        "self._for_commands.add(message.at_least, self._park(self._actor",
+        "self._for_commands.add(message.at_least - 1, self._park(self._actor",
         may_survive=True,
     ),
     Mutant(
