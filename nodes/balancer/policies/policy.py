@@ -63,7 +63,7 @@ class Policy:
     def on_sent(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
         """Called when a request was sent to a worker.
 
-        The request is already in `worker.held`, its unanswered requests.
+        `worker.held` has the worker's unanswered requests, and already includes this one.
         """
 
     def on_reply(self, worker: PoolWorker, request: Request, now_ns: int, took_ns: int) -> None:
