@@ -31,6 +31,7 @@ class Endpoint(Message[str], idempotent=True):
 class ServerActor(Actor):
     """The base of an actor that runs the coroutine `serve` beside itself, and shows the server's counters."""
 
+    __manual_page__ = "zactor/docs/framework/guides/gateways.md"
     needs_own_process: ClassVar[bool] = True
 
     async def serve(self, report: ServerReport, ready: Ready) -> None:

@@ -79,13 +79,15 @@ def _document(kind: type[Actor]) -> str:
 
 
 def _readme(name: str, kind: type[Actor]) -> tuple[str, str] | None:
-    """Return the path and the first paragraph of the README of a kind's package, or None if there is no README."""
+    """Return the path and the first paragraph of the README of a kind's package, or None if there is no README.
+
+    A shipped kind without a README can name a page of the manual instead, in its attribute `__manual_page__`.
+    """
     found = None if registry.is_file(name) else registry.readme_of(kind)
     if found is not None:
         package, path = found
         shown = f"{package}/README.md".lstrip("/")
-    elif kind.__module__.startswith("nodes.gateway."):  # a guide of the manual serves as their README
-        shown = "zactor/docs/framework/guides/gateways.md"
+    elif shown := getattr(kind, "__manual_page__", ""):
         path = Path(__file__).parents[3] / shown
     else:
         return None
