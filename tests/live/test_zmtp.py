@@ -67,7 +67,7 @@ def test_parts_beyond_the_limit_are_not_kept() -> None:
     [
         (b"G", "does not speak ZMTP 3"),
         (GREETING[:10] + b"\x01", "does not speak ZMTP 3"),
-        (GREETING.replace(b"NULL\0", b"CURVE"), "has a key"),
+        (GREETING.replace(b"NULL\0", b"CURVE"), "uses a key"),
         (GREETING + b"\0\x01x", "before its READY"),
         (GREETING + command(b"ERROR", b"\x02no"), "instead of READY"),
         (GREETING + header(0, COMMAND), "cut off"),

@@ -180,7 +180,7 @@ def test_two_packages_that_bring_one_kind_are_refused(
     monkeypatch.syspath_prepend(tmp_path)
     put_entry_point(monkeypatch, "zactor.nodes", "bakery", "rival_shop:KINDS")
 
-    with pytest.raises(UserError, match=r"two packages bring the kind 'bakery\.oven'; rival_shop:KINDS"):
+    with pytest.raises(UserError, match=r"two packages define the kind 'bakery\.oven'; rival_shop:KINDS"):
         registry.find("bakery.oven", None)
 
 
@@ -440,7 +440,7 @@ def test_a_class_that_is_lent_is_found_here_and_nowhere_else() -> None:
         pass
 
     name = f"{__name__}:{Local.__qualname__}"
-    with pytest.raises(UserError, match=r"no kind '.*' outside of the program that made it; .*\./greeter\.py:Gr"):
+    with pytest.raises(UserError, match=r"'.*' exists only in the program that defined it; .*\./greeter\.py:Gr"):
         registry.find(name, None)
 
     assert registry.lend(Local) == name

@@ -233,7 +233,7 @@ def test_recover_is_refused_while_another_peer_has_its_log(peers: Peers) -> None
     one, other = followers(peers)
     stop(peers, peers.leader())
 
-    with pytest.raises(Refused, match=f"{one} cannot go on alone: (it leads|{other} has its log, too)"):
+    with pytest.raises(Refused, match=f"{one} cannot go on alone: (it is the leader|{other} has its log, too)"):
         peers.stage.ask(one, Recover(), 10.0)
 
 

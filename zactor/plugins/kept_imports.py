@@ -151,7 +151,7 @@ def _is_served(code: KeptCode, folder: str) -> bool:
 def _finder_for(folder: str) -> _KeptFinder:
     code = kept_code.imported
     if code is None or not _is_served(code, folder):
-        raise ImportError("no folder of the kept code")
+        raise ImportError("this folder is not part of the kept code")
     return _KeptFinder(folder, *_LOADERS)
 
 

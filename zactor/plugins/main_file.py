@@ -134,7 +134,9 @@ def check_guard() -> None:
         if any(condition.lineno <= line <= (condition.end_lineno or line) for _, line in calls):
             return
     if tree.body:
-        raise UserError(f"{file}:{calls[-1][1]}: each process imports this file, and would launch again; {_GUARD}")
+        raise UserError(
+            f"{file}:{calls[-1][1]}: each process imports this file, and would call zactor.launch again; {_GUARD}"
+        )
 
 
 def warning_of_arguments() -> str:

@@ -354,7 +354,7 @@ def _kinds_of(plugin: str) -> dict[str, type[Actor]]:
             if not (isinstance(name, str) and name.startswith(f"{plugin}.") and _is_kind(kind)):
                 raise UserError(f"KINDS of {origin}: {name!r} must begin with '{plugin}.' and be an Actor class")
             if found.setdefault(name, kind) is not kind:
-                raise UserError(f"two packages bring the kind {name!r}; {origin} is the second: uninstall one")
+                raise UserError(f"two packages define the kind {name!r}; {origin} is the second: uninstall one")
     return found
 
 
@@ -404,7 +404,7 @@ def _from_module(kind: str, base: Path | None) -> type[Actor]:
     shown = kind[:WORD_LENGTH_MAX]
     if module == "__main__" or "<locals>" in name:  # see `lend`
         hint = "name a class by its file, as in ./greeter.py:Greeter"
-        raise UserError(f"there is no kind {shown!r} outside of the program that made it; {hint}")
+        raise UserError(f"the kind {shown!r} exists only in the program that defined it; {hint}")
     if not all(part.isidentifier() for part in (*module.split("."), name)):
         raise UserError(f"{shown!r} names no class; expected the form orders.order:Order, or ./greeter.py:Greeter")
     before_import()

@@ -339,7 +339,7 @@ class Founding(Generic[A, R]):
     async def start_over(self, because: str) -> None:
         """Set the log aside, and join the same group as a newcomer. Raises `Refused` if no other peer leads."""
         if self._is_inquiring or self._is_recovering:
-            raise Unavailable(f"{self._actor.ref.name} is asking its peers whether its log still counts")
+            raise Unavailable(f"{self._actor.ref.name} is asking its peers whether its log is still valid")
         self._is_inquiring = True
         try:
             heard = await self._ask_all()
@@ -418,7 +418,7 @@ class Founding(Generic[A, R]):
         if actor.sessions.guard.halt is not None:
             raise Refused(f"{cannot}: {self._parts.machine_health.trouble}")
         if me.leads and not actor.is_outdated:
-            raise Refused(f"{cannot}: it leads, so its group needs no recovery")
+            raise Refused(f"{cannot}: it is the leader, so its group needs no recovery")
         for name, peer in heard.items():
             if peer is not None and is_related(me, peer) and peer.lineage >= me.lineage and not peer.has_empty_log:
                 fix = "recover the one that has more" if peer.progress > me.progress else f"stop {name} to give it up"

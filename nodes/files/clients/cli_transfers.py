@@ -95,7 +95,9 @@ async def _put_file(files: FilesClient, local: str, path: str, options: CopyOpti
             await trees.check_unmixed(files, Path(local), path)
         elif os.fstat(source.fileno()).st_size <= status.st_size:  # a file that has grown is taken for a log
             raise OSError(
-                errno.EBUSY, f"it changed while it was read, so {path} may end with a mix of old and new bytes", local
+                errno.EBUSY,
+                f"the source changed while it was read, so {path} may end with a mix of old and new bytes",
+                local,
             )
 
 

@@ -64,7 +64,7 @@ def removed_paths_of(argument: Any) -> Paths:
     """Convert the paths to remove or move, like `paths_of`. Refuse "", which fsspec would take for the root."""
     paths = paths_of(argument)
     if "" in ([paths] if isinstance(paths, str) else paths):
-        raise FileNotFoundError(errno.ENOENT, 'an empty path names no file; write "/" if all files are meant', "")
+        raise FileNotFoundError(errno.ENOENT, 'an empty path names no file; write "/" for all files', "")
     return paths
 
 

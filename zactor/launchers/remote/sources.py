@@ -287,7 +287,9 @@ def _content(path: Path) -> bytes:
         with path.open("rb") as file:
             return file.read(BYTES_MAX + 1)  # enough for `_add` to refuse a larger file
     except OSError as problem:
-        raise UserError(f"{path} cannot be read for other computers: {problem.strerror}") from None
+        raise UserError(
+            f"{path} cannot be read, so it cannot be shipped to other computers: {problem.strerror}"
+        ) from None
 
 
 def _walk(folder: Path, above: tuple[str, ...] = ()) -> Iterator[Path]:

@@ -136,7 +136,7 @@ class Decoder:
         if len(data) < len(GREETING):
             return 0
         if data[MECHANISM] != GREETING[MECHANISM]:
-            raise Broken("needless key", "it has a key or a password, and socket files take none")
+            raise Broken("needless key", "the peer uses a key or a password, but ipc sockets support neither")
         self._is_greeted = True
         return len(GREETING)
 
