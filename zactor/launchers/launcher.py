@@ -107,9 +107,9 @@ class Launcher:
         Raises `StartFailed`, and `UserError` where state would be lost.
         """
         self.run.prepared.clear()
+        await self._control.open()  # first, since a command waits only briefly for the socket
         if self._release is not None:
             self._release.keep(self._home, self.run.warn_of_code)
-        await self._control.open()
         self._announce()
         if self._hosts is None:
             self.run.programs = client_keys.read(self._home)

@@ -31,6 +31,7 @@ from zactor.cli.commands import topology as verbs
 from zactor.errors import UserError
 from zactor.home.folders import AlreadyRunning, Home, NotRunning, Unreachable
 from zactor.launchers import control
+from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.run import StartFailed
 from zactor.plugins import registry
 
@@ -349,6 +350,21 @@ def test_down_while_it_starts_is_said_to_the_program(folder: Path) -> None:
     thread.join(PATIENCE_S)
 
     assert [str(problem) for problem in raised] == ["never was stopped before its processes had started"]
+
+
+@pytest.mark.extra
+def test_a_command_can_connect_while_the_release_is_stored(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def connect_and_give_up(_release, at: Home, _warn) -> None:
+        control._connected(at).close()
+        raise UserError("the command has connected")
+
+    (folder / "t.yaml").write_text(NEVER)
+    monkeypatch.setattr(LaunchRelease, "keep", connect_and_give_up)
+
+    with pytest.raises(UserError, match="the command has connected"):
+        zactor.launch("t.yaml").__enter__()
+
+    assert home(folder, "never").running() is None
 
 
 @pytest.mark.extra
