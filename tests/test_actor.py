@@ -218,7 +218,7 @@ def test_a_handler_takes_a_message_and_perhaps_the_envelope() -> None:
 
 
 def test_a_handler_of_what_is_no_message_is_refused() -> None:
-    with pytest.raises(TypeError, match="needs the type of a Message, not <class 'str'>"):
+    with pytest.raises(TypeError, match="must be annotated with a Message class, not <class 'str'>"):
 
         class Odd(Actor):
             @on

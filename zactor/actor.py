@@ -727,9 +727,9 @@ class Actor:
     def ask_soon(
         self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0
     ) -> Awaitable[A]:
-        """Send a request after the current batch of messages (the turn), so that several handlers can share it.
+        """Like `ask`, but build and send the request only after the current batch of messages (the turn).
 
-        Several handlers may await the answer.
+        Keep the returned awaitable, so that several handlers can await the same answer.
 
         Args:
             make: A function that is called at the end of the turn. It returns the target and the message, or None if

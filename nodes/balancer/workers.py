@@ -289,8 +289,7 @@ class PoolWorker:
     def least_ns(self, request: Request, now_ns: int) -> float:
         """Estimate the shortest time in which the worker could answer `request`, including the wait in its queue.
 
-        A request whose timeout is shorter than the usual service time is assumed to be quick. Then only the wait
-        counts.
+        If the request's timeout is shorter than the worker's usual service time, the estimate includes only the wait.
         """
         is_quick = request.deadline_ns - request.arrived_ns < self.execution_ns
         own_count = 0 if is_quick else 1

@@ -1027,7 +1027,7 @@ class Shares(msgspec.Struct, frozen=True, array_like=True, tag="shares"):
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     """A snapshot of the folder `source`, as it was at the time `time_ns` (nanoseconds since 1970).
 
-    The snapshot can be read once it `is_complete`. Until then, the totals count the names that are copied so far.
+    The snapshot can be read once it `is_complete`. Until then, its totals include only what has been copied so far.
     """
 
     name: str

@@ -517,7 +517,7 @@ def _message_classes(where: str, parameter: str, annotation: Any, batch: int) ->
                 fix = "; write @on in the subclass that knows the class of the message"
             elif not fix and not batch and kind is not None:
                 fix = "; for plain parameters write @method"
-            raise TypeError(f"{where}: its parameter `{parameter}` needs the type of a Message, not {kind}{fix}")
+            raise TypeError(f"{where}: `{parameter}` must be annotated with a Message class, not {kind}{fix}")
     return kinds
 
 

@@ -28,8 +28,9 @@ ONLY = TopologyFlags()
 class Commands(typer.Typer):
     """A `typer.Typer` whose commands may take groups of flags.
 
-    A group is a parameter whose default is a `NamedTuple` of options, such as `flags: TopologyFlags = ONLY`. Each field
-    of the tuple becomes a flag on the command line, and an argument for a program that calls the function.
+    A group is a parameter whose default is a `NamedTuple` of options, such as `flags: MyFlags = MyFlags()`. Each field
+    becomes a flag on the command line. Callers in Python also pass the fields as separate arguments. Your function
+    receives them as one tuple.
     """
 
     def command(self, *arguments: Any, **options: Any) -> Callable[[F], F]:

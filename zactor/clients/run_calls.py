@@ -96,7 +96,8 @@ class RunCalls:
         """Wait until a workflow run has ended, and return its result. If you stop waiting, the run is not cancelled.
 
         Raises:
-            Refused: The `Refused` exception that ended the run, or else `RunCancelled`, `RunParked` or `NoSuchEntity`.
+            Refused: The run has raised it. The subclasses `RunCancelled`, `RunParked` and `NoSuchEntity` say that the
+                run was cancelled, is suspended, or does not exist.
             AskTimeout: The run has not ended within `timeout_s`.
         """
         return self.ask(run, _messages().result(), timeout_s)

@@ -62,10 +62,10 @@ class CallFacts(NamedTuple):
     Calls are named by their ids.
 
     - `contrary`: calls whose answers cannot all be true. The search then fails at once.
-    - `absent`: optional calls that the search can ignore, because no valid order needs them.
+    - `absent`: calls with an unknown outcome that the search can ignore, because no valid order needs them.
     - `guards`: for a call, a function that says whether the call may come next. It gets the state and the ids of the
       calls so far.
-    - `needs`: for a write, the only state in which the write can have been done.
+    - `needs`: for a write, the state that must hold just before the write.
     - `makes`: for a write, the states that the write can produce and that some call has seen. This replaces the result
       of the model's `states`.
     - `alike`: for a call, another call with the same visible effect, which the search uses instead.

@@ -270,11 +270,11 @@ class SessionClient:
         return _Question(self, message)
 
     async def watch(self, body: bytes, *, at_least: int = 0, wait_s: TimeSpan = 10.0) -> bytes:
-        """Wait until the state machine reports a change, and return its answer. Return b"" after `wait_s` without one.
+        """Wait for a change, and return the state machine's answer. Return b"" if nothing changes within `wait_s`.
 
-        Any replica can answer, once it has applied the commands up to the index `at_least`. The client's `give_up_s`
-        begins to count only after each replica has failed once. Raises `OtherGroup` if the group's state was deleted,
-        since the watch cannot continue in the new group.
+        Any replica can answer, once it has applied the commands up to the index `at_least`. If the request fails, the
+        client tries each other replica, and then keeps trying for `give_up_s`. Raises `OtherGroup` if the group's state
+        was deleted, since the watch cannot continue in the new group.
         """
         wait_s = to_seconds(wait_s)
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9), origin=self.origin or 0)

@@ -150,8 +150,8 @@ class Numbering(Protocol):
     """A state machine that gives out ids, such as the ids of leases, which must never be used twice.
 
     An entry's index is not unique enough. After `zactor down --delete-state`, indices start at 1 again, while a client
-    may still hold an old id. So add the index to the group's *origin*, a random cluster id that differs for each new
-    group.
+    may still hold an old id. So use `origin + index` as an id. The *origin* is a random number that differs for each
+    new group.
     """
 
     def take_origin(self, origin: int) -> None:

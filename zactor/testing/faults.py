@@ -285,7 +285,7 @@ class Simulated(Stage):
         self._story.mark(self.now_ns, "script", f"hold each {selection}")
 
     def release(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
-        """Stop holding these messages: they arrive when time passes. The arguments are those of `hold`.
+        """Undo `hold`, which has the same arguments. The messages arrive when the test next advances time.
 
         If several calls of `hold` and `release` match a message, the last call decides. So you can hold all messages,
         and then release one path.
@@ -379,7 +379,7 @@ class Simulated(Stage):
         self._story.mark(self.now_ns, "script", f"hold each {selection}")
 
     def release_timers(self, node: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
-        """Stop holding these timers: those that are due fire when time passes. See `hold_timers` for the arguments."""
+        """Undo `hold_timers`, which has the same arguments. Overdue timers fire when the test next advances time."""
         selection = self._timer_selection(node, kinds)
         self._story.mark(self.now_ns, "script", f"release each {selection}")
         self.__timers.release(selection)

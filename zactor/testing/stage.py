@@ -335,7 +335,7 @@ class Stage(RunCalls):
     def stream(self, node: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
         """Ask an actor for a stream: `list(virtual.stream("model", Generate(prompt="Hi")))` has all its items.
 
-        Time passes while the test waits for an item. The loop raises the `Failure` that a reader gets.
+        Time passes while the test waits for an item. If the stream fails, the iteration raises that `Failure`.
         """
         return self._outside.stream(node, message, timeout_s)
 

@@ -37,8 +37,8 @@ def module_of(tmp_path, monkeypatch):
     [
         ("def run(self, go: Go): ...", "must have the form `async def run"),
         ("async def run(self): ...", "must have the form `async def run"),
-        ("async def run(self, go): ...", "`go` needs the type of a Message"),
-        ("async def run(self, go: int): ...", "`go` needs the type of a Message"),
+        ("async def run(self, go): ...", "`go` must be annotated with a Message class"),
+        ("async def run(self, go: int): ...", "`go` must be annotated with a Message class"),
         ("def on_start(self): ...", "does all its work in `run`"),
         ("@on\n    def note(self, message: Note) -> None: ...", "with await self.receive"),
         ("async def run(self, go: Go): await self.receive(Reserve)", r"declare it as a Message\[None\]"),

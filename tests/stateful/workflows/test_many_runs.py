@@ -233,7 +233,7 @@ async def _raise():
 def test_a_condition_with_a_warning_changes_nothing(jobs, capsys):
     mistyped = wanted(sql="message ->> 'tenent' is not 'acme'")
     assert act(jobs, CANCEL, mistyped, is_dry_run=True) == OK
-    with pytest.raises(UserError, match="nothing was changed, since the condition has a warning"):
+    with pytest.raises(UserError, match="nothing was changed, because --sql caused a warning"):
         act(jobs, CANCEL, mistyped)
 
     assert "Did you mean 'tenant'?" in capsys.readouterr().err

@@ -300,7 +300,7 @@ def _begin_hold(topology: Topology, home: Home, lock: LockFile | None, *, is_dry
     if lock is not None and not is_held(home):
         raise UserError(f"--hold works only at a start, and {topology.name} is running already; bring it down first")
     if not can_be_held(topology):
-        raise UserError(f"--hold would start nothing: {topology.name} has only plain actors and apps of your own")
+        raise UserError(f"--hold starts only durable nodes and zactor's own services; {topology.name} has neither")
     if lock is None and not is_dry:
         note_hold(home, is_on=True)
 

@@ -189,8 +189,8 @@ class _PresentSecrets:
                 return str(tree.plain())
         if (value := self.environments.take(name)) is None:
             raise UserError(
-                f"env.{name} may be a secret, so the release did not store it, and the topology file no longer has "
-                f"it; export {name}"
+                f"the topology file no longer has env.{name}, which this release needs. The release did not store it, "
+                f"since it may be a secret; export {name}"
             )
         return value
 

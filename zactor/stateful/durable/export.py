@@ -83,7 +83,7 @@ def read_copy(content: bytes) -> Entries:
     try:
         number, version, rest = msgspec.msgpack.decode(body, type=tuple[int, str, msgspec.Raw])
         if number > FORMAT:
-            raise Corrupt(f"zactor {version} wrote it in format {number}, and this one reads {FORMAT}; use that one")
+            raise Corrupt(f"it has format {number}, but this zactor reads only up to {FORMAT}; use zactor {version}")
         values = msgspec.msgpack.decode(rest, type=dict[str, msgspec.Raw])
         entries = Entries({name: _entry(name, value) for name, value in values.items()})
     except (*UNDECODABLE, LookupError):

@@ -80,7 +80,8 @@ class DealtSave:
                 for row, _ in folders.own_rows(PURGES):
                     listed.pop(row, None)
             except Corrupt as problem:
-                raise UserError(f"nothing was restored: the purges of {name} cannot be repeated: {problem}") from None
+                cause = f"the purged entities of {name} cannot be removed from the backup's state"
+                raise UserError(f"nothing was restored, because {cause}: {problem}") from None
             if listed:
                 found[name] = list(itertools.starmap(ListedPurge, listed.items()))
         return found

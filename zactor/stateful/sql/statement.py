@@ -277,7 +277,7 @@ def _checked_tokens(sql: object) -> list[SqlToken]:
         raise UserError(f"queries are read-only, so a statement must begin with `select`, `with` or `values`; {found}")
     for token, after in itertools.pairwise([*tokens, NO_TOKEN]):
         if token.text == ":" and after.text.startswith(":"):
-            raise UserError("SQLite has no `::`; write cast(x as integer), as real or as text, and date(x) for a date")
+            raise UserError("SQLite has no `::`; write cast(x as integer), cast(x as real), cast(x as text) or date(x)")
         if token.text == ";":
             raise UserError("a query may have only one statement; remove what follows the semicolon")
         if token.text in ("'", '"', "`", "["):

@@ -94,14 +94,14 @@ def new_arguments(subject: T) -> T:
         receipt = await self.step(new_arguments(charge), order.cents + fee)
 
     A run that has finished the step keeps the result that it got with the old arguments. For a message, write
-    `self.ask(target, new_arguments(Reserve(count=2)))`, or the same in `tell` and `publish`. Remove the call after
-    `zactor state upgrade`.
+    `self.ask(target, new_arguments(Reserve(count=2)))`, or the same in `tell` and `publish`. After
+    `zactor state upgrade`, remove the wrapper `new_arguments(...)`.
 
     The history of a run stores a fingerprint (a hash) of each argument, and `zactor state upgrade` updates these
     fingerprints. A deploy checks the new code against the stored histories. That check skips a step that is marked with
     `new_arguments`. A step in flight makes its next attempt with the new arguments, and its old idempotency key.
 
-    Arguments are compared only in that check, by these rules:
+    For all other steps, the check compares the arguments by these rules. Nothing else compares them.
 
     - If an argument differs, the check replays the run again, with another value of `time.time`. An argument that
       differs between the two replays is not compared at all. But a value such as `datetime.now().date()` is the same in

@@ -115,7 +115,7 @@ async def find_runs(
     say_cut_errors(node, cut_count)
     if will_act and wanted.sql and is_doubted and found:
         ways = "correct --sql; or, if the condition is right, name the runs that --dry-run prints"
-        raise UserError(f"nothing was changed, since the condition has a warning: {ways}")
+        raise UserError(f"nothing was changed, because --sql caused a warning: {ways}")
     return sorted(found, key=lambda run: (run.started_us, run.address))
 
 
