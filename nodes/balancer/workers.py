@@ -62,15 +62,15 @@ class Request(msgspec.Struct, eq=False):
     """The balancer's record of a client's request, from its arrival to its end.
 
     - `deadline_ns` is the time at which the client gives up, or 0 for never.
-    - `key` is a 64-bit hash of the message's first field. It is set only if the policy `has_keys`.
-    - `is_patient`: the request is never dropped because of overload.
-    - `is_task`: the request comes from `map`. It is not dropped under overload, and waits behind all other requests.
-      Its client does the retries.
-    - `is_job`: this balancer has accepted the request, and the sender does not wait.
-    - `is_declined`: a user's policy has picked no worker for the request while all workers were idle.
-    - `is_late`: the request would have been late at each available worker, so it waits for an idle worker.
-    - `tried` names the workers that have failed at the request, and `error` is the error to report.
-    - `holders` counts the workers that hold the request now, and `worker` got the request last.
+    - `key` is a 64-bit hash of the message's first field. It is set only if the policy's `has_keys` is True.
+    - `is_patient` is true if the request is never dropped because of overload.
+    - `is_task` is true if a call of `map` has sent the request. Such a request is not dropped under overload, and waits
+      behind all other requests. If it fails, the client retries it, not the balancer.
+    - `is_job` is true if the balancer has accepted the request as a job, whose sender does not wait for the result.
+    - `is_declined` is true if a custom policy has picked no worker for the request, although all workers were idle.
+    - `is_late` is true if no available worker could have met the deadline. The request then waits for an idle worker.
+    - `tried` names the workers that have failed to handle the request, and `error` is the error to report.
+    - `holders` is the number of workers that have the request now. `worker` is the last worker that it was sent to.
     - `asker`, `message` and `service` are for the balancer's own use.
     """
 
@@ -102,23 +102,23 @@ class PoolWorker:
 
     A policy may keep any value in `cost`, which is None at first, and may read these attributes:
 
-    - `name`, and `weight` from the setting `weights`.
-    - `held` has the unanswered requests by number, the oldest first. Each value is the request and its time of sending.
+    - `name` is the worker's name, and `weight` is its value in the balancer's setting `weights`.
+    - `held` maps the number of each unanswered request to the pair `(request, sent_ns)`, oldest first.
     - `credit` is the maximum number of requests that the worker may have in flight. `says_credit` is true if the worker
       or a setting has fixed that number.
-    - `execution_ns` is the estimated service time of a request, and is reliable if `is_measured`. The estimate ignores
-      errors and refusals.
-    - `answered`, `refusals` and `errors` are counts, and `answered` includes the refusals. `rate` is the number of
-      answers in the last second, and `latencies` is a histogram in which each bucket covers twice the time of the
-      previous bucket.
+    - `execution_ns` is the estimated service time of a request, and is reliable once `is_measured` is true. The
+      estimate ignores errors and refusals.
+    - `answered`, `refusals` and `errors` count the requests that ended in each of these ways. `answered` includes the
+      refusals. `rate` is the number of answers in the last second, and `latencies` is a histogram in which each bucket
+      covers twice the time of the previous bucket.
     - `failures_in_a_row` counts the errors, refusals and timeouts since the last real answer. `is_failing` is true if
-      other workers do so much better that this worker must be the cause.
-    - `busy_ns` and `others` come from the worker's load reports: its own time for a message, and the number of waiting
-      messages from other senders.
-    - `is_parallel`: the worker does all held requests at once, or in batches of `batch`. With `waits_for_batch` the
-      worker delays a batch that is not full.
-    - `left` counts the slots that are taken by threads whose requests have already ended. `is_stuck` is true if such
-      threads take all slots.
+      this worker fails so much more often than the others that the fault must lie with the worker.
+    - `busy_ns` and `others` come from the worker's load reports. `busy_ns` is the time that the worker spends on one
+      message. `others` is the number of messages from other senders that wait at the worker.
+    - `is_parallel` is true if the worker handles its requests concurrently, or in batches of `batch` requests.
+      `waits_for_batch` is true if the worker waits for more requests before it starts a batch that is not full.
+    - `left` counts the slots that are taken by threads that still run although their requests have ended. `is_stuck` is
+      true if such threads take all slots.
     """
 
     __slots__ = (
@@ -276,10 +276,11 @@ class PoolWorker:
         return 0
 
     def expected_ns(self, now_ns: int) -> float:
-        """Estimate how long the worker would take to finish all held requests and one more.
+        """Estimate how long the worker would take to finish its unanswered requests and one new request.
 
-        Each request counts as one usual service time, even if it is partly done. If the current request has already run
-        longer than that, its elapsed time counts instead. So a slow worker's estimate grows even before it answers.
+        The estimate assumes that each request takes the usual service time, `execution_ns`, even if it is partly done.
+        If the current request has already run longer than that, the estimate uses its elapsed time instead. The
+        estimate for a slow worker therefore grows even before that worker answers.
         """
         begun_ns = self.begun_ns()
         if not begun_ns:
@@ -330,7 +331,10 @@ class PoolWorker:
         self.execution_ns += max(1 / sample_count, LAST_SHARE) * difference
 
     def count_refusal(self, sent_ns: int, now_ns: int) -> None:
-        """Count a request that the worker has refused as answered. The estimate `execution_ns` does not change."""
+        """Record that the worker has refused a request that was sent at `sent_ns`.
+
+        This adds 1 to both `refusals` and `answered`. The estimate `execution_ns` does not change.
+        """
         self.latencies[bucket(now_ns - sent_ns)] += 1
         self.answered += 1
         self.answered_ns = now_ns
@@ -344,7 +348,8 @@ class PoolWorker:
     def report(self, load: Load) -> None:
         """Read the load report that came with an answer of the worker.
 
-        This updates `busy_ns`, its time per message, and `others`, the number of waiting messages from other senders.
+        This updates `busy_ns` (the worker's time per message) and `others` (the number of messages from other senders
+        that wait at the worker).
         """
         before = self.load
         self.load = load
@@ -355,12 +360,15 @@ class PoolWorker:
 
 
 class Workers:
-    """The workers of a queue. As a sequence, this object has only the available workers, in no particular order.
+    """The workers that serve one queue of the balancer. `Policy.pick` gets this object.
 
-    A worker is available if it is healthy and has a free slot. The built-in policies that choose by speed or load also
-    skip a worker for a while after it has failed. `all` has every worker by name. `waiting` is the length of the queue,
-    including the request for which the policy picks. `has_parallel` says whether any healthy worker handles several
-    requests at once.
+    Use it as a sequence to get the available workers, in no particular order. A worker is available if it is healthy
+    and has a free slot. With the built-in policies that choose by speed or load, a worker is also unavailable for a
+    while after it has failed.
+
+    `all` is a dict of all workers by name, whether they are available or not. `waiting` is the number of requests in
+    the queue, including the request that was passed to `pick`. `has_parallel` says whether any healthy worker handles
+    several requests at once.
     """
 
     def __init__(self) -> None:
@@ -420,9 +428,9 @@ class Workers:
         return [name for name, worker in self.all.items() if worker.weight]
 
     def why_all_unused(self) -> str:
-        """Return an error text if every worker is drained or has the weight 0.
+        """Return an error message if no worker may get requests, because each is drained or has the weight 0.
 
-        Otherwise, or if there are no workers, return "".
+        Return "" in all other cases, including when there are no workers.
         """
         if self._well or not all(each.is_draining or not each.weight for each in self.all.values()):
             return ""
@@ -431,7 +439,11 @@ class Workers:
         return f"no worker may get requests: {', '.join(reasons)}" if reasons else ""
 
     def look(self, worker: PoolWorker) -> None:
-        """Check again, in constant time, whether a worker is available after a change. Only the balancer calls this."""
+        """Add `worker` to the available workers or remove it from them, according to its current state.
+
+        The balancer calls this method after the worker's state has changed; a policy should not. It takes constant
+        time.
+        """
         is_usable = worker.free > 0 and worker.is_well and not worker.is_resting
         is_available = is_usable and self.all.get(worker.name) is worker
         if is_available == (worker.place >= 0):

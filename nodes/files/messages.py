@@ -163,7 +163,7 @@ class TooMany(Refused):
 
 
 class BadCommit(Refused):
-    """A file cannot be made of these chunks or parts.
+    """The file could not be created, because its chunks or parts are invalid.
 
     If `put` raises this, the chunks differ from those that were allocated, or are stored on too few servers. If
     `compose` raises it, a part is listed twice, or is itself the result of `compose`.
@@ -203,9 +203,9 @@ class ReadOnly(Refused):
 
 
 class NotUpgraded(Refused):
-    """A metadata server or the client may run a version of zactor that is too old for this request.
+    """The request needs a feature that a metadata server or the client may be too old to support.
 
-    The request needs a newer feature, such as hard links, or files that consist of byte ranges.
+    Examples of such features are hard links, and files that consist of byte ranges.
     """
 
 

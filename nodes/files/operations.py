@@ -237,7 +237,11 @@ class Commit(Change, frozen=True, tag="commit"):
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
-    """A file that becomes a part of a composed file. `expected` is the inode that `path` must have, or None for any."""
+    """A source file for `compose` or `copy`, together with the version that the file must have.
+
+    If the `Stat.inode` of the file at `path` is not `expected`, the call raises `OtherVersion`. With `expected=None`,
+    any version is accepted.
+    """
 
     path: Path
     expected: Inode | None = None
@@ -704,12 +708,14 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     bytes of a file that are in holes, and so take no space. `links` is the number of hard links. All hard links of a
     file have the same `Stat`, except for `name`.
 
-    **`checksum` describes the bytes only for a file that one put has stored**, and for copies of such a file. Two such
-    files with equal bytes have equal checksums if they have one chunk each, or were put with the same `chunk_size`.
-    After an append, a `compose`, a write in place or a restore with holes, the checksum depends on how the file was
-    made, also for a small file. Equal bytes can then have different checksums. After writes in place, different bytes
-    can even have the same checksum, and not only by chance. So use `inode` to notice that a file has changed, and
-    compare the bytes to learn whether two files are equal.
+    **`checksum` reliably reflects the content only if the file was stored by a single `put`**, or is a copy of such a
+    file. Two such files with equal bytes have equal checksums, provided that both fit in one chunk or both were stored
+    with the same `chunk_size`.
+
+    For other files, even small ones, the checksum also depends on how the file was made. This applies after an
+    `append`, a `compose`, a write in place, or a restore of a file with holes. Equal bytes can then have different
+    checksums. After writes in place, different bytes can even have the same checksum, and not only by chance. So use
+    `inode` to notice that a file has changed, and compare the bytes to learn whether two files are equal.
     """
 
     # `NameTree.stat` in `metaserver/tree.py` fills these fields; `metaserver/keyorder.py` does so for the groups of an
@@ -1027,7 +1033,8 @@ class Shares(msgspec.Struct, frozen=True, array_like=True, tag="shares"):
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     """A snapshot of the folder `source`, as it was at the time `time_ns` (nanoseconds since 1970).
 
-    The snapshot can be read once it `is_complete`. Until then, its totals include only what has been copied so far.
+    The snapshot can be read once `is_complete` is true. Until then, `files`, `folders` and `bytes` count only what has
+    been copied so far.
     """
 
     name: str

@@ -76,7 +76,7 @@ class KvClient:
     def revision(self) -> int:
         """The highest revision that this client has seen in an answer.
 
-        It is reset when the store gets a new cluster id (`origin`), because its state was deleted.
+        If the store's state is deleted, the store gets a new cluster id (`origin`), and this number is reset.
         """
         return self._session._seen
 
@@ -96,7 +96,7 @@ class KvClient:
 
     # --- changes
     def put(self, key: bytes, value: bytes, *, lease: int = 0, previous: bool = False) -> Awaitable[op.Written]:
-        """Set the value of a key. With `previous` the answer has the replaced item."""
+        """Set the value of a key. With `previous=True`, the result also contains the item that was replaced."""
         if lease:
             return self.change(op.Put(key, value, lease, previous))
         op.check_size(key, value)  # the hot path: nothing else can be wrong, and `check_limits` costs more calls
@@ -121,7 +121,10 @@ class KvClient:
         success: Sequence[op.Step] = (),
         failure: Sequence[op.Step] = (),
     ) -> Awaitable[op.Done]:
-        """Do the steps of `success` if all conditions hold, and else the steps of `failure`, atomically."""
+        """Run a transaction atomically.
+
+        If all `conditions` are true, the store runs the steps in `success`. Otherwise it runs the steps in `failure`.
+        """
         return self.change(op.Transaction(tuple(conditions), tuple(success), tuple(failure)))
 
     def change(self, operation: op.Operation) -> Awaitable[Any]:
@@ -155,7 +158,10 @@ class KvClient:
         level: Level = "linearizable",
         bound_s: TimeSpan = 0.0,
     ) -> Awaitable[op.Page]:
-        """Return a page with the first items of a range. The page says whether there are `more`."""
+        """Return a `Page` with the first items in the range from `key` to `end`.
+
+        `page.more` is True if the range has further items.
+        """
         self._warn_if_empty(key, end)
         return self.question(op.Range(key, end, limit, keys_only), level=level, bound_s=bound_s)
 
@@ -176,9 +182,10 @@ class KvClient:
                 key = _key_after(page)
 
     async def copy(self, key: bytes = b"", end: bytes | None = b"") -> tuple[int, list[op.Item]]:
-        """Read a consistent view of a range of any size. Return a revision, and the range's items at that revision.
+        """Read all items in a range of keys, as they were at a single revision. Return `(revision, items)`.
 
-        Raises `Compacted` if the store changes too much during the read, or if its state is deleted in that time.
+        The range may have any size. Raises `Compacted` if the store changes too much during the read, or if its state
+        is deleted in that time.
         """
         page = await self.range(key, end)
         origin = self._session.origin
@@ -215,7 +222,10 @@ class KvClient:
         level: Level = "linearizable",
         bound_s: TimeSpan = 0.0,
     ) -> Awaitable[Any]:
-        """Send any query, such as a `Get` or a `Range`, and return `take(answer)`."""
+        """Send any query to the store, such as a `Get` or a `Range`.
+
+        The store's answer is passed to the function `take`, and you get the result of that function.
+        """
         if question.__class__ is not op.Get or not 0 < len(question.key) <= op.KEY_SIZE_MAX:
             check_limits(question)
         at_least = self._session._seen if level == "session" else 0
@@ -260,9 +270,10 @@ class KvClient:
         return _revisions(watch, Watcher(self._session, watch), to_seconds(wait_s))
 
     async def changed(self, watch: op.WatchFrom, wait_s: TimeSpan) -> bool:
-        """Return whether the keys of `watch` have changed since the revision `watch.start`. Wait up to `wait_s` for it.
+        """Return whether any key in the range of `watch` has changed since the revision `watch.start`.
 
-        The result is also True if the store no longer has the changes since that revision.
+        If no key has changed yet, wait up to `wait_s` for a change. The result is also True if the store no longer has
+        the changes since that revision.
         """
         check_limits(watch)
         self._warn_if_empty(watch.key, watch.end)
@@ -271,7 +282,10 @@ class KvClient:
 
     # --- leases
     async def grant(self, ttl_s: TimeSpan) -> int:
-        """Create a lease that expires `ttl_s` after its last renewal. Return the lease's id, for `put`."""
+        """Create a lease that expires `ttl_s` after its last renewal, and return its id.
+
+        To attach a key to the lease, pass the id to `put` as `lease`.
+        """
         return (await self._grant(ttl_s)).lease
 
     async def _grant(self, ttl_s: TimeSpan) -> op.Granted:
@@ -301,7 +315,7 @@ class KvClient:
         return self.question(op.GetLease(lease))
 
     async def hold(self, ttl_s: TimeSpan) -> HeldLease:
-        """Create a lease, and return a `HeldLease`, which renews the lease while its `keep` runs."""
+        """Create a lease, and return it as a `HeldLease`. Run `HeldLease.keep` to keep renewing the lease."""
         begun_ns = self.door.now_ns()
         granted = await self._grant(ttl_s)
         return HeldLease(self, granted.lease, to_seconds(ttl_s), begun_ns)
@@ -329,7 +343,7 @@ class KvClient:
 
 
 class HeldLease:
-    """A client's handle of a lease. Run `keep` in parallel with the work that needs the lease, to renew the lease.
+    """A lease that this client holds. To keep it alive, run `keep` concurrently with the work that needs the lease.
 
     lease = await client.hold(10.0)
     keeping = asyncio.create_task(lease.keep())     # in an actor: a handler with interleave=True
@@ -387,12 +401,15 @@ class HeldLease:
                     raise LeaseLost(f"lease {self.id} could not be kept alive for {self.ttl_s} s: {error}") from error
 
     async def ended(self) -> None:
-        """Wait until the lease may have expired, which is when `left_s` is 0. This can return before `keep` raises."""
+        """Wait until `left_s` is 0, which means that the lease may have expired.
+
+        This method can notice the expiry before `keep` raises `LeaseLost`.
+        """
         while left_s := self.left_s:
             await self.client.door.sleep(left_s)
 
     async def release(self) -> None:
-        """Revoke the lease, which deletes its keys. A lease that has ended already is no error."""
+        """Revoke the lease, which deletes its keys. Do nothing if the lease has already ended."""
         self._is_over = True
         try:
             await self.client.revoke(self.id)

@@ -30,8 +30,9 @@ async def connect(
 ) -> AsyncIterator[KvClient]:
     """Yield a `KvClient` for the store of a running topology, and close the client's session afterwards.
 
-    `topology` is a name or a file, and may be None if a single topology runs. `node` chooses among several stores.
-    Raises `NotRunning`, and `UserError` if it is not clear which store is meant.
+    `topology` is the name or the file of the topology. You may omit it if only one topology is running. If the topology
+    has several stores, name one in `node`. Raises `NotRunning` if the topology is not running, and `UserError` if it is
+    not clear which store is meant.
     """
     from zactor.home.discovery import find_running
 

@@ -38,9 +38,10 @@ def places(name: bytes) -> tuple[bytes, bytes]:
 
 
 class Lock:
-    """A task's handle of a distributed lock. The lock is held at most as long as the lease lives.
+    """A distributed lock, which is released automatically when its `lease` ends.
 
-    Each task makes its own `Lock`. Locks with the same name exclude each other, even if they have the same lease.
+    Create a separate `Lock` object for each task. Locks with the same name exclude each other, even if they have the
+    same lease.
 
     To be sure that you still hold the lock, check `lease.left_s`, or add `condition` to your transactions.
     """
@@ -59,7 +60,10 @@ class Lock:
 
     @property
     def token(self) -> int:
-        """The fencing token; 0 while the lock is not held, and while its lease may have ended."""
+        """The fencing token, a number that is higher for each new holder of the lock.
+
+        It is 0 if this object does not hold the lock, or if the lease may have expired.
+        """
         return self._token if self.lease.left_s else 0
 
     @token.setter
@@ -75,12 +79,15 @@ class Lock:
     async def acquire(self, value: bytes = b"", wait_s: TimeSpan | None = None) -> bool:
         """Wait for the lock. Return False if the lock was not free within `wait_s`.
 
-        Other clients see `value` as the holder's value. If this handle has the lock already, only the value changes.
-        After a failure or a cancellation the handle tries once to leave the queue; call `release` to be sure.
+        `value` is stored with the lock, where other clients can read it. If this object already holds the lock, the
+        call only changes that value.
+
+        If the call fails or is cancelled, it makes one attempt to leave the queue of waiting clients. That attempt can
+        fail too, so call `release` to be sure that you have left the queue.
 
         Raises:
             LeaseLost: The lease has ended.
-            UserError: Another task uses this handle.
+            UserError: Another task is using this `Lock` object.
             Failure: A request has failed, as any call of `KvClient` can.
         """
         task = self._current_task()
@@ -199,14 +206,20 @@ class Lock:
         return own
 
     async def change_value(self, value: bytes) -> None:
-        """Change the holder's value, which other clients see. Raises `LeaseLost` when the lock is not held any more."""
+        """Change the value that is stored with the lock. Other clients can read this value.
+
+        Raises `LeaseLost` if this object no longer holds the lock.
+        """
         done = await self._client.transaction((self.condition,), (op.Put(self._key, value, self.lease.id),))
         if not done.succeeded:
             self._token = 0
             raise LeaseLost(f"the lock {self.name!r} is not held any more")
 
     async def release(self) -> None:
-        """Release the lock, or leave the queue. Does nothing if neither applies. The lease stays."""
+        """Release the lock, or stop waiting for it.
+
+        Do nothing if this object neither holds the lock nor waits for it. The lease is not revoked.
+        """
         self._token = 0
         if self._is_acquiring and self._has_key:
             # The waiting task still uses the key. The task fails at its next check of the key.
@@ -258,7 +271,8 @@ async def observe(client: KvClient, name: bytes) -> AsyncIterator[op.Item | None
 class Election:
     """One candidate in a leader election.
 
-    The election is a `Lock` with this `name`: its holder is the leader. All clients can read the leader's value.
+    The candidates compete for a `Lock` with this `name`, and the one that holds the lock is the leader. All clients can
+    read the value that the leader has passed to `campaign` or `proclaim`.
     """
 
     def __init__(self, name: bytes, lease: HeldLease) -> None:
@@ -266,7 +280,10 @@ class Election:
 
     @property
     def token(self) -> int:
-        """The fencing token of the leader; 0 when this client is not the leader, or its lease may have ended."""
+        """The fencing token, a number that is higher for each new leader.
+
+        It is 0 if this candidate is not the leader, or if its lease may have expired.
+        """
         return self.lock.token
 
     async def campaign(self, value: bytes, wait_s: TimeSpan | None = None) -> bool:

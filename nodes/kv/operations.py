@@ -124,7 +124,7 @@ def check_size(key: bytes, value: bytes) -> None:
 
 # --- items
 class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A key with its value and its history, as etcd's `KeyValue`.
+    """A key with its value and its metadata, like etcd's `KeyValue`.
 
     `created` and `modified` are the revisions of the key's creation and of its last change. `version` counts the puts
     since the creation, from 1. `lease` is 0 for a key without a lease.
@@ -142,7 +142,10 @@ class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 # --- operations
 class Put(msgspec.Struct, frozen=True, array_like=True, tag="put", gc=False):
-    """Set the value and the lease of a key. Answer: `Written`. Raises `NoLease`, `StoreFull`, `TooMuch`."""
+    """Set the value and the lease of a key. The answer is `Written`.
+
+    The request can fail with `NoLease`, `StoreFull` or `TooMuch`.
+    """
 
     key: Key
     value: Value
@@ -312,7 +315,7 @@ class Denied(msgspec.Struct, frozen=True, array_like=True, tag="no"):
 
 
 class Written(msgspec.Struct, frozen=True, array_like=True, tag="w", gc=False):
-    """The answer to a `Put`. `previous` is the replaced item, if the put has asked for it."""
+    """The answer to a `Put`. If the `Put` had `previous=True`, then `previous` is the item that it replaced."""
 
     revision: Number
     previous: Item | None = None
@@ -346,7 +349,11 @@ class Found(msgspec.Struct, frozen=True, array_like=True, tag="f", gc=False):
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True, tag="p"):
-    """The answer to a `Range`: items in key order. If there are `more`, ask again from the last key plus `b"\\0"`."""
+    """The answer to a `Range`, with the items in key order.
+
+    If `more` is True, the range has further items. To get them, send another `Range` that starts at the last key plus
+    `b"\\0"`.
+    """
 
     revision: Number
     items: tuple[Item, ...]

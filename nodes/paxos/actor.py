@@ -44,7 +44,10 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
         return self.machine
 
     def service(self) -> Service:
-        """Create a new, empty state machine, and return it wrapped in a `Service`. Raises `UserError`."""
+        """Create a new, empty state machine, and return it wrapped in a `Service`.
+
+        Raises `UserError` if the state machine cannot be used.
+        """
         return self.hosting(machine(self.machine)())
 
     @on(interleave=True)

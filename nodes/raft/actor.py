@@ -145,7 +145,10 @@ class RaftPeer(ServingMember[Raft]):
             await self.find_group(self._joining, await self._storage.recover(self.sessions.restore))
 
     def service(self) -> Service:
-        """Create a new, empty state machine, and return it wrapped in a `Service`. Raises `UserError`."""
+        """Create a new, empty state machine, and return it wrapped in a `Service`.
+
+        Raises `UserError` if the state machine cannot be used.
+        """
         return self.hosting(machine(self.machine)())
 
     @on

@@ -45,7 +45,10 @@ class Interval(msgspec.Struct, frozen=True, array_like=True, gc=False):
     status: Status
 
     def off_ns(self, time_ns: int) -> int:
-        """Return how far a time lies outside the interval: 0 if inside, negative if before `earliest`."""
+        """Return how many nanoseconds `time_ns` lies outside the interval.
+
+        The result is negative for a time before `earliest`, positive for a time after `latest`, and otherwise 0.
+        """
         if time_ns < self.earliest:
             return time_ns - self.earliest
         return max(0, time_ns - self.latest)

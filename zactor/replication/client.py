@@ -235,7 +235,7 @@ class SessionClient:
 
     @property
     def number(self) -> int:
-        """The id of the open session; 0 when there is none, or when it is known to be over."""
+        """The id of the client's session, or 0 if no session is open or the client knows that it has ended."""
         return 0 if self._session is None else self._session.number
 
     @property
@@ -251,17 +251,18 @@ class SessionClient:
         self._route.follow(targets)
 
     def submit(self, body: bytes) -> Awaitable[bytes]:
-        """Make a change, exactly once, and return the state machine's answer.
+        """Have the state machine apply the command `body` exactly once, and return the machine's answer.
 
-        Await the result: a change that nobody awaits is not repeated, and may be lost. Raises `OutcomeUnknown` if the
-        change was sent and no answer came, and `Overloaded` if too many earlier changes have no answer.
+        Always await the result. Otherwise the client does not retry the command, and it may be lost. Raises
+        `OutcomeUnknown` if the command was sent and no answer came, and `Overloaded` if too many earlier commands are
+        still unanswered.
         """
         return _Change(self, body)
 
     def query(
         self, body: bytes, level: Level = "linearizable", *, at_least: int = 0, bound_s: TimeSpan = 0.0
     ) -> Awaitable[bytes]:
-        """Send a query at once, and return the awaitable answer.
+        """Send the query `body` to the state machine immediately, and return an awaitable for the answer.
 
         `level` says how fresh the answer must be: see `zactor.replication.Query`.
         """
@@ -345,9 +346,11 @@ class SessionClient:
     ) -> A:
         """Ask the leader, and repeat the request until an answer comes. Use this only for idempotent requests.
 
-        `target` is asked first. `attempt_s` replaces the usual timeout of an attempt. If you have already sent the
-        first attempt, pass its awaitable as `first`. If the request has already used some of its time for retries, pass
-        the remaining time as `budget`.
+        The first attempt goes to the replica `target`, if you pass one. `attempt_s` overrides the timeout of each
+        attempt.
+
+        `first` and `budget` let you continue a request that you have already sent yourself. `first` is the awaitable of
+        your attempt, and `budget` is the `RetryBudget` with the time that is left for retries.
         """
         backoff = budget or self._new_backoff()
         number = 0
@@ -379,7 +382,8 @@ class SessionClient:
     async def renew(self) -> bool:
         """Keep the session alive, if one is open.
 
-        Return False if the session has expired. Its locks and other resources are then released already.
+        Return False if no session is open, or if the session has expired. An expired session has already lost its locks
+        and other resources.
         """
         session = self._session
         if session is None:

@@ -111,9 +111,15 @@ class LogFiles(Generic[H]):
     decode_head: ClassVar[Callable[[bytes], Any]]
     ahead = AHEAD
     is_alone = False
-    """Whether the member has no peers. If so, `recover` refuses a truncated journal, since no peer could repair it."""
+    """Whether this is the only member of its group.
+
+    If so, `recover` raises an error for a truncated journal, because no peer could supply the missing records.
+    """
     has_origin = False
-    """Whether the group has a cluster id. Its files then have a higher format version, which older versions refuse."""
+    """Whether the group has a cluster id.
+
+    If so, the files are written with a higher format version, so that older versions of zactor refuse to open them.
+    """
 
     def __init__(self, disk: Disk, machine: str) -> None:
         self._disk = disk
@@ -162,10 +168,11 @@ class LogFiles(Generic[H]):
     # --- after a start
     @contextmanager
     def advising(self) -> Iterator[None]:
-        """Return a context manager that changes the advice in errors about damaged files, if this member has no peers.
+        """Return a context manager that adapts errors about damaged files for a member that has no peers.
 
-        Such an error normally tells the operator to remove the folder. A member without peers has the only copy of the
-        data, so its error tells the operator to restore a backup instead.
+        Such an error normally tells the operator to remove the member's folder. But a member without peers has the only
+        copy of the data. For such a member, an error in the `with` block tells the operator to restore a backup
+        instead.
         """
         try:
             yield
@@ -208,14 +215,19 @@ class LogFiles(Generic[H]):
 
     @property
     def doubt(self) -> EndDoubt:
-        """Whether the end of the journal was torn or lost, so that acknowledged records may be missing.
+        """Whether acknowledged records may be missing from the end of the journal.
 
-        This mark is stored on disk, and stays until you call `end_doubt`.
+        The value is `EndDoubt.TORN` if the member found a partly written last record when it started, `EndDoubt.LOST`
+        if the journal was shorter than expected, and otherwise `EndDoubt.NONE`. It is stored on disk, and stays until
+        you call `end_doubt`.
         """
         return self._length.doubt
 
     def end_doubt(self) -> None:
-        """Clear `doubt`. Call this when all records that may have been lost are in the journal again, and synced."""
+        """Reset `doubt`, the mark that records may be missing from the journal.
+
+        Call this after all records that may have been lost were written to the journal again and synced.
+        """
         if self._length.doubt:
             self._length.end_doubt()
 
@@ -349,9 +361,10 @@ class LogFiles(Generic[H]):
         self._adopted_index = 0
 
     async def write_snapshot(self, head: H, parts: Iterator[bytes]) -> None:
-        """Write a snapshot of the state at which the current journal begins, and then remove the older files.
+        """Write a snapshot to disk, and then remove the older files that it replaces.
 
-        The member can append entries in the meantime. Raises `DiskFull`.
+        `head` and `parts` must describe the state as it was when the current journal began. The member can keep
+        appending entries during the call. Raises `DiskFull` if there is no space for the snapshot.
         """
         number = self.number
         self.snapshot_size = await write_snapshot(self._disk, number, encode(_without_unset_kept_out(head)), parts)
@@ -365,7 +378,10 @@ class LogFiles(Generic[H]):
 
     # --- the leader's snapshot
     async def read_chunk(self, number: int, offset: int, size: int) -> bytes:
-        """Return bytes of the snapshot `number`; b"" if a newer snapshot has replaced it."""
+        """Read up to `size` bytes from the snapshot file `number`, starting at `offset`.
+
+        Return b"" if a newer snapshot has replaced that file.
+        """
         return await self._disk.read(f"{SNAPSHOT}{number}", offset, size)
 
     async def take_chunk(self, source: object, offset: int, chunk: bytes) -> int:

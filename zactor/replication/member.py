@@ -116,16 +116,20 @@ class Member(Actor, Generic[C]):
         yield from wrong_settings(lambda name: placed.settings.get(name, 1))
 
     def set_up(self, others: Iterable[Ref[Any]], service: Service, storage: LogFiles[Any], cut: Cutting[Any]) -> None:
-        """Initialize the member, and begin to watch its peers `others`. Raises `UserError` for an invalid setting."""
+        """Initialize the member, and start monitoring the peers in `others`.
+
+        Raises `UserError` if a setting is invalid.
+        """
         for setting, expected in wrong_settings(lambda name: getattr(self, name, 1)):
             raise UserError(f"{setting}: {expected}")
         self.own_name: str = self.ref.name
         self._member_parts.set_up(others, service, storage, cut)
 
     async def find_group(self, founding: Founding[Any, R], found: R | None) -> None:
-        """Rejoin the group with the state that was `found` on disk. With None, begin to form or join a group.
+        """Rejoin this member's group, or begin to form or join a group if the member is new.
 
-        Raises `Corrupt` if the member's files are damaged.
+        `found` is the state that the member has read from its disk, or None if there was none. Raises `Corrupt` if the
+        member's files are damaged.
         """
         self._member_parts.founding = founding
         await founding.start(found)
@@ -200,7 +204,7 @@ class Member(Actor, Generic[C]):
         """Return this member's warnings for the operator.
 
         For example, it warns if the group has no quorum, or would lose its quorum with one more failure. It also warns
-        while it is kept waiting to join a group.
+        if it has asked its peers and is still in no group. `down` has the names of the actors that are down.
         """
         return self._member_parts.group_health.warnings(down)
 
@@ -222,7 +226,7 @@ class Member(Actor, Generic[C]):
 
     @on
     def up(self, message: Up) -> None:
-        """Do nothing: a peer that is back counts as alive only when it answers the leader."""
+        """Ignore the notice that a peer is up again. The peer is considered alive only once it answers the leader."""
 
     @on
     def superseded(self, message: Superseded) -> None:
@@ -277,7 +281,7 @@ class Member(Actor, Generic[C]):
 
     @on
     def beat(self, message: Beat) -> None:  # noqa: ARG002
-        """End the sessions whose leases are over."""
+        """Handle a periodic timer by ending the sessions of clients that have been silent for longer than `lease`."""
         self._member_parts.core_timer.on_beat()
 
     @on(interleave=True)
@@ -360,7 +364,10 @@ class Member(Actor, Generic[C]):
             self.regrouping.look()
 
     def service(self) -> Service:
-        """Create a new, empty state machine, and return it wrapped in a `Service`. Raises `UserError`."""
+        """Create a new, empty state machine, and return it wrapped in a `Service`.
+
+        Raises `UserError` if the state machine cannot be used.
+        """
         raise NotImplementedError
 
     @property
@@ -369,15 +376,18 @@ class Member(Actor, Generic[C]):
         return self._member_parts.actions.progress
 
     def may_accept(self, node: str) -> bool:
-        """Return whether the topology allows this node to be a voter or an acceptor."""
+        """Return whether the topology allows `node` to be a voter (in Raft) or an acceptor (in Paxos)."""
         return node == self.own_name or node in self._member_parts.roster.refs
 
     def can_commit_without(self, nodes: Container[str]) -> bool:
-        """Return whether the group can still commit entries if these nodes store nothing."""
+        """Return whether the group could still commit entries if the members in `nodes` stopped storing them."""
         return self._member_parts.actions.can_commit_without(nodes)
 
     def let_another_lead(self) -> None:
-        """Hand the leadership to another member, if one can take it. zactor calls this for a full or slow disk."""
+        """Transfer the leadership to another member, if any member can take over.
+
+        zactor calls this method when the leader's disk is full or slow.
+        """
         raise NotImplementedError
 
     def index_question(self) -> Message[int]:
@@ -390,7 +400,10 @@ class Member(Actor, Generic[C]):
         self._member_parts.log_service.begin()
 
     def has_stopped_serving(self) -> bool:
-        """Stop serving clients if this member has lost its leadership. Return whether this call stopped the serving."""
+        """Stop serving clients if this member is no longer the leader.
+
+        Return True if the member was serving until this call, and has now stopped. Otherwise return False.
+        """
         service = self._member_parts.log_service
         if not service.is_serving or (self._core is not None and self._core.leadership is service.leadership):
             return False
@@ -405,18 +418,18 @@ class Member(Actor, Generic[C]):
 
     @property
     def is_outdated(self) -> bool:
-        """Whether this leader is known to have lost data.
+        """Whether this member, as the leader, is known to have lost data.
 
-        If so, an operator may run `recover` even though the group has a leader.
-
-        A subclass returns True if a node outside the group, such as a file server, has seen a newer state.
+        The default is False. Override this to return True when a node outside the group, such as a file server, has
+        seen a newer state than the leader has. An operator may then run the command `recover` even though the group has
+        a leader.
         """
         return False
 
     def on_events(self, events: list[Any]) -> None:
-        """A hook that gets the result of the state machine's `events` after entries were applied.
+        """Called after entries were applied, with the list that the state machine's method `events` has returned.
 
-        The list includes each `WatchAnswer`, which zactor has already sent to its client.
+        The list also contains the `WatchAnswer` events. zactor has already sent those to their clients.
         """
 
 
@@ -433,7 +446,7 @@ class ServingMember(Member[C]):
     lease: Duration = 30_000 * MS_NS
 
     def hosting(self, machine: StateMachine) -> Service:
-        """Wrap a state machine in a `Service`, for your method `service` to return.
+        """Wrap a state machine in a `Service`. Call this in your override of `service`, and return the result.
 
         Raises `UserError` if the state machine has async methods.
         """
@@ -443,7 +456,7 @@ class ServingMember(Member[C]):
 
     @on
     def open_session(self, message: OpenSession) -> Later[int]:
-        """Begin a session. Raises `NotLeader`, `NoSpace`, `OtherGroup`."""
+        """Open a session for a client, and answer with its id. Raises `NotLeader`, `NoSpace` or `OtherGroup`."""
         self._member_parts.log_service.check_writable()
         self._member_parts.log_service.check_origin(message.origin)
         return self._member_parts.log_service.replica.open_session()
@@ -471,8 +484,8 @@ class ServingMember(Member[C]):
         """Give all later commands an index above `message.given`.
 
         A client sends this message before it loads an export into the state machine, as `kv restore` does. `given` is
-        the index that the export had reached, so none of the export's indices is used again. Raises `NotLeader` or
-        `NoSpace`.
+        the last index of the exported state. Skipping past it ensures that no index in the export is used again. Raises
+        `NotLeader` or `NoSpace`.
         """
         self._member_parts.log_service.check_writable()
         later: Later[None] = self.later()
@@ -481,12 +494,18 @@ class ServingMember(Member[C]):
 
     @on
     def query(self, message: Query) -> Later[bytes]:
-        """Answer a query as freshly as its `level` demands. Raises `NotLeader`, `Unavailable` or `Refused`."""
+        """Answer a client's query at the consistency level `message.level`.
+
+        Raises `NotLeader`, `Unavailable` or `Refused`.
+        """
         return self._member_parts.log_service.reads.query(message)
 
     @on
     def watch_machine(self, message: Watch) -> Later[bytes]:
-        """Answer a watch from this replica's state. Raises `Refused` if the state machine rejects the watch."""
+        """Handle a client's request to wait for a change, using this replica's own state.
+
+        Raises `Refused` if the state machine rejects the request.
+        """
         return self._member_parts.log_service.reads.watch(message)
 
     @on

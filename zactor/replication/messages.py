@@ -54,8 +54,8 @@ class OtherGroup(Refused):
     """The request was not carried out, because it was meant for a group with a different cluster id (`origin`).
 
     A group gets a new id when its state is deleted. A `SessionClient` normally handles this error itself, and continues
-    with the new id. You get the error from that client only if you began a watch in the old group. The text in `detail`
-    consists of two numbers, which you can read as `origin` and `index`.
+    with the new id. It raises the error only for a watch that you began before the state was deleted. The text in
+    `detail` consists of two numbers, which are available as the properties `origin` and `index`.
     """
 
     @property
@@ -98,8 +98,8 @@ class EndSession(Message[None]):
 class Submit(Message[tuple[bytes, ...]], repeated=True):
     """Applies the commands in `bodies` to the state machine, in order and exactly once.
 
-    `sequence` numbers the submits of a session, so that the group recognizes a retry. With `acknowledged_below`, the
-    client confirms that it has the answers to all submits with a lower number.
+    `sequence` is the number of this message within its session, by which the group recognizes a retry. The client also
+    confirms that it has received the answer to each `Submit` whose `sequence` is less than `acknowledged_below`.
 
     The answer comes when the commands are committed and applied, and has the machine's answer to each of them. Raises
     `SessionExpired`, `OutOfWindow` or `NoSpace`.
@@ -224,4 +224,7 @@ class Unavailable(Refused):
 
 
 Replicated: TypeAlias = Refs[Submit | Query | OpenSession | Renew | EndSession]
-"""A link to all replicas of a service. An actor gives them to a client: `FilesClient(self, self.files)`."""
+"""The type of a link to all replicas of a replicated service.
+
+For example, an actor declares `files: Replicated`, and passes the link to a client: `FilesClient(self, self.files)`.
+"""

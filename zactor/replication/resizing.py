@@ -32,7 +32,7 @@ class ResizeVerdict(msgspec.Struct, frozen=True):
 
     `word` is the decision, and `text` is a sentence for the operator:
 
-    - `yes`: The change is allowed, or is complete. A text is shown as a warning.
+    - `yes`: The change is allowed, or is complete. If `text` is not empty, it is shown as a warning.
     - `no`: The change is refused. The text gives the cause and the fix.
     - `wait`: The change is in progress, and the text says how far it is. `up` waits for as long as the text keeps
       changing.
@@ -44,7 +44,10 @@ class ResizeVerdict(msgspec.Struct, frozen=True):
 
 
 class MayGo(Message[ResizeVerdict], wire="zactor.MayGo", idempotent=True):
-    """Asks whether the actors in `going` could be removed after those in `coming` have joined. It changes nothing."""
+    """Asks a group or pool whether the actors in `going` could be removed, without changing anything.
+
+    The answer assumes that the actors in `coming` have joined first.
+    """
 
     going: tuple[str, ...]
     coming: tuple[str, ...] = ()

@@ -33,7 +33,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
 class WatchAnswer(msgspec.Struct, frozen=True):
     """The answer to a client that waits for a change. A state machine returns it from `events`.
 
-    `token` is the number that `Watched.watch` got for that client's request.
+    `token` identifies the client's request. Use the `token` that zactor passed to the machine's method `watch`.
     """
 
     token: int
@@ -43,9 +43,9 @@ class WatchAnswer(msgspec.Struct, frozen=True):
 class StateMachine(Protocol):
     """A deterministic state machine, which applies the entries of a log.
 
-    If its commands, queries and answers are encoded as msgpack or JSON, the class may name their types:
-    `command_type = Add | Reset`, `query_type` and `answer_type`. Traces and `zactor raft log` then show the names of
-    classes and fields. Nothing else uses the types.
+    You may declare the types of the machine's messages in the class attributes `command_type`, `query_type` and
+    `answer_type`, as in `command_type = Add | Reset`. This works for messages that are encoded as msgpack or JSON. The
+    types are used only to show the names of classes and fields in traces and in `zactor raft log`.
     """
 
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
@@ -91,7 +91,10 @@ class StateMachine(Protocol):
         ...
 
     def digest(self) -> int:
-        """Return a number that is equal for equal states. Peers compare it about once a second, so keep it quick."""
+        """Return a hash of the state. Equal states must give the same number.
+
+        The replicas compare their hashes about once a second, so this method should be fast.
+        """
         ...
 
 
@@ -158,18 +161,18 @@ class Numbering(Protocol):
         """Receive the group's cluster id, which is a random number below 2^47.
 
         zactor calls this method at every replica before the first entry, and again after each `restore`. So `snapshot`
-        and `digest` need not include the id. A group that zactor 0.4.0 or earlier created has no id, and never gets
-        this call.
+        and `digest` need not include the id. The method is never called in a group that was created by zactor 0.4.0 or
+        earlier, because such a group has no id.
         """
         ...
 
 
 @runtime_checkable
 class Rewindable(Protocol):
-    """A state machine that wants to be told when an operator has rolled it back, by a recovery or from a backup."""
+    """A state machine that is notified when a recovery or the restore of a backup rolls its state back."""
 
     def rewound(self, index: int) -> None:
-        """Handle a rollback, after which clients may remember changes that no longer exist.
+        """Called after the state was rolled back. Clients may still remember changes that the rollback has lost.
 
         `index` is higher than the index of each lost change, and later entries have still higher indices. zactor calls
         this method at every replica, at the same position in the log.

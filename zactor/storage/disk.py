@@ -29,20 +29,22 @@ if TYPE_CHECKING:
 
 
 class Disk:
-    """The files of one node, in a folder of its own: `self.disk`. They outlive restarts of the actor and the topology.
+    """An actor's access to its files, available as `self.disk`.
+
+    Each node has a folder of its own. The files in it survive restarts of the actor and of the topology.
 
         await self.disk.replace("note", b"milk")  # durable when it returns
         offset = await self.disk.append("log", record)
         await self.disk.synced()  # the record is durable, too
 
-    Writes reach the page cache at once and in order, and `synced` or `commit` makes them durable. A write makes a
-    missing file and its folders. Each operation may be awaited for its result or error. An error that nobody awaits
-    goes to `Actor.on_disk_failed`.
+    Writes reach the page cache at once and in order, and `synced` or `commit` makes them durable. Writing to a file
+    that does not exist creates the file and its parent folders. You can await each operation to get its result or its
+    error. If an operation fails and you do not await it, the error is passed to `Actor.on_disk_failed`.
 
     Raises:
-        ValueError: At the call, if a file name points outside the folder, or a part of the name is empty or begins with
-            `@`.
-        DiskFull: At the await, if no free space is left. Nothing is damaged.
+        ValueError: A file name points outside the folder, or a part of the name is empty or begins with `@`. The call
+            itself raises this error.
+        DiskFull: No free space is left. Nothing is damaged. You get this error when you await the operation.
         DiskFailed: Written data may be lost. The process ends.
     """
 
@@ -80,8 +82,9 @@ class Disk:
         """Write `data` at the byte position `offset`. If the file ends before `offset`, the gap reads as zeros.
 
         Args:
-            follows: Raise `DiskFull` instead of leaving a gap. So if one of several writes in flight finds no free
-                space, the later writes fail, too.
+            follows: If True, raise `DiskFull` when the file ends before `offset`, instead of leaving a gap. Use this
+                when you start several consecutive writes without awaiting each: if one fails because the disk is full,
+                the later writes then fail too.
         """
         return self._begin(Write(self._cell.folder, file, offset, data, follows), file)
 
@@ -103,7 +106,7 @@ class Disk:
         The new name is durable after `synced` or `sync_folder`.
 
         Raises:
-            FileNotFoundError: At the await, if there is no such file.
+            FileNotFoundError: There is no such file. You get this error when you await the result.
         """
         return self._begin(Rename(self._cell.folder, file, to))
 
@@ -112,7 +115,10 @@ class Disk:
         return self._begin(Remove(self._cell.folder, file))
 
     def list(self, folder: str = "") -> Awaitable[tuple[str, ...]]:
-        """Return the sorted names in a folder, by default the node's own. A missing folder is empty."""
+        """Return the sorted names of the entries in `folder`, which is the node's own folder by default.
+
+        Return an empty tuple if the folder does not exist.
+        """
         return self._begin(List(self._cell.folder, folder))
 
     def sync_folder(self, folder: str = "") -> Awaitable[None]:
@@ -124,10 +130,13 @@ class Disk:
         return self._begin(FreeBytes(self._cell.folder))
 
     def commit(self, write_id: int) -> None:
-        """Make all writes so far durable, without waiting. `Actor.on_synced(write_id)` is called when they are.
+        """Start to sync all earlier writes to the disk, and return without waiting.
 
-        The messages that the handler sends do not wait for the sync. One commit runs at a time. Calls that come in the
-        meantime are merged into one commit, and `on_synced` gets only the last of their ids.
+        zactor calls `Actor.on_synced(write_id)` when the writes are durable. Messages that your handler sends are not
+        held back until then.
+
+        Only one sync runs at a time. If you call `commit` several times while a sync is running, these calls share the
+        next sync, and `on_synced` is called only with the last `write_id`.
 
         Args:
             write_id: A number of your choice, such as the index of the last record.
@@ -135,7 +144,7 @@ class Disk:
         self._cell.kernel.waits.commit(self._cell, write_id, None)
 
     def synced(self) -> Awaitable[None]:
-        """Wait until all writes so far are durable, together with the names of the files."""
+        """Wait until all earlier writes are durable, including the names of new and renamed files."""
         return self._cell.kernel.waits.synced(self._cell)
 
     async def replace(self, file: str, data: bytes) -> None:

@@ -213,8 +213,8 @@ class Journal:
     `size` is the size of all valid records in bytes. `torn_size` is the size of the partly written record that the last
     recovery removed. `writer` tells which version of zactor wrote the newest record, if that is known.
 
-    With `ahead`, the journal preallocates that many bytes of zeros after small records. A record that overwrites these
-    zeros is synced faster, since the file keeps its length and its blocks.
+    If you pass `ahead`, the journal preallocates space by writing that many zero bytes after a small record. A record
+    that overwrites these zeros is synced faster, since the file keeps its length and its blocks.
     """
 
     __slots__ = (
@@ -257,7 +257,7 @@ class Journal:
         only partly written before a crash is removed. A missing file has no records.
 
         Args:
-            known_size: The journal's `size` at an earlier sync. A shorter journal raises `Corrupt`.
+            known_size: The journal's `size` at an earlier sync. If the journal is now shorter, `Corrupt` is raised.
 
         Raises:
             Corrupt: The file is damaged in a way that no crash explains.
@@ -269,12 +269,13 @@ class Journal:
     async def save(self, payload: bytes) -> None:
         """Add one record, and return when it is durable. After a crash, the journal has the whole record or none of it.
 
-        Concurrent handlers may save at the same time, and share a sync. Their records have the order of the calls, and
-        the calls return in that order. If the handler is cancelled meanwhile, the record may still be saved, so give
-        the handler `shield=True`.
+        Concurrent handlers may save at the same time, and share a sync. The records are stored in the order of the
+        calls, and the calls return in that order. If a handler is cancelled during the call, its record may still be
+        saved. Declare the handler with `shield=True` to protect it from cancellation.
 
         Raises:
-            DiskFull: The journal is as it was before. The later calls that are in flight get this error, too.
+            DiskFull: There is no space for the record, and the journal is unchanged. Later calls of `save` that are
+                already in progress raise this error too.
             TooLarge: The payload has 16 MiB or more.
             TypeError: The payload is not `bytes`.
             ValueError: The payload is empty.
@@ -319,7 +320,7 @@ class Journal:
     async def first(self) -> bytes:
         """Read only the first record, and return its payload. Return b"" if the record is invalid or exceeds 4 KiB.
 
-        This does not recover the journal.
+        Unlike `recover`, this method does not check or repair the rest of the file.
         """
         records = scan(await self._disk.read(self.file, 0, SHORT_SIZE), self._origin).records
         return self._without_writer(records[0]) if records else b""
@@ -332,7 +333,8 @@ class Journal:
         The records are certain to be durable only after the next sync.
 
         Args:
-            known_size: The journal's `size` at an earlier sync. A shorter journal raises `Corrupt`, and is not cut.
+            known_size: The journal's `size` at an earlier sync. If the journal is now shorter, `Corrupt` is raised and
+                the file is not truncated.
         """
         self._reset()
         records, rest = await self._read_records()
@@ -346,9 +348,10 @@ class Journal:
         return records
 
     def records_in(self, content: bytes, *, is_closed: bool, known_size: int = 0) -> list[bytes]:
-        """Return the payloads in a file's `content`, without I/O.
+        """Parse `content`, the bytes of a journal file, and return the payloads of its records. This does no I/O.
 
-        If `is_closed` is true, even a partly written last record raises `Corrupt`.
+        A partly written last record is normally ignored. If `is_closed` is true, it raises `Corrupt`, as other damage
+        does.
         """
         found = scan(content, self._origin)
         if found.size < len(content) and (is_closed or holds_record(content[found.size :])):
@@ -456,7 +459,8 @@ class Journal:
     def append(self, payload: bytes, *more: bytes) -> Awaitable[object]:
         """Write a record for each payload into the page cache. `Disk.synced` makes the records durable.
 
-        If the write fails, for example with `DiskFull`, call `cut` with the `size` from before.
+        If the write fails, for example with `DiskFull`, undo it by calling `cut` with the value that `size` had before
+        the write.
         """
         begin = self.size
         added = self.__added(payload, more)
@@ -488,10 +492,13 @@ class Journal:
         return self._disk.write(self.file, begin, added, follows=True)
 
     def in_room(self, payload: bytes) -> bytes | None:
-        """Encode a payload as the next record, for a caller that writes it into the preallocated space itself.
+        """Encode `payload` as the journal's next record, and return the bytes without writing them.
 
-        Write the result at the offset `size`, and then add its length to `size`. The result is None if the record does
-        not fit, or if it would also have to store the version of zactor.
+        Use this to write a record yourself into the space that the journal has preallocated (see `ahead`). Write the
+        bytes at the offset `journal.size`, and then add their length to `journal.size`.
+
+        Return None if the record does not fit into that space, or if the journal has to store the version of zactor
+        with its next record. Use `append` in that case.
         """
         fits = self._signed_at < self.size <= self._file_size - HEADER.size - len(payload)
         return record(payload, self._origin + self.size) if fits and not payload.startswith(SIGNED) else None

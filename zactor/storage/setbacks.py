@@ -25,14 +25,15 @@ SETBACK = "@setback.json"
 
 
 class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A notice that a node's stored state is not its latest state, with the reason.
+    """A notice that the state on a node's disk may not be the latest state that the node had.
 
-    `wall_ns` is the time at which this was detected, in nanoseconds since 1970.
+    `wall_ns` is the time at which this was detected, in nanoseconds since 1970. `cause` is one of these:
 
-    - `restored`: all nodes were restored from the same backup, and all have the same `wall_ns`.
+    - `restored`: all nodes were restored from the same backup, and their notices all have the same `wall_ns`.
     - `lost`: this node's folder was missing, or was discarded on purpose. The node's peers may know more.
     - `older`: this node's folder is an earlier copy. The node's peers may know more.
-    - `new`: no peer of the group ever had a state, and only the `founders` can be reached. They may form the group.
+    - `new`: no peer of the group ever had a state, and only the `founders` can be reached. These peers may form the
+      group on their own.
     """
 
     cause: Literal["restored", "lost", "older", "new"]
@@ -41,11 +42,12 @@ class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 async def read_setback(actor: Actor, *, of_parent: bool = False) -> Setback | None:
-    """Return the notice that an actor's state was restored, was lost or is out of date, or None if there is none.
+    """Return a `Setback` if the actor's stored state was restored, was lost or is out of date. Otherwise return None.
 
-    The notice stays across restarts, until you call `clear_setback`.
+    You get the same notice after each restart, until you call `clear_setback`.
 
-    With `of_parent`, read the parent's folder instead. This is for a child that stores the state of a node.
+    With `of_parent=True`, return the notice of the actor's parent instead. Use this in a child actor that stores the
+    state for its parent.
     """
     cell = actor._cell
     content = await cell.kernel.waits.operate(cell, Read(_folder(actor, of_parent), SETBACK, 0, -1), None)
@@ -55,7 +57,8 @@ async def read_setback(actor: Actor, *, of_parent: bool = False) -> Setback | No
 async def clear_setback(actor: Actor, *, of_parent: bool = False) -> None:
     """Remove the notice that `read_setback` returns.
 
-    The removal is durable, so call this only after the actor has durably stored its reaction to the notice.
+    The notice does not come back after a crash. So first handle the notice and sync the resulting changes to disk, and
+    only then call this function.
     """
     cell = actor._cell
     folder = _folder(actor, of_parent)

@@ -14,31 +14,36 @@ PUSHED = 1 << 30
 
 
 class Policy:
-    """The base class of balancing policies. Override `pick`, and any `on_` method whose event you need.
+    """The base class of balancing policies, which choose a worker for each request.
+
+    Override `pick`. To learn about events, such as a worker's answer, also override the matching `on_` methods.
 
     The balancer creates an object of the class for each queue, without arguments. Keep state about a worker in
-    `worker.cost`. Take time and randomness only from the arguments, so that simulations and replays repeat.
+    `worker.cost`. Take time and randomness only from the arguments, so that simulations and replays are reproducible.
 
     `credit` is the number of requests that a serial worker (one that handles one request at a time) may have in flight.
     By default there is no limit, so requests wait at the workers. With a small credit, requests wait at the balancer,
     and a slow worker delays only a few of them.
 
-    The balancer does the health checks: `pick` never sees an ejected or drained worker, or a stalled serial worker. No
-    method is called for a worker whose weight is 0. Retries and hedged requests bypass `pick`, but not `on_sent`.
+    The balancer checks the health of the workers for you. It does not pass a worker to `pick` if that worker was
+    ejected or drained, or is a serial worker that has stalled. No method is called for a worker whose weight is 0. For
+    retries and hedged requests, the balancer chooses the worker itself: it does not call `pick`, but it still calls
+    `on_sent`.
 
-    All methods are plain functions. If `pick` raises, or returns neither a worker nor None, its request fails with
+    The methods must not be `async`. If `pick` raises, or returns neither a worker nor None, its request fails with
     `ActorFailed`. A bug in any method is logged as `policy_failed`, and the balancer goes on.
     """
 
     credit = PUSHED
     has_keys = False
-    """Whether the policy reads `request.key`. The balancer computes the key only then, since hashing takes time."""
+    """Set this to True if the policy reads `request.key`. Otherwise the balancer saves time by not computing it."""
 
     has_runs = False
-    """Whether one call of `pick` may assign several consecutive requests (a run); see `run_length`.
+    """Set this to True to send several consecutive requests to the worker that one call of `pick` returns.
 
-    If so, `on_sent` is called only for the first request of a run, and `on_reply` only for some answers of fast
-    workers.
+    Such a series of requests is called a run, and `run_length` decides how long it is. The policy then gets fewer
+    events: `on_sent` is called only for the first request of each run, and `on_reply` is skipped for some of the
+    answers of fast workers.
     """
 
     # Only for the policies of this folder.
@@ -47,14 +52,19 @@ class Policy:
     _declined_reason = ""  # for errors and the log: why a custom policy may have kept a request from idle workers
 
     def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
-        """Return the worker for a request, or None (`HOLD`) to keep the request waiting until the next decision.
+        """Choose one of `workers` to handle `request`, and return that worker.
+
+        Return None (also named `HOLD`) to leave the request in the queue. The balancer then asks again later.
 
         `workers` has the workers that are healthy and have a free slot, and is never empty.
         """
         raise NotImplementedError
 
     def run_length(self, worker: PoolWorker, workers: Workers) -> int:
-        """Return how many waiting requests go to the worker that was just picked. This is used only with `has_runs`."""
+        """Return how many waiting requests to send to `worker`, which `pick` has just returned.
+
+        The balancer calls this method only if `has_runs` is True.
+        """
         return 1
 
     def on_joined(self, worker: PoolWorker) -> None:
@@ -70,7 +80,7 @@ class Policy:
         """Called when a worker has answered or refused a request, `took_ns` after the request was sent."""
 
     def on_error(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
-        """Called when a request ends at a worker without an answer: it has failed, was cancelled, or was withdrawn.
+        """Called when a request that was sent to `worker` fails, is cancelled or is withdrawn, and so has no answer.
 
         Do not use this event to estimate latency. A worker that fails at once would seem to be the fastest.
         """
@@ -78,11 +88,14 @@ class Policy:
     def on_gone(self, worker: PoolWorker) -> None:
         """Called when a worker was removed.
 
-        `on_reply` or `on_error` may still follow for the requests that it holds.
+        If the worker still has unanswered requests, `on_reply` or `on_error` may be called for them later.
         """
 
     def why(self, worker: PoolWorker, now_ns: int) -> str:
-        """Return the reason why `worker` was just picked, for the debug event `worker_chosen`."""
+        """Return a text that explains why `pick` has just chosen `worker`.
+
+        The balancer logs this text in the debug event `worker_chosen`.
+        """
         return f"it holds {len(worker.held)}"
 
 

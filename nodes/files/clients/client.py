@@ -95,22 +95,22 @@ class Writable(Protocol):
 class FilesClient:
     """A client of one file system, for actors and for code with asyncio. Many coroutines may use it at once.
 
-    An actor makes it in `on_start`; other code gets it from `AsyncFiles`:
+    Outside an actor, get a client from `AsyncFiles`. In an actor, create the client in `on_start`:
 
         self._files = FilesClient(self, self.files)  # the link `files: Replicated`
         await self._files.put(b"hello", "/notes/a.txt", parents=True)
         content = await self._files.read("/notes/a.txt")
 
-    Paths are absolute. A request without an answer is retried for 30 s. An actor that keeps a reader open without
-    reading must call `renew`.
+    Paths are absolute. A request without an answer is retried for 30 s. If an actor opens a file with `open` and then
+    does not read for a while, it must call `renew` to keep the client's session alive.
 
     Args:
-        door: The actor, or an `AsyncClient`.
+        door: The actor or the `AsyncClient` that sends the requests.
         metadata: The metadata server, or all of its replicas.
-        level: How fresh the metadata must be: `linearizable`, `bounded`, `session` or `eventual`. Only at
-            `linearizable` do the servers keep (pin) the version of a file while you read it. At the other levels, a
-            read may therefore raise `Replaced`. If the metadata servers have no leader, reads at `session` and
-            `eventual` keep working, and reads at `bounded` keep working for at most `bound_s`.
+        level: How fresh the metadata must be: `linearizable`, `bounded`, `session` or `eventual`. At `linearizable`,
+            the servers keep (pin) the version of a file while you read it. At the other levels they do not, so a read
+            may raise `Replaced`. If the metadata servers have no leader, reads at `session` and `eventual` keep
+            working, and reads at `bounded` keep working for at most `bound_s`.
         bound_s: How many seconds out of date the metadata may be at the level `bounded`.
 
     Raises:
@@ -137,7 +137,10 @@ class FilesClient:
 
     @property
     def origin(self) -> int | None:
-        """The cluster id. It changes if the file system starts over with a new log. None before the first answer."""
+        """The cluster id of the file system, or None if no server has answered this client yet.
+
+        The id changes if the file system starts over with a new metadata log.
+        """
         origin: int | None = vars(self).get("origin", self._metadata.origin)
         return origin
 
@@ -162,29 +165,30 @@ class FilesClient:
     ) -> Stat:
         """Store a file, and return its `Stat` once it is on the disks. The file appears whole or not at all.
 
-        The put survives the loss of file servers while a copy of each chunk is left, or while `source` can `seek`.
+        If file servers fail during the call, the call continues as long as one copy of each chunk is left. If `source`
+        supports `seek`, the call can continue even after all copies of a chunk are lost.
 
         Args:
             source: Bytes, a binary file, or a plain or async iterator of bytes. If an async iterator has to wait
                 seconds for its data, it must yield `b""` now and then, to keep the put alive.
             path: The name of the file.
             size: The number of bytes, if it is known. A file that does not fit is then refused before it is sent.
-            mode: The permissions. None: those of the replaced file, or 0o644.
+            mode: The permissions. By default, a replaced file keeps its permissions, and a new file gets 0o644.
             replace: Whether an existing file is replaced.
             attributes: Up to 4 KiB of names and values, which `stat` returns. The client reads this mapping only after
                 the end of `source`. So your source can still add an attribute, such as a hash of the content.
-            expected: The `inode` of the version that is to be replaced.
-            parents: True makes missing folders; such a folder disappears with its last entry. If you give the path of
-                an existing folder instead, missing folders are made only below it.
-            mtime_ns: The time of the file, in nanoseconds since 1970. None: now.
+            expected: If given, replace the file only if its current `Stat.inode` has this value.
+            parents: If True, create missing parent folders. Such a folder is removed automatically when it becomes
+                empty. If you give the path of an existing folder instead, missing folders are made only below it.
+            mtime_ns: The modification time, in nanoseconds since 1970. The default is the current time.
             progress: A function that gets the number of bytes stored so far.
 
         Raises:
-            NoRoom: Too few file servers are up, or they lack the free space. The put first waits for the space of
-                deleted and overwritten bytes.
+            NoRoom: Too few file servers are up, or they lack the free space. Before it raises this error, the call
+                waits for the servers to free the space of deleted and overwritten data.
             AlreadyExists: The name exists, and `replace` is False.
-            OtherVersion: The name has another version than `expected`.
-            TypeError: The source is a text or a path.
+            OtherVersion: The `inode` of the file at `path` is not `expected`.
+            TypeError: `source` is a `str` or a path.
         """
         return await self._store(
             source, NewFile(path, replace, mode, attributes, expected, parents, mtime_ns), size, progress
@@ -204,9 +208,9 @@ class FilesClient:
     ) -> Stat:
         """Add bytes to the end of a file, and return the new version's `Stat` once the bytes are on the disks.
 
-        The bytes appear in one piece or not at all, also while other clients append. A missing file is made, with
-        `mode`. Like a put, an append clears the file's `attributes`. The other arguments and the errors are those of
-        `put`.
+        The bytes appear in one piece or not at all, even if other clients append at the same time. If the file does not
+        exist, it is created with the permissions `mode`. Like `put`, this method clears the file's `attributes`. The
+        other arguments and the errors are those of `put`.
 
         Raises:
             NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
@@ -265,14 +269,16 @@ class FilesClient:
         parents: bool | str = False,
         mtime_ns: int | None = None,
     ) -> Stat:
-        """Make a file that shares the content of the file `source`, in one step, and return its `Stat`.
+        """Copy the file `source` to `path` atomically, and return the `Stat` of the copy.
 
-        No byte is copied. To require a certain version of the source, pass a `Part`. By default the copy has the mode
-        and the attributes of the source, and always its extended attributes. The other arguments are those of `put`.
+        The two files share their stored content, so no data is transferred. To copy only if the source has a certain
+        version, pass `Part(source, inode)` as `source`. The copy always gets the extended attributes of the source. It
+        also gets the source's `mode` and `attributes`, unless you pass these arguments. The other arguments are those
+        of `put`.
 
         Raises:
             IsAFolder: The source or `path` is a folder.
-            OtherVersion: The source, or `path`, has another version than the expected one.
+            OtherVersion: The source, or `path`, does not have the expected version.
             NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
         """
         await self._metadata.check_sharing()
@@ -291,26 +297,29 @@ class FilesClient:
         parents: bool | str = False,
         mtime_ns: int | None = None,
     ) -> Stat:
-        """Join files into one new file, in one step, and return its `Stat`. No byte is copied.
+        """Concatenate files into a new file at `path` atomically, and return its `Stat`. No data is copied.
 
-        `parts` are the paths of the files, in order. To require a certain version of a file, pass a `Part`. The paths
-        of the parts are removed. One of the parts may be `path` itself. The other arguments are those of `put`.
+        `parts` are the paths of the files, in order. To require a certain version of a file, pass a `Part` in place of
+        its path. The original files are removed. One of the parts may be `path` itself. The other arguments are those
+        of `put`.
 
         Raises:
             BadCommit: A file is named twice. Or you join several parts, and one of them was itself made by `compose`.
             FileTooLarge: The parts have too many chunks.
-            OtherVersion: A part, or `path`, has another version than the expected one.
+            OtherVersion: A part, or `path`, does not have the expected version.
         """
         file = NewFile(path, replace, mode, attributes, expected, parents, mtime_ns)
         return await self._metadata.change(file.compose(parts), Stat)
 
     async def get(self, path: str, sink: Writable, *, offset: int = 0, progress: Progress | None = None) -> Stat:
-        """Write one version of a file to `sink`, and return its `Stat`. Each byte is verified before it is written.
+        """Download the file at `path` into `sink`, and return the file's `Stat`.
+
+        All bytes come from the same version of the file, and are verified before they are written to `sink`.
 
         Args:
             path: The name of the file.
             sink: A buffered binary file, or any object whose `write` takes all bytes.
-            offset: The first byte that is written.
+            offset: The position in the file at which the download begins.
             progress: A function that gets the position in the file so far.
 
         Raises:
@@ -356,7 +365,10 @@ class FilesClient:
         return Reader(self._caller, self._metadata, self._read_state, path, content, is_pinned=False)
 
     async def read(self, path: str, offset: int = 0, size: int | None = None) -> bytes:
-        """Return up to `size` bytes of a file from `offset` on, or the rest if `size` is None. Raises like `get`."""
+        """Return up to `size` bytes of a file, starting at `offset`. If `size` is None, read to the end of the file.
+
+        Raises the same errors as `get`.
+        """
         small = await self._read_small(path)
         if small is not None:
             _, content = small
@@ -383,14 +395,17 @@ class FilesClient:
                     return None
 
     async def content(self, path: str) -> Content:
-        """Return a file's `Stat` and the list of its chunks with their servers, but no bytes. Raises `IsAFolder`.
+        """Return a file's `Stat`, its chunks, and the servers that store each chunk.
 
-        If a mount has written the file in place, `ranges` says which bytes of the chunks the file has.
+        This does not read the file's data. Raises `IsAFolder` if `path` is a folder.
+
+        A file that was modified in place through a mount may use only parts of its chunks. The attribute `ranges` of
+        the result then lists those parts.
         """
         return await self._metadata.content(path)
 
     async def held(self, chunk: Chunk) -> dict[str, int | Failure]:
-        """Ask each server of a chunk for the checksum of its copy.
+        """Ask each server that stores `chunk` for the checksum of its copy.
 
         The result maps each server to its checksum, or to the failure of that request.
         """
@@ -433,7 +448,8 @@ class FilesClient:
 
         If `path` is a file, yield only the `Stat` of that file.
 
-        The list begins after the name `after`, which need not exist. The list never ends early without an error.
+        If you pass `after`, only the names that sort after it are listed. No entry with that name needs to exist. If
+        the listing cannot be completed, an error is raised; it is never cut short silently.
         """
         while True:
             page = await self._metadata.query(GetPage(path, after), Page)
@@ -447,8 +463,8 @@ class FilesClient:
         """Return one page of the paths below a folder, sorted as S3 sorts its keys.
 
         The page has at most `limit` keys, which begin with `prefix` and sort after `after`. If `page.more` is true,
-        call again with the last key as `after`. If a key contains `delimiter` after the prefix, the part up to that
-        delimiter is listed once, as a folder.
+        call again with the last key as `after`. Keys that contain `delimiter` after the prefix are grouped: their
+        common part, up to that delimiter, is listed once, as a folder.
 
         A key is always valid UTF-8. Invalid bytes and control characters are replaced by private-use characters of
         Unicode, as in the S3 gateway.
@@ -464,13 +480,17 @@ class FilesClient:
         await self._metadata.change(MakeFolder(path, parents, mode), Done)
 
     async def symlink(self, path: str, target: str) -> None:
-        """Make a symbolic link at `path` to `target`, which need not exist. Raises `AlreadyExists`."""
+        """Create a symbolic link at `path` that points to `target`.
+
+        `target` need not exist. Raises `AlreadyExists` if `path` exists.
+        """
         await self._metadata.change(MakeLink(path, target), Done)
 
     async def hard_link(self, source: str, path: str, *, replace: bool = False) -> Stat:
         """Give the file or symbolic link `source` the additional name `path`, as link(2) does. Return its `Stat`.
 
-        An append is visible under all names of the file. A put creates a new file, and leaves the other names alone.
+        Bytes that you `append` under one name are visible under all names of the file. In contrast, `put` stores a new
+        file under one name, and the other names keep the old content.
 
         Raises:
             AlreadyExists: `path` exists, and `replace` is False.
@@ -482,7 +502,7 @@ class FilesClient:
         return await self._metadata.change(MakeHardLink(source, path, replace), Stat)
 
     async def remove(self, path: str) -> None:
-        """Remove a file, a link, or an empty folder. Raises `NotEmpty`."""
+        """Remove a file, a link, or an empty folder. Raises `NotEmpty` if the folder has entries."""
         await self._metadata.change(Remove(path), Done)
 
     async def rename(self, path: str, to: str, replace: bool = True) -> None:
@@ -505,7 +525,9 @@ class FilesClient:
         await self._metadata.change(SetTime(path, mtime_ns), Done)
 
     async def set_xattrs(self, path: str, values: Mapping[bytes, bytes | None]) -> Stat:
-        """Set these extended attributes of a file or folder, and return its `Stat`. The value None removes one.
+        """Set extended attributes of a file or folder, and return its `Stat`.
+
+        `values` maps the names of attributes to their new values. To remove an attribute, give it the value None.
 
         Raises:
             BadPath: A name does not begin with `user.`, or has more than 255 bytes.
@@ -542,7 +564,9 @@ class FilesClient:
 
     # --- snapshots
     async def snapshot(self, path: str, name: str) -> Snapshot:
-        """Take an atomic snapshot of a folder. The result's `path` is the read-only copy.
+        """Take an atomic snapshot of a folder, and return a `Snapshot`.
+
+        The read-only copy of the folder is at `Snapshot.path`.
 
         Raises:
             AlreadyExists: There is a snapshot with this name.
@@ -572,7 +596,10 @@ class FilesClient:
         return (await self._metadata.query(GetSnapshots(), Snapshots)).items
 
     async def remove_snapshot(self, name: str) -> None:
-        """Remove a snapshot. Content that no other file shares is freed in the background. Raises `NotFound`."""
+        """Remove the snapshot `name`. Raises `NotFound` if there is no such snapshot.
+
+        The space of its files is freed in the background, unless other files share their content.
+        """
         await self._metadata.check_sharing()
         await self._metadata.change(RemoveSnapshot(name), Done)
 
@@ -592,8 +619,9 @@ class FilesClient:
     async def shares(self, path: str) -> Shares:
         """Return how many bytes of a file belong to it alone, and how many it shares with other files, such as copies.
 
-        In the result, `own` is the number of bytes that are not shared. `shared` is a dict that maps the inode of each
-        shared content to its size. If `path` is a folder, the result covers the files directly in that folder.
+        In the result, `own` is the number of bytes that are not shared. `shared` is a dict with one item for each piece
+        of shared content: the key is its inode, and the value is its size. If `path` is a folder, the result covers the
+        files directly in that folder.
         """
         own = 0
         shared: dict[int, int] = {}
@@ -620,7 +648,10 @@ class FilesClient:
         return await self._metadata.health()
 
     async def problems(self) -> AsyncIterator[Problem]:
-        """Yield each chunk that has too few copies on servers that are up, with the path of its file."""
+        """Yield a `Problem` for each chunk that has too few copies.
+
+        Copies on servers that are down are not counted. Each `Problem` includes the path of the chunk's file.
+        """
         cursor = ""
         while True:
             found = await self._metadata.query(GetProblems(cursor), Problems)
@@ -632,14 +663,17 @@ class FilesClient:
 
     # --- the session
     def follow(self, metadata: Sequence[Ref[Any]]) -> None:
-        """Use these replicas of the metadata server from now on. Open readers and puts in flight go on.
+        """Use these replicas of the metadata server from now on. Open readers and running uploads continue.
 
-        An actor whose link has `follow=True` calls this in its handler of `LinkChanged`.
+        If your actor declares its link to the metadata servers with `follow=True`, it gets the message `LinkChanged`
+        when the replicas change. Call this method from the handler of that message.
         """
         self._metadata.follow(metadata)
 
     async def renew(self) -> None:
-        """Renew the session, so that open readers keep their versions. `Files` and `AsyncFiles` call this every 2 s.
+        """Keep the client's session alive, so that the files that it has opened stay readable.
+
+        `Files` and `AsyncFiles` call this method for you every 2 s.
 
         The call also frees the space of cancelled puts, and the space that an idle client has reserved for small files.
         """
@@ -648,7 +682,7 @@ class FilesClient:
         await self._metadata.catch_up()
 
     async def close(self) -> None:
-        """End the session. Puts in flight fail, and their space is freed."""
+        """End the client's session. Unfinished calls of `put` fail, and the space that they have used is freed."""
         self._small_files.clear()
         await self._metadata.close()
 

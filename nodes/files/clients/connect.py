@@ -47,13 +47,14 @@ class AsyncFiles:
             names = [item.name async for item in files.list("/")]
 
     Args:
-        topology: The name or the file of the topology. None: the only topology that runs.
+        topology: The name or the file of the topology. You may omit it if only one topology is running.
         node: The metadata server, if the topology has several file systems.
         level: The consistency level of metadata reads; see `FilesClient`.
         bound_s: How many seconds out of date the metadata may be at the level `bounded`.
 
     Raises:
-        UserError: The topology does not run, or has no such metadata server, or has several and `node` is None.
+        UserError: The topology is not running, or has no such metadata server. Also raised if the topology has several
+            file systems and you did not pass `node`.
     """
 
     def __init__(
@@ -93,19 +94,20 @@ class Files:
             files.put(b"hello", "/notes/a.txt", parents=True)
             print(files.read("/notes/a.txt"), [item.name for item in files.list("/notes")])
 
-    Several threads may use the client at once. Sources, sinks and `progress` are called in the client's own thread.
-    Where `FilesClient` has a method of the same name, the two have the same arguments and errors. The attribute
-    `topology` is the name of the topology.
+    Several threads may use the client at once. The client has a background thread, in which it reads your `source`,
+    writes to your `sink` and calls your `progress` function. Where `FilesClient` has a method of the same name, the two
+    have the same arguments and errors. The attribute `topology` is the name of the topology.
 
     Args:
-        topology: The name or the file of the topology. None: the only topology that runs.
+        topology: The name or the file of the topology. You may omit it if only one topology is running.
         node: The metadata server, if the topology has several file systems.
         level: The consistency level of metadata reads; see `FilesClient`.
         bound_s: How many seconds out of date the metadata may be at the level `bounded`.
         may_block: Allow calls from a thread in which an event loop runs, as for `zactor.Client`.
 
     Raises:
-        UserError: The topology does not run, or has no such metadata server, or has several and `node` is None.
+        UserError: The topology is not running, or has no such metadata server. Also raised if the topology has several
+            file systems and you did not pass `node`.
     """
 
     def __init__(
@@ -213,7 +215,7 @@ class Files:
         )  # fmt: skip
 
     def get(self, path: str, sink: Writable, *, offset: int = 0, progress: Progress | None = None) -> Stat:
-        """Write one version of a file to a binary file `sink`, and return its `Stat`. See `FilesClient.get`."""
+        """Download the file at `path` into the binary file `sink`, and return its `Stat`. See `FilesClient.get`."""
         return self.run(lambda files: files.get(path, sink, offset=offset, progress=progress))
 
     def open(self, path: str) -> FileReader:
@@ -221,18 +223,21 @@ class Files:
         return FileReader(self, self.run(lambda files: files.open(path)))
 
     def read(self, path: str, offset: int = 0, size: int | None = None) -> bytes:
-        """Return up to `size` bytes of a file from `offset` on, or the rest if `size` is None.
+        """Return up to `size` bytes of a file, starting at `offset`. If `size` is None, read to the end of the file.
 
         See `FilesClient.read`.
         """
         return self.run(lambda files: files.read(path, offset, size))
 
     def content(self, path: str) -> Content:
-        """Return a file's `Stat` and the list of its chunks with their servers, but no bytes. Raises `IsAFolder`."""
+        """Return a file's `Stat`, its chunks, and the servers that store each chunk.
+
+        This does not read the file's data. Raises `IsAFolder` if `path` is a folder.
+        """
         return self.run(lambda files: files.content(path))
 
     def held(self, chunk: Chunk) -> dict[str, int | Failure]:
-        """Ask each server of a chunk for the checksum of its copy.
+        """Ask each server that stores `chunk` for the checksum of its copy.
 
         The result maps each server to its checksum, or to the failure of that request.
         """
@@ -249,7 +254,7 @@ class Files:
     def list(self, path: str = "/", after: str = "") -> Iterator[Stat]:
         """Yield the `Stat` of each entry of a folder, sorted by the bytes of the names.
 
-        The list begins after the name `after`.
+        If you pass `after`, only the names that sort after it are listed.
         """
         return self._iterate(lambda files: files.list(path, after))
 
@@ -261,7 +266,10 @@ class Files:
         self.run(lambda files: files.mkdir(path, parents, mode))
 
     def symlink(self, path: str, target: str) -> None:
-        """Make a symbolic link at `path` to `target`, which need not exist. Raises `AlreadyExists`."""
+        """Create a symbolic link at `path` that points to `target`.
+
+        `target` need not exist. Raises `AlreadyExists` if `path` exists.
+        """
         self.run(lambda files: files.symlink(path, target))
 
     def hard_link(self, source: str, path: str, *, replace: bool = False) -> Stat:
@@ -269,7 +277,10 @@ class Files:
         return self.run(lambda files: files.hard_link(source, path, replace=replace))
 
     def remove(self, path: str) -> None:
-        """Remove a file, a link, or an empty folder. Raises `NotFound`, `NotEmpty`."""
+        """Remove a file, a link, or an empty folder.
+
+        Raises `NotFound` if `path` does not exist, and `NotEmpty` if it is a folder that has entries.
+        """
         self.run(lambda files: files.remove(path))
 
     def rename(self, path: str, to: str, replace: bool = True) -> None:
@@ -285,7 +296,10 @@ class Files:
         self.run(lambda files: files.set_time(path, mtime_ns))
 
     def set_xattrs(self, path: str, values: Mapping[bytes, bytes | None]) -> Stat:
-        """Set extended attributes of a file or folder; the value None removes one. See `FilesClient.set_xattrs`."""
+        """Set extended attributes of a file or folder, and return its `Stat`.
+
+        To remove an attribute, give it the value None. See `FilesClient.set_xattrs`.
+        """
         return self.run(lambda files: files.set_xattrs(path, values))
 
     def create(
@@ -316,7 +330,10 @@ class Files:
 
     # --- snapshots
     def snapshot(self, path: str, name: str) -> Snapshot:
-        """Take a snapshot of a folder. The result's `path` is the read-only copy. See `FilesClient.snapshot`."""
+        """Take a snapshot of a folder, and return a `Snapshot`.
+
+        The read-only copy of the folder is at `Snapshot.path`. See `FilesClient.snapshot`.
+        """
         return self.run(lambda files: files.snapshot(path, name))
 
     def snapshots(self) -> Sequence[Snapshot]:
@@ -324,7 +341,10 @@ class Files:
         return self.run(lambda files: files.snapshots())
 
     def remove_snapshot(self, name: str) -> None:
-        """Remove a snapshot. Content that no other file shares is freed in the background. Raises `NotFound`."""
+        """Remove the snapshot `name`. Raises `NotFound` if there is no such snapshot.
+
+        The space of its files is freed in the background, unless other files share their content.
+        """
         self.run(lambda files: files.remove_snapshot(name))
 
     # --- the whole file system
@@ -340,38 +360,47 @@ class Files:
         return self.run(lambda files: files.space())
 
     def problems(self) -> Iterator[Problem]:
-        """Yield each chunk that has too few copies on servers that are up, with the path of its file."""
+        """Yield a `Problem` for each chunk that has too few copies.
+
+        Copies on servers that are down are not counted. Each `Problem` includes the path of the chunk's file.
+        """
         return self._iterate(lambda files: files.problems())
 
     # --- folders
     def copy(self, source: str, to: str, *, progress: Progress | None = None) -> Stat:
-        """Copy a file with its mode and attributes, whole or not at all. The copy shares the content."""
+        """Copy a file atomically, with its mode and attributes, and return the `Stat` of the copy.
+
+        The two files share their stored content.
+        """
         return self.run(lambda files: trees.copy(files, source, to, progress=progress))
 
     def copy_tree(self, source: str, to: str, *, progress: trees.TreeProgress | None = None) -> trees.TreeReport:
         """Copy a file, or a folder with its whole content, to the name `to`. Links are copied as links.
 
-        The result is a report, whose attribute `problems` has the error of each name that failed. A failure does not
-        stop the other files. `progress` gets the numbers of files and bytes so far. Raises `BadPath` for a copy into
-        the source itself.
+        If a file cannot be copied, the other files are still copied. The returned report lists each such path with its
+        error in `problems`. `progress` is called with the numbers of files and bytes copied so far. Raises `BadPath` if
+        you try to copy a folder into itself.
         """
         return self.run(lambda files: trees.copy_tree(files, source, to, progress=progress))
 
     def put_tree(
         self, local: Path, path: str, *, resume: bool = False, progress: trees.TreeProgress | None = None
     ) -> trees.TreeReport:
-        """Store a local folder or file as `path`, with links and modes. The report is that of `copy_tree`.
+        """Upload the local file or folder `local` to `path`, preserving links and permissions.
 
-        `resume` skips files that are stored already with the same size and checksum.
+        Return a report, as `copy_tree` does. With `resume=True`, skip the files that are already stored with the same
+        size and checksum.
         """
         return self.run(lambda files: trees.put_tree(files, local, path, resume=resume, progress=progress))
 
     def get_tree(
         self, path: str, local: Path, *, resume: bool = False, progress: trees.TreeProgress | None = None
     ) -> trees.TreeReport:
-        """Fetch a folder or file as `local`, with links and modes. The report is that of `copy_tree`.
+        """Download the file or folder `path` to the local path `local`, preserving links and permissions.
 
-        `resume` skips local files with the same size and checksum, and continues files that an earlier `resume` began.
+        Return a report, as `copy_tree` does. With `resume=True`, skip the files that already exist locally with the
+        same size and checksum. A partly downloaded file is then continued, provided that the earlier call also had
+        `resume=True`.
         """
         return self.run(lambda files: trees.get_tree(files, path, local, resume=resume, progress=progress))
 
