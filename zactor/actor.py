@@ -70,7 +70,10 @@ DURABLE_CLASSES: Seam[Callable[[type[Actor], dict[str, Any]], None]] = Seam("dur
 
 
 class Down(Message[None]):
-    """The notice that a watched actor has failed or stopped. If `final` is true, it will not restart under this ref."""
+    """The message that you get when an actor that you `watch` has failed or stopped.
+
+    If `final` is true, that actor will not restart at the address `ref`.
+    """
 
     ref: Ref[Any]
     reason: str
@@ -78,16 +81,17 @@ class Down(Message[None]):
 
 
 class Up(Message[None]):
-    """The notice that a watched actor is ready again after a `Down`."""
+    """The message that you get when an actor that you `watch` was down, and is now ready again."""
 
     ref: Ref[Any]
 
 
 class LinkChanged(Message[None]):
-    """The notice that a link with `follow=True` has new targets. `link` is the name of the attribute.
+    """The message that an actor gets when the targets of one of its links have changed.
 
-    The attribute has its new value already. `dropping` names the targets for which `tell` drops the message if the
-    mailbox or the connection is full.
+    It is sent only for a link that is declared with `link(follow=True)`. The field `link` is the name of the link's
+    attribute, which already holds the new targets. `dropping` names the targets for which `tell` drops the message if
+    the mailbox or the connection is full.
     """
 
     link: str
@@ -230,14 +234,15 @@ class Actor:
     """
 
     mailbox_size: ClassVar[int] = 10_000
-    """The capacity of the mailbox.
+    """The maximum number of messages that can wait in this actor's mailbox.
 
-    If it is full, `tell` raises `Overloaded`, or drops the message if the link is set to drop.
+    If the mailbox is full, the sender's `tell` raises `Overloaded`. If the sender's link has `overflow="drop"`, the
+    message is dropped instead.
     """
     turn_messages: ClassVar[int] = 64
     """The maximum number of messages that the actor handles in a row (one turn), before `on_turn_end` is called."""
     supervision: ClassVar[Supervision] = Supervision()
-    """The policy for a handler that raises: resume, restart, stop or escalate."""
+    """The policy that decides what the actor does if a handler raises: resume, restart, stop or escalate."""
     needs_own_process: ClassVar[bool] = False
     """Whether this actor must be the only node in its process, for example because it runs a server."""
     inherits: ClassVar[bool] = False
@@ -319,7 +324,8 @@ class Actor:
         def check_config(cls, placed: NodeConfig) -> Iterable[tuple[str, str]]:  # noqa: ARG003
             """Override this to check the settings and links of a node. Their types have been checked already.
 
-            `zactor check` and `up` show each error with its line. So check limits here, and not in `on_start`.
+            Check the allowed range of a value here rather than in `on_start`, because `zactor check` and `zactor up`
+            then show each error with its line in the topology file.
 
             Returns:
                 A pair for each error: the name of the setting or link, and a text that says which values are allowed.
@@ -345,9 +351,10 @@ class Actor:
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterable[Need]:  # noqa: ARG003
-        """Return the quorums that a node needs in order to work, each as a `Need`.
+        """Override this to declare how many of which actors must be running for the node to work.
 
-        `zactor check` warns if the loss of one host or zone would leave too few of these actors.
+        Return a `Need` for each such group of actors (a quorum). `zactor check` warns if the loss of one host or zone
+        would leave too few of these actors.
         """
         return ()
 
@@ -373,13 +380,15 @@ class Actor:
     def status(self) -> str:
         """Return a line for `zactor top`, such as `"leader of term 4"`. Further lines are shown below it.
 
-        It is called between two turns, at any time. It must be quick, and only read attributes: the methods of `self`
-        raise RuntimeError here. Long lines are cut off.
+        zactor may call this method whenever the actor is between two batches of messages. It must be quick, and must
+        only read attributes: methods such as `self.tell` raise RuntimeError here. Long lines are cut off.
         """
         return ""
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
-        """Return the problems that an operator should fix soon. Map a name, such as `quorum_at_risk`, to a text.
+        """Override this to report problems that an operator should fix soon.
+
+        Return a mapping from the name of each problem, such as `quorum_at_risk`, to a text that describes it.
 
         A real (not simulated) process calls this method each second. Like `status`, it must be quick and only read
         attributes. While the result has the key `state_lost` or `state_outdated`, the node is shown as `degraded`
@@ -391,26 +400,33 @@ class Actor:
         return {}
 
     def on_given_up(self, message_id: int) -> None:
-        """Override this to stop working on a deferred answer (a `Later`) when its asker cancels or goes away.
+        """Override this to stop working on a request whose sender has cancelled it or has gone away.
 
-        It is not called when a deadline passes.
+        zactor calls this method for a request whose answer you have deferred with `self.later()`. It is not called when
+        the request's deadline passes.
 
         Args:
-            message_id: The `id` of that `Later`.
+            message_id: The `id` of the `Later` that `self.later()` returned for the request.
         """
 
     def on_synced(self, write_id: int) -> None:
-        """Override this to continue after a sync: all writes before `disk.commit(write_id)` are now durable."""
+        """Override this to be told when a call of `self.disk.commit(write_id)` has completed.
+
+        All writes that the actor made before that call are now safely on disk.
+        """
 
     def on_disk_failed(self, error: Exception) -> None:
-        """Handle the error of a write or a sync that no handler awaits. By default it fails the actor."""
+        """Override this to handle the error of a disk write or sync that no handler is awaiting.
+
+        By default, the actor fails with that error.
+        """
         raise error
 
     def checkpoint(self) -> Any:
         """Return the actor's state for `from_checkpoint`. The state may contain plain values, messages and refs.
 
-        zactor records the inputs of actors, so that you can replay them. A recording may overwrite its oldest part. If
-        the actor's start was overwritten, the replay begins at a checkpoint instead.
+        zactor records the inputs of actors, so that you can replay them. A recording may overwrite its oldest inputs.
+        If it no longer reaches back to the actor's start, the replay begins with a state that this method returned.
         """
         slots = {name: getattr(self, name) for name in slots_of(type(self)) if hasattr(self, name)}
         return {name: value for name, value in (vars(self) | slots).items() if name != "_cell"}
@@ -418,7 +434,7 @@ class Actor:
     def from_checkpoint(self, state: Any) -> None:
         """Restore the state that `checkpoint` returned.
 
-        The object is new, and has its settings and links. `on_start` is not called.
+        A replay calls this method on a new instance, instead of `on_start`. The settings and links are already set.
         """
         vars(self).update(state)
         for name in vars(self).keys() & slots_of(type(self)):  # a slot hides an entry of the same name in `vars`
@@ -504,8 +520,8 @@ class Actor:
 
         Args:
             timeout_s: How long to wait. If the request that is being handled has an earlier deadline, that one applies.
-            later: A request that you have deferred with `self.later()`. Its deadline then applies, instead of the
-                deadline of the current message.
+            later: The `Later` of a deferred request on whose behalf you ask. The deadline of that request then applies,
+                instead of the deadline of the current message.
             retry: Ask again within `timeout_s` while the target restarts or moves. The message must be `idempotent`.
 
         Raises:
@@ -537,20 +553,20 @@ class Actor:
         def publish(self, topic: Topic[M], message: M) -> None:
             """Send a message to all subscribers of a topic, without waiting.
 
-            A subscriber with a full mailbox misses it.
+            If a subscriber's mailbox is full, that subscriber does not get the message.
 
             Raises:
                 TooLarge: The arrays and `Bulk` of the message exceed 1 GiB, or the rest exceeds 8 MiB.
-                TypeError: The topic does not name the class of the message.
+                TypeError: The class of the message is not among those declared in `Topic[...]`.
             """
             cell = self._cell
             cell.kernel.publishing.publish(cell, topic, message)
 
         def every(self, interval: TimeSpan | Cron, message: Message[Any]) -> int:
-            """Send this actor a message after each interval, or by a `Cron`. Return the timer, for `cancel`.
+            """Send this actor a message repeatedly: at a fixed interval, or at the times of a `Cron` schedule.
 
-            The times do not drift. If the actor falls behind, only one of these messages waits, and the others are
-            skipped.
+            Return a timer that you can pass to `cancel`. The times do not drift. If the actor falls behind, the
+            messages do not pile up: one waits to be handled, and the others are skipped.
 
             Raises:
                 ValueError: The interval is not above 0.
@@ -582,18 +598,18 @@ class Actor:
             If the handler raises, the step does not run. The arguments are stored in the attribute `_steps`. A failed
             step may be *parked*: zactor keeps it, and runs it again when you call `zactor lost retry`.
 
-            As long as a step may be unfinished, new code must keep the handler of `then`. It must also keep the
-            function's name, or declare the function `renamed`. A deploy refuses code that breaks these rules. In a
-            keyed node, the deploy checks only a sample of the entities.
+            If you deploy new code while a step may be unfinished, that code must still have a handler for the `then`
+            message. The function must also keep its name, or be marked with `@renamed`. A deploy refuses code that
+            breaks these rules. In a keyed node, the deploy checks only a sample of the entities.
 
             If a handler calls `self.erase()`, its steps still get all their attempts, but their `then` is not sent. If
             such a step fails, it is parked. The unfinished steps of earlier handlers are cancelled, with the warning
             `steps_cancelled`.
 
             Args:
-                then: A message, or a message class. This actor gets the message once, when the step has ended. Its
-                    field `result` has the result, and its field `error` the text of the last exception. Without a field
-                    `error`, a failed step is parked.
+                then: The message, or message class, that this actor gets once when the step has ended. zactor sets the
+                    message's field `result` to the function's result, or its field `error` to the text of the last
+                    exception. If the step fails and the message has no field `error`, the step is parked.
                 retries: How often to retry after an exception or a timeout. A `Refused` is not retried.
                 pause_s: The pause before the second attempt. It doubles, up to a minute.
                 timeout_s: The time for each attempt.
@@ -612,14 +628,18 @@ class Actor:
             return context.call_outside(function, values, named, then, retries, pause_s, timeout_s)
 
         def forward(self, later, target, message, done, tag) -> Awaitable[Opaque]:
-            """Forward a request without decoding it, as a balancer does. `done(tag, answer, error)` gets the outcome.
+            """Forward a request to `target` without decoding it, as a load balancer does.
 
-            `later` is the result of `self.later()` for this request, and `done` may answer through it. The forwarded
-            request keeps the deadline of `later`. Without a `later`, the deadline is in one day. If the request makes
-            the target's handler fail, the target restarts without a pause, and no restart limit applies.
+            When the request is answered or fails, zactor calls `done(tag, answer, error)` with the `tag` that you gave.
+
+            Pass the result of `self.later()` as `later`, so that `done` can use it to answer the original sender. The
+            forwarded request then keeps its original deadline. If `later` is None, the request times out after one day.
+
+            If the request makes the target's handler fail, the target restarts without a pause, and no restart limit
+            applies.
 
             Returns:
-                The ask, for `cancel` and `take_back`.
+                The pending request, which you can pass to `cancel` or `take_back`.
 
             Raises:
                 TooLarge: The body of the message exceeds 8 MiB with its new envelope.
@@ -641,8 +661,8 @@ class Actor:
         ) -> AsyncIterator[Any]:
             """Send many requests to `target`, and yield the answers: `async for answer in self.map(self.pool, tasks)`.
 
-            Each message is a task. An overloaded balancer drops ordinary requests that have waited too long, but it
-            keeps tasks. Leaving the loop cancels the remaining tasks.
+            The requests that `map` sends are called tasks. Unlike an ordinary request, a task is not dropped when it
+            has waited too long at an overloaded balancer. Leaving the loop cancels the remaining tasks.
 
             Args:
                 messages: The tasks. This input is read lazily, and may be endless. If it raises, the loop ends with
@@ -670,7 +690,7 @@ class Actor:
                     async for token in tokens:
                         yield token.upper()
 
-            Leaving the block or the loop cancels the handler that yields.
+            Leaving the block or the loop cancels the target's handler, which produces the items.
 
             Args:
                 timeout_s: How long the stream may be idle, with no item arriving or being read. The total time has no
@@ -678,7 +698,8 @@ class Actor:
 
             Raises:
                 TypeError: The message is not a `Stream`, or this actor is durable.
-                Failure: The failures of `ask`. The loop raises them after it has yielded the earlier items.
+                Failure: Any failure that `ask` can raise. Iterating yields the items that came before the failure, and
+                    then raises it.
             """
             return self._cell.kernel.streams.read(self._cell, target, message, to_ns(timeout_s))
 
@@ -687,10 +708,10 @@ class Actor:
 
             `source` is an iterable, or a function that is called with the other arguments. A blocking generator runs in
             a thread, and an async generator on the event loop of the process. Each item is recorded for replays. The
-            generator is closed when the loop is left, or when the stream of this handler ends. Its errors are raised in
-            the loop.
+            generator is closed when you leave the loop. If your handler produces a stream, the generator is also closed
+            when that stream ends. If the generator raises an exception, your `async for` raises it.
 
-            With the setting `thread_pool_size`, a generator that blocks uses the actor's own threads.
+            If the actor has the setting `thread_pool_size`, a blocking generator runs in the actor's own thread pool.
             """
             return self._cell.kernel.streams.iterate(self._cell, source, values, named)
 
@@ -710,17 +731,19 @@ class Actor:
             self._durability.emit(self, item)
 
         def count(self, name: str, by: float = 1) -> None:
-            """Add to a counter of this node, for `top` and `/metrics`."""
+            """Increase this node's counter `name` by the amount `by`. `zactor top` and `/metrics` show the counter."""
             self._cell.measured().count(name, by)
 
         def observe(self, name: str, value: float) -> None:
-            """Add a value to a histogram of this node, for `top` and `/metrics`."""
+            """Record `value` in this node's histogram `name`. `zactor top` and `/metrics` show the histogram."""
             self._cell.measured().observe(name, value)
 
     def then(self, answer: Awaitable[A], function: Callable[[A | None, Exception | None], None]) -> None:
-        """Call `function(value, error)` when an ask or an operation has ended, instead of awaiting it in a handler.
+        """Register a callback: call `function(value, error)` when `answer` completes.
 
-        It suits an actor with many asks in flight. An exception in the function fails the actor, as in a handler.
+        `answer` is the awaitable that `ask` or another operation of this actor has returned. A callback is an
+        alternative to `await`, and suits an actor with many pending requests. If the callback raises an exception, the
+        actor fails, just as if a handler had raised it.
         """
         self._cell.kernel.then(cast("Wait", answer), function)
 
@@ -738,9 +761,10 @@ class Actor:
         return self._cell.kernel.ask_soon(self._cell, make, to_ns(timeout_s))
 
     def take_back(self, ask: Awaitable[Any]) -> None:
-        """Withdraw an ask if no handler has started on it. The ask then fails with `NotBegun`; otherwise it continues.
+        """Withdraw a request that you sent with `ask`, unless the target has already begun to handle it.
 
-        After `NotBegun` another actor can be asked, and the work is not done twice.
+        A withdrawn request fails with `NotBegun`. You can then send it to another actor, and the work is not done
+        twice. If the target has already begun, the request continues as usual.
         """
         self._cell.kernel.mailroom.take_back(self._cell, cast("Wait", ask))
 
@@ -799,11 +823,13 @@ class Actor:
         return self._cell.kernel.waits.after(self._cell, to_ns(seconds), message)
 
     def cancel(self, timer: int | Awaitable[Any]) -> bool:
-        """Cancel a timer of `after` or `every`, or an ask. Return False if the timer has fired or the ask has ended.
+        """Cancel a timer that `after` or `every` returned, or a pending request that `ask` returned.
 
-        A cancelled ask is removed from its target's mailbox. If a handler has already started on it, `Cancelled` is
-        raised in that handler. The ask ends only when the target has stopped working on it. It then fails with
-        `NotBegun` or `AskCancelled`, unless its answer comes first.
+        Return False if the timer has already fired, or the request has already ended.
+
+        If the request is still in the target's mailbox, it is removed, and fails with `NotBegun`. If a handler is
+        already working on it, `Cancelled` is raised in that handler. The request then fails with `AskCancelled`, but
+        only after the handler has stopped. If the answer arrives first, you get the answer as usual.
         """
         cell = self._cell
         if hasattr(timer, "__await__"):
@@ -830,7 +856,7 @@ class Actor:
 
     @property
     def rng(self) -> random.Random:
-        """A `random.Random` for this actor alone. A simulation seeds it, and a replay repeats it."""
+        """A `random.Random` for this actor alone. A simulation seeds it, and a replay gets the same numbers."""
         return self._cell.rng()
 
     @property
@@ -876,8 +902,8 @@ class Actor:
         replay does not run the function again. A durable actor uses `step` instead.
 
         Args:
-            function: A coroutine or another awaitable; or a function, which gets `values` and `named`. It runs on the
-                event loop of the process, so use `in_thread` for a function that blocks.
+            function: An awaitable, such as a coroutine, or a function to call as `function(*values, **named)`. It runs
+                on the event loop of the process, so use `in_thread` for a function that blocks.
 
         Raises:
             Exception: At the await, the exception that the function has raised.
@@ -940,7 +966,9 @@ class Actor:
         self._cell.kernel.life.unwatch(self._cell, target)
 
     def stop(self, child: Ref[Any] | None = None) -> None:
-        """Stop a child, or this actor, after the current handler. Messages in its mailbox become dead letters.
+        """Stop `child` when the current handler has ended. If no child is given, stop this actor.
+
+        Messages that remain in the stopped actor's mailbox are not handled: they become dead letters.
 
         Raises:
             ValueError: `child` is not a child of this actor.

@@ -62,22 +62,28 @@ class Later(Generic[A]):
 
     @property
     def deadline_ns(self) -> int:
-        """The time at which the asker gives up, by the clock of `now_ns`; 0 if nobody waits for an answer."""
+        """The time at which the sender stops waiting for the answer, on the same clock as `Actor.now_ns()`.
+
+        The value is 0 if nobody waits for an answer.
+        """
         ask = self.mail.ask
         return 0 if ask is None else ask.deadline_ns
 
     @property
     def is_patient(self) -> bool:
-        """Whether the message was sent by `map`.
+        """Whether the message was sent with `Actor.map` or a client's `map`.
 
-        Under overload, such a message should wait instead of being dropped.
+        If your actor is overloaded, it should let such a message wait instead of dropping it.
         """
         ask = self.mail.ask
         return ask is not None and bool(ask.flags & 1)  # `zactor.kernel.formats.wire.PATIENT`
 
     @property
     def is_job(self) -> bool:
-        """Whether the sender does not wait for the result: it used `tell`, or a gateway answers with HTTP 202."""
+        """Whether the message is a job, which means that its sender does not wait for the result.
+
+        A job was either sent with `tell`, or came through an HTTP gateway that answers it with 202 (Accepted).
+        """
         ask = self.mail.ask
         return ask is None or bool(ask.flags & 4)  # `zactor.kernel.formats.wire.JOB`
 
@@ -89,8 +95,8 @@ class Later(Generic[A]):
         or if this actor restarts or stops first.
 
         Returns:
-            Normally True. The result is False if the job comes from a balancer, which has already accepted it and waits
-            for its end. If such a job is lost, the balancer reports the loss.
+            True, unless the job comes from a balancer. In that case the balancer has already accepted the job: it waits
+            for the job to finish, and reports the job if it is lost.
 
         Raises:
             Overloaded: The node is stopping. Give that error to `fail`.
@@ -101,7 +107,7 @@ class Later(Generic[A]):
 
     @property
     def has_parts(self) -> bool:
-        """Whether `forward` has already passed on items of a stream.
+        """Whether this request is for a stream, and `Actor.forward` has already passed items back to the asker.
 
         If so, do not retry the stream at another actor.
         """
@@ -157,7 +163,8 @@ class ZeroMQPort:
     def listen(self, address: str, socket: Literal["ROUTER", "PUB", "SUB"] = "ROUTER") -> Awaitable[str]:
         """Bind the socket to `tcp://127.0.0.1:PORT` or `ipc://PATH`. The result is the bound address.
 
-        The messages of a `PUB` or `SUB` socket do not begin with a connection name.
+        With the default socket type, `ROUTER`, each message of `recv` and `send` begins with the name of a connection.
+        With `PUB` or `SUB`, the messages have no such name.
 
         Raises:
             Refused: At the await, if the address cannot be bound.
@@ -178,16 +185,16 @@ class ZeroMQPort:
         return self._cell.kernel.waits.operate(self._cell, operation, None)
 
     def recv(self) -> Awaitable[Sequence[Sequence[bytes]]]:
-        """Wait for messages. Each is the name of a connection, followed by the frames that it sent.
+        """Wait until messages arrive, and return them. Each has the form `[connection_name, frame, ...]`.
 
-        A name without frames means that the connection has ended.
+        A message that has only the name, and no frames, means that this connection has ended.
         """
         return self._cell.kernel.waits.operate(self._cell, Hear(self._cell.folder), None)
 
     def send(self, messages: Sequence[Sequence[bytes]]) -> None:
-        """Send messages. Each is the name of a connection, followed by the frames to send.
+        """Send messages. Each has the form `[connection_name, frame, ...]`, as in the result of `recv`.
 
-        If the peer has disconnected or does not read, its messages are dropped.
+        Messages to a peer that has disconnected, or that does not read them, are dropped.
         """
         self._cell.kernel.waits.say(self._cell, Say(self._cell.folder, messages))
 
@@ -217,12 +224,12 @@ class Udp:
         self._port = ZeroMQPort(cell)
 
     def listen(self, address: str, *, has_stamps: bool = True) -> Awaitable[str]:
-        """Bind the socket to `udp://127.0.0.1:PORT`, where `*` chooses a port. The result is the bound address.
+        """Bind the socket to `udp://127.0.0.1:PORT`; the port `*` picks a free one. Await this for the bound address.
 
         With a multicast address such as `udp://224.0.1.129%eth0:319,320`, the socket receives the datagrams for that
         group on that interface, at each of the ports. The result then has this machine's address on that interface. If
-        that interface is removed and made again, the socket stays silent until you call `listen` again. A second
-        `listen` replaces the socket, and needs a new `recv`.
+        that interface is removed and made again, the socket stays silent until you call `listen` again. Calling
+        `listen` again replaces the socket, so you must then call `recv` again, too.
 
         Args:
             has_stamps: With False, a datagram's timestamp is taken when this process reads it, and not by the operating
@@ -234,17 +241,17 @@ class Udp:
         return self._port.open(address, has_stamps=has_stamps)
 
     def recv(self) -> Awaitable[Sequence[Sequence[bytes]]]:
-        """Wait for datagrams. Pass the result to `datagrams` to decode it.
+        """Wait for datagrams. Pass the result to the function `datagrams` to decode it.
 
         The result also lists the datagrams that this socket has sent meanwhile, each with its time of sending.
         """
         return self._port.recv()
 
     def send(self, datagrams: Sequence[tuple[str, bytes]], *, is_urgent: bool = False) -> None:
-        """Send datagrams, each to an address such as `127.0.0.1:123`. They may be lost.
+        """Send datagrams, given as pairs such as `("127.0.0.1:123", content)`. They may be lost.
 
-        `recv` reports the time at which each datagram left. That report comes with the next received datagram, or at
-        once if `is_urgent`.
+        `recv` reports the time at which each datagram left. By default, `recv` returns that report only when the next
+        datagram arrives. If `is_urgent` is true, it returns the report at once.
         """
         urgent = [b"urgent"] if is_urgent else []
         self._port.send([[address.encode(), content, *urgent] for address, content in datagrams])
@@ -301,14 +308,20 @@ class ClusterClock(msgspec.Struct):
         return self.now().latest < time_ns
 
     async def commit_wait(self, time_ns: int) -> None:
-        """Wait until the given time has passed for every process. While the clock has no source, this keeps waiting."""
+        """Wait until the given time has certainly passed, for every process.
+
+        As long as the clock has no time source, its error is unknown, so the wait does not end.
+        """
         while not self.after(time_ns):
             interval = self.now()
             left_ns = time_ns - interval.earliest if interval.status != "unsynced" else UNKNOWN_NS
             await self.cell.kernel.waits.sleep(self.cell, min(left_ns + 1, WAIT_NS_MAX))
 
     def time_ns(self) -> int:
-        """Return the current time as one number within the interval of `now`. It never goes back, and does not jump."""
+        """Return the current time as a single number, which lies within the interval that `now` returns.
+
+        The value never decreases, and does not jump.
+        """
         time_ns: int = self._told(self.cell.kernel.clock.time_ns())
         return time_ns
 
@@ -334,9 +347,10 @@ class ClusterClock(msgspec.Struct):
         return Lease(self.raw_ns(), to_ns(ttl_s))
 
     def steer(self, steering: Steering | None, *, is_step: bool = False) -> None:
-        """Set the estimate of the time for all actors of this process.
+        """Adjust the clock that all actors of this process share, using `steering` as the new estimate of the time.
 
-        This is for the actor that synchronizes with the time source.
+        This method is meant for the actor that synchronizes with the time source. Pass None to discard the estimate. If
+        `is_step` is true, the clock may jump, even backwards.
         """
         kernel = self.cell.kernel
         if kernel.tap is not None:
@@ -368,11 +382,13 @@ class Log:
     - Other handlers, such as one for a file, work as in any script. They do not get the events of `self.log`.
     - A logger with `propagate=False` and no handler for the console stays out of the log.
     - The level CRITICAL becomes `error`, with `critical=true`.
-    - Each line of loguru, `warnings` or another library that prints is an event `printed`.
+    - Each line that loguru, `warnings` or another library prints is logged as an event named `printed`.
 
-    If a library logs from a thread that it has started itself, the event names no message. It names a node only if the
-    process has just one node. Each handler has its own context variables, so the fields of `bind_contextvars` stay with
-    one message.
+    If a library logs from a thread that it has started itself, zactor cannot attribute the event to a message. It
+    attributes the event to a node only if the process has just one node.
+
+    Each call of an actor's handler has its own context variables. So fields that you bind with `bind_contextvars` apply
+    only while that one message is handled.
     """
 
     __slots__ = ("_cell",)
@@ -418,7 +434,10 @@ class Log:
 
 
 class BoundLog(Log):
-    """A log that adds `fields` to each of its events. A field that you pass with an event overrides them."""
+    """A log that adds `fields` to each of its events. `self.log.bind` returns such a log.
+
+    If you pass a field of the same name when you log an event, the value that you pass is used.
+    """
 
     __slots__ = ("fields",)
 

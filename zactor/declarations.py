@@ -114,10 +114,10 @@ class Description(msgspec.Struct, frozen=True):
 
 
 class NodeConfig(msgspec.Struct):
-    """A node of a topology, as `check_config` gets it.
+    """The configuration of one node of a topology. zactor passes it to `Actor.check_config`.
 
     `links` maps the name of each link to the names of its target actors. If the node has replicas, these are the
-    targets of the first replica. `linked` maps the name of each link to the nodes of those targets.
+    targets of the first replica. `linked` maps the name of each link to the `NodeConfig` of each target node.
     """
 
     name: str
@@ -126,16 +126,17 @@ class NodeConfig(msgspec.Struct):
     linked: dict[str, tuple[NodeConfig, ...]]
     instances: tuple[str, ...] = ()
     messages: tuple[str, ...] = ()
-    """The wire names of the messages that the node handles."""
+    """The messages that the node handles, by the names under which they are sent between processes."""
     kind: str = ""
-    """The name of the node's kind, as the topology has it."""
+    """The value of the node's `kind` in the topology, which names its actor class."""
 
 
 class Need(msgspec.Struct, frozen=True):
-    """A quorum that a node needs. `least` is the minimum number of the given `actors` that must be running.
+    """A quorum that a node needs in order to work: `least` or more of the given `actors` must be running.
 
-    `zactor check` warns if the loss of one host would leave too few. In that warning, `who` names the role of the
-    actors, such as "peers". `otherwise` says what the loss of the host does, such as "stops the store".
+    `zactor check` warns if the loss of one host would leave too few. `who` and `otherwise` are phrases for that
+    warning. `who` says what the actors are, such as "peers". `otherwise` describes the consequence of the loss, such as
+    "stops the store".
     """
 
     actors: tuple[str, ...]
@@ -156,8 +157,9 @@ def link(*, overflow: Literal["fail", "drop"] = "fail", own: bool = False, follo
     Args:
         overflow: What `tell` does when the target's mailbox or the connection is full. "fail" raises `Overloaded`, and
             "drop" drops the message and counts it.
-        own: If the topology names no target, the link leads to the other replicas of the same node.
-        follow: When `up` changes the targets, the actor is not restarted. It gets the new link, and `LinkChanged`.
+        own: If true, and the topology names no target, the link leads to the other replicas of the same node.
+        follow: If true, the actor is not restarted when `zactor up` changes the link's targets. Instead, zactor updates
+            the attribute, and sends the actor a `LinkChanged` message.
     """
     return _LinkOptions(overflow == "drop", own, follow)
 

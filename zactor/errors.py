@@ -72,10 +72,10 @@ def is_own_file(file: str) -> bool:
 
 
 class Failure(ZactorError):
-    """The base class of the errors that an asker gets in place of an answer. A failure keeps its class on the wire.
+    """The base class of the exceptions that `ask` raises when a request fails.
 
-    `detail` is a longer text, such as the traceback of the handler that failed. Another process gets the class, the
-    text and the detail, but no other attributes.
+    `detail` is a longer text, such as the traceback of the handler that failed. When a failure is sent to another
+    process, it keeps its class, its text and its `detail`, but loses all other attributes.
     """
 
     wire: ClassVar[str] = "zactor.Failure"
@@ -125,7 +125,7 @@ class Failure(ZactorError):
 
     @classmethod
     def from_wire(cls, wire: str, text: str, detail: str) -> Failure:
-        """Rebuild a failure from its wire name, text and detail.
+        """Rebuild a failure that another process has sent. `wire` is the name under which its class is sent.
 
         If this process does not know the name, the result is a `Refused` whose text begins with the name.
         """
@@ -174,11 +174,14 @@ class AskCycle(Failure):
 
 
 class NotBegun(Failure):
-    """The asker has cancelled or withdrawn an ask before a handler began. No handler will get the message."""
+    """The sender cancelled or withdrew its request before a handler began. The request will never be handled."""
 
 
 class AskCancelled(Failure):
-    """The asker has cancelled an ask whose handler had begun. The handler has ended, and may have done some work."""
+    """The sender cancelled its request while a handler was working on it.
+
+    The handler has ended, but may have done a part of the work.
+    """
 
 
 class NeverAnswered(Failure):
@@ -205,11 +208,11 @@ class ConnectionLost(Failure):
 
 
 class OutcomeUnknown(Failure):
-    """A change was sent, and no answer will come. The change may or may not have been made."""
+    """A request for a change was sent, but its answer will never arrive. The change may or may not have been made."""
 
 
 class WorkerLost(ConnectionLost):
-    """The worker behind a balancer is gone, and may have begun the request."""
+    """The worker to which a balancer gave the request is gone. It may already have begun to handle the request."""
 
 
 class DeadlineExceeded(AskTimeout):

@@ -76,7 +76,7 @@ def parse_id(text: str) -> int:
 
 
 Refs = tuple[Ref[M_contra], ...]
-"""The type of an attribute with the addresses of any number of actors (a link), which the topology fills in."""
+"""The type of a link to any number of actors. The attribute is a tuple of `Ref`s, which the topology fills in."""
 
 KEY_SIZE_MAX = 200
 """The most bytes of an entity's key, in UTF-8."""
@@ -278,7 +278,7 @@ else:
             super().__setattr__(name, value)
 
     class Message(msgspec.Struct, Generic[A_co], metaclass=MessageType):
-        """The base class of messages: frozen values with typed fields. The type in brackets is that of the answer.
+        """The base class of messages: frozen values with typed fields. A `Message[T]` is answered with a `T`.
 
             class Add(Message[int]):
                 amount: int = 1
@@ -304,14 +304,16 @@ else:
         _is_of_method: ClassVar[bool] = False
 
     class Stream(Message[int], Generic[A_co]):
-        """A message whose handler yields items of the type `A_co`. Actors and clients read the items with `stream`.
+        """The base class of requests that are answered with a series of items.
+
+        The handler of a `Stream[T]` yields items of the type `T`. Actors and clients read them with `stream`.
 
             class Generate(Stream[str]):
                 prompt: str
 
         A stream has fields like any `Message`. With `idempotent=True`, a balancer may give the stream to another worker
-        as long as no item has been sent. `ask` and `tell` of a stream raise TypeError. `zactor help streams` has the
-        guarantees.
+        as long as no item has been sent. Passing a stream to `ask` or `tell` raises TypeError. `zactor help streams`
+        has the guarantees.
         """
 
         _is_stream: ClassVar[bool] = True  # its answer is the count of its items
@@ -334,10 +336,11 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
 
     A handler for `Opaque` gets all messages for which the actor has no other handler.
 
-    `name` is the wire name of the message inside, and `is_idempotent` says whether its class is idempotent. If you send
-    an `Opaque` with `ask`, the answer is an `Opaque`, too. Its `load` says how busy the answering actor is. If a
-    handler returns an `Opaque`, the asker gets the value inside it. `blobs` has the bytes that travel beside the
-    `body`.
+    `body` is the encoded message, and `blobs` holds the bytes that are sent separately from the body. `name` is the
+    name under which the message's class is sent, and `is_idempotent` says whether that class is idempotent.
+
+    If you send an `Opaque` with `ask`, the answer is an `Opaque`, too. The answer's `load` says how busy the answering
+    actor is. If a handler returns an `Opaque`, the asker gets the value inside it.
     """
 
     name: str
@@ -346,7 +349,7 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
     is_idempotent: bool = False
     load: Load | None = None
     layout: Any = None
-    """The layout of the message's class in the sender's process: a `zactor.kernel.formats.layouts.Layout`."""
+    """The fields of the message's class as the sender knows them: a `zactor.kernel.formats.layouts.Layout`."""
     is_stream: bool = False
     """Whether the message inside is a `Stream`. The stream's items are then `Opaque`, too."""
 
@@ -382,8 +385,8 @@ def item_type(kind: Any) -> Any:
 class Envelope(msgspec.Struct, frozen=True):
     """The metadata of a message, which a handler gets if it has a second parameter `envelope`.
 
-    `id` is the id of the message. `cause` is the id of the input whose handler sent the message. `root` is the id of
-    the first message in this chain of causes.
+    `id` is the id of the message. `cause` is the id of the input, such as another message, that the sender was handling
+    when it sent this one. `root` is the id of the first message in this chain of causes.
     """
 
     sender: Ref[Any] | None

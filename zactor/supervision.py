@@ -39,9 +39,10 @@ class Supervision(msgspec.Struct, frozen=True, kw_only=True):
         when: When the actor is restarted: after a "failure", "always", or "never". "always" also restarts a node
             that has stopped itself, but only if you set it under `restart` in the topology, and not on the class.
         backoff_min_ns: The pause before the first restart. The pause doubles up to `backoff_max_ns`.
-        limit_count: The maximum number of restarts within `limit_window_ns`. A further failure escalates: to the
-            parent, to the process, and to the launcher.
-        directives: Pairs of an exception's class and its consequence: "resume", "restart", "stop" or "escalate".
+        limit_count: The maximum number of restarts within `limit_window_ns`. Beyond that, the failure is passed up
+            (escalated): first to the parent actor, then to the process, and then to the launcher.
+        directives: Pairs of an exception class and the action to take for it: "resume", "restart", "stop" or
+            "escalate".
     """
 
     when: Literal["failure", "always", "never"] = "failure"

@@ -35,8 +35,8 @@ class Table(MutableMapping[K, V]):
     """A dictionary for large durable state. A durable actor writes only the rows that have changed.
 
     Use a table for each attribute with more than some hundred items. Keys and values may have any type that can be
-    stored. A row has at most 1 MiB, and holds no table. You may also change a value in place, but that is stored only
-    if the same handler has read the value from the table.
+    stored. A row (a key with its value) may have at most 1 MiB, and cannot contain another table. You may change a
+    value in place, but read it from the table in the same call of the handler. Otherwise the change is not stored.
 
     Example:
         class Shop(Actor, durable=True):

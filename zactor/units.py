@@ -67,8 +67,8 @@ _QUANTITY = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,19})?) ?([A-Za-zµ/]+)")
 class Nanoseconds(int):
     """The value of a `Duration` setting: an `int` that timers and timeouts read as nanoseconds, and not as seconds.
 
-    The sum or difference of two `Nanoseconds`, and a whole multiple, are `Nanoseconds`, too. All other results are
-    plain numbers.
+    Adding or subtracting two `Nanoseconds`, or multiplying one by an integer, gives `Nanoseconds` again. All other
+    arithmetic gives plain numbers.
     """
 
     __slots__ = ()

@@ -149,11 +149,12 @@ def on(
     The rules of batches:
 
     - A batch consists of consecutive messages of one class from the front of the mailbox, so their order is kept.
-      Expired and cancelled messages are left out. `wait_s` ends early when the batch is full, or a message of another
-      class follows.
+      Expired and cancelled messages are left out. A batch starts before `wait_s` is over if it is full, or if the next
+      message has another class.
     - If the handler raises, or returns a list of the wrong length, all requests of the batch fail. This counts as one
       failure. The handler may also return a numpy array with one row for each message.
-    - The asks of the handler inherit the latest deadline of the batch, and the trace of its first message.
+    - If the handler calls `ask`, that request inherits the latest deadline among the batch's messages. It appears in
+      the trace of the batch's first message.
     - While `concurrency` batches are running, the next batch waits, and so do the messages behind it.
     - A batch handler cannot stream. A durable actor has neither `batch` nor `concurrency`.
 

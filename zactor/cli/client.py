@@ -27,7 +27,11 @@ SPARE_S = 0.5
 
 @asynccontextmanager
 async def connect(topology: str | None, folder: Path | None) -> AsyncIterator[TopologyClient]:
-    """Connect to the running topology that `-t` and `--dir` select. Raises `NotRunning`, or `UserError` for several."""
+    """Connect to a running topology. Use this in `async with`, which gives you a client.
+
+    `topology` and `folder` are the values of the flags `-t` and `--dir`. Raises `NotRunning` if no running topology
+    matches them, and `UserError` if several do.
+    """
     home, _ = find_running(topology, folder)
     async with connect_to(home) as client:
         yield client

@@ -114,7 +114,7 @@ UntilOption = Annotated[str | None, typer.Option("--until", metavar="TIME", help
 TimeoutOption = Annotated[
     str, typer.Option("--timeout", metavar="DURATION", help="Give up after this long, such as 500ms.")
 ]
-"""The type of a parameter for the flag `--timeout`. Its value is a text with a unit."""
+"""The type of a parameter for the flag `--timeout`. Its value is a string with a unit, such as `5s`."""
 StopTimeoutOption = Annotated[
     str | None,
     typer.Option(
@@ -308,7 +308,7 @@ def confirm(question: str, refusal: str) -> None:
 
 
 def say(problem: str) -> None:
-    """Write a warning or a notice to standard error, as one line after `zactor:`."""
+    """Write a warning or a notice to standard error, as one line with the prefix `zactor:`."""
     with contextlib.suppress(OSError, ValueError):  # so that both streams keep their order in one file
         sys.stdout.flush()
     sys.stderr.write(f"zactor: {harmless(problem)}\n")

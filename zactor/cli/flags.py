@@ -29,8 +29,8 @@ class Commands(typer.Typer):
     """A `typer.Typer` whose commands may take groups of flags.
 
     A group is a parameter whose default is a `NamedTuple` of options, such as `flags: MyFlags = MyFlags()`. Each field
-    becomes a flag on the command line. Callers in Python also pass the fields as separate arguments. Your function
-    receives them as one tuple.
+    of the tuple becomes a separate flag on the command line, and your function receives their values together in
+    `flags`. To call the decorated function from Python, pass each field as a separate argument.
     """
 
     def command(self, *arguments: Any, **options: Any) -> Callable[[F], F]:

@@ -100,7 +100,10 @@ class LockFile(msgspec.Struct, frozen=True):
 
 
 class AlreadyRunning(UserError):
-    """Another process holds the topology's lock. `lock` names that process, or is None if it cannot be read yet."""
+    """The topology is already running: another process holds its lock file.
+
+    The attribute `lock` identifies that process. It is None if the lock file cannot be read yet.
+    """
 
     def __init__(self, name: str, lock: LockFile | None, hint: str = "") -> None:
         if lock is not None and lock.doing:

@@ -59,19 +59,20 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
         self.every(Cron("0 6 * * *", "Europe/Berlin"), Report())
 
-    The line has minute, hour, day of the month, month and day of the week; a sixth field in front is the second. If the
-    message has a field `due: datetime | None = None`, that field gets the scheduled time, in this time zone. If several
-    times were missed, the schedule fires only once for them. If daylight saving time skips a scheduled time, the
-    schedule fires after the gap. If it repeats a time, the schedule fires once.
+    The five fields of `line` are the minute, hour, day of the month, month and day of the week. To give seconds, put a
+    sixth field in front. If the message has a field `due: datetime | None = None`, that field gets the scheduled time,
+    in this time zone. If several times were missed, the schedule fires only once for them. If daylight saving time
+    skips a scheduled time, the schedule fires after the gap. If it repeats a time, the schedule fires once.
 
     - The library cronsim reads the line, and names such as `@daily` work. A `Cron` can be a setting, which
       `zactor check` then checks. In the topology file, write `{line: "0 6 * * *", zone: Europe/Berlin}`.
     - As in any cron, `*/45` begins again in each hour, and so means the minutes 0 and 45. `*/90` is refused.
     - Do not set `due` yourself, or you get a ValueError. If times were missed, `due` gets the last of them.
     - Suppose that the line says 02:30. When daylight saving time begins and skips that time, the schedule fires at
-      03:00. When it ends, 02:30 occurs twice, and the schedule fires only the first time. A line for all hours, such as
-      `*/5 * * * *`, just goes on through both changes. The library croniter would fire both times at 02:30. Apart from
-      that, it gives the same times as zactor in the time zones of Berlin, New York and Lord Howe.
+      03:00. When daylight saving time ends, 02:30 occurs twice, and the schedule fires only the first time. A line that
+      matches every hour, such as `*/5 * * * *`, just goes on through both changes. The library croniter would fire both
+      times at 02:30. Apart from that, it gives the same times as zactor in the time zones of Berlin, New York and Lord
+      Howe.
     - When somebody sets the system clock, a schedule adapts within an hour. If the clock goes back by up to three
       hours, no time fires twice. If it goes back further, restart the durable actors that are not replicated with
       `copies`. The time that these actors see cannot go back until their process restarts.
@@ -101,7 +102,7 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError(f"{file}:{caller.f_lineno}: {problem}") from None
 
     def next_after(self, moment: datetime) -> datetime:
-        """Return the first time of this schedule after a moment. Raises ValueError for a moment without a zone."""
+        """Return the first scheduled time after `moment`. Raises ValueError if `moment` has no time zone."""
         if moment.tzinfo is None:
             raise ValueError(f"{moment} has no time zone; write datetime(..., tzinfo=UTC)")
         return local_time(self, next_time_ns(self, int(moment.timestamp()) * SECOND_NS))

@@ -81,7 +81,10 @@ class NotServed(Failure):
 
 
 class NoLeader(ActorStopped):
-    """The entity's shard had no leader before the timeout. The message had no effect, so it is safe to send again."""
+    """The replicas that store the entity had no leader, and did not elect one before the timeout.
+
+    The message had no effect, so it is safe to send it again.
+    """
 
 
 class OutOfOrder(Failure):

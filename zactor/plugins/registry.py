@@ -257,7 +257,10 @@ MachineName: TypeAlias = Annotated[str, Unit("the name of a state machine, or ./
 
 
 def load(where: str, base: Path | None) -> Any:
-    """Return the object that `module:attribute` means, or `./file.py:name` relative to a folder. Raises `UserError`."""
+    """Import and return the object that `where` names, in the form `module:attribute` or `./file.py:name`.
+
+    The path of a file is relative to the folder `base`. Raises `UserError` if the object cannot be loaded.
+    """
     if is_file(where):
         found, _path = _in_file(where, base, "class or function", callable)
         return found

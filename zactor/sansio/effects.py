@@ -22,7 +22,7 @@ class Send(msgspec.Struct, frozen=True):
 
 
 class Save(msgspec.Struct, frozen=True):
-    """Make `state` durable, in place of the state that was saved before. Later effects wait until that is done."""
+    """Save `state` to disk, replacing the previous state. The effects after this one wait until it is durable."""
 
     state: Any
 
@@ -48,4 +48,4 @@ class Note(msgspec.Struct, frozen=True):
 
 
 Effect: TypeAlias = Send | Save | SetTimer | CancelTimer | Note
-"""An action that protocol code without I/O (a sans-I/O core) returns, and that its `Shell` carries out."""
+"""An action, such as sending a message, that protocol code returns instead of doing I/O. A `Shell` carries it out."""

@@ -31,9 +31,10 @@ Explain = Callable[[Message[None]], tuple[str, Mapping[str, Any]] | None]
 
 
 class Due(Message[None]):
-    """The message that an actor gets when a timer of its protocol core fires.
+    """The message that an actor gets when a timer fires that its protocol code has set with `SetTimer`.
 
-    Pass the timer on to the core only `if shell.is_due(message)`.
+    The timer may have been cancelled or set again meanwhile. So tell the protocol code about it only if
+    `shell.is_due(message)` returns True.
     """
 
     name: str
@@ -51,11 +52,14 @@ class _HeldEffect(msgspec.Struct):
 
 
 class Shell:
-    """Does the I/O for protocol code that has none (a sans-I/O core): its sends, saves, timers and log events.
+    """Carries out the effects that protocol code returns: sends, saves, timers and log events.
 
-    The actor must pass its `on_synced` on to the shell. `links` are the actors that the core addresses by name.
-    `explain` may turn each sent message into a log event. `saved` is the state that would survive a crash now;
-    invariants can read it.
+    The protocol code (a sans-I/O core) thus needs no I/O of its own. Call `shell.on_synced(write_id)` from your actor's
+    `on_synced` method.
+
+    `links` are the actors that a `Send` can name as its target. `explain` is an optional function that turns a sent
+    message into a log event. The attribute `saved` holds the state that would survive a crash at this moment, for use
+    in invariants.
     """
 
     saved: Any = None
@@ -96,7 +100,10 @@ class Shell:
         return state
 
     def do(self, effects: Iterable[Effect]) -> None:
-        """Carry out effects in order. Effects after a `Save` that is not yet durable wait for `on_synced`."""
+        """Carry out the effects in order.
+
+        The effects that follow a `Save` are held back until `on_synced` reports that the state is safely on disk.
+        """
         for effect in effects:
             if isinstance(effect, Save):
                 assert self._journal.file, "`recover` comes before the first save"
@@ -109,15 +116,18 @@ class Shell:
                 self._carry_out(effect)
 
     def on_synced(self, write_id: int) -> None:
-        """Carry out the effects that have waited for the save `write_id`, or for earlier saves."""
+        """Tell the shell that all saves up to `write_id` are on disk. Call this from your actor's `on_synced`.
+
+        The shell then carries out the effects that were waiting for those saves.
+        """
         self._durable_id = write_id
         while self._waiting and self._waiting[0].write_id <= write_id:
             self._carry_out(self._waiting.popleft().effect)
 
     def is_due(self, message: Due) -> bool:
-        """Return whether a timer is still valid, and was not cancelled or set again while its message was in flight.
+        """Return True if the timer that sent `message` has not been cancelled or set again since then.
 
-        A valid timer is used up by this call, so call it once for each message.
+        Call this only once for each message: a second call returns False.
         """
         timer = self._timers.get(message.name)
         if timer is None or timer.number != message.number:

@@ -63,7 +63,10 @@ class Node(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"try_": "try"}):
-    """A topology to launch. The keys have the same meaning as in a file; paths are relative to the current folder."""
+    """A topology that you define in Python instead of in a file. Pass it to `launch`.
+
+    The fields mean the same as the keys of a topology file. Paths are relative to the current folder.
+    """
 
     name: str
     nodes: Mapping[str, Node]

@@ -31,9 +31,12 @@ _PENDING = "__renamed_fields__"  # the `_PendingFields`, until the class is made
 def field(*, was: str, default: Any = msgspec.NODEFAULT, default_factory: Any = msgspec.NODEFAULT) -> Any:
     """Declare a field whose name has changed: `amount: int = field(was="cents")`.
 
-    zactor then reads stored values with the former name, and talks to processes that have the older class. `was=""`
-    says that the field is new, and is not the renamed form of a removed field. `default` and `default_factory` work as
-    in `dataclasses.field`. A parameter of a `@method` is renamed in the same way.
+    zactor can then read values that were stored under the former name, and exchange messages with processes that still
+    use that name. If you remove one field and add an unrelated one, give the new field `was=""` to declare that this is
+    not a rename.
+
+    `default` and `default_factory` work as in `dataclasses.field`. A parameter of a `@method` is renamed in the same
+    way.
     """
     renamed = Renamed(was, default, default_factory)
     body = sys._getframe(1).f_locals

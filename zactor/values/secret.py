@@ -33,10 +33,10 @@ class Secret:
     __slots__ = ("_marked",)
 
     blanks_used: ClassVar[int] = 0
-    """How often a replay has revealed or compared a secret whose text was removed from the recording."""
+    """The number of times that replayed code has revealed or compared a secret whose text was not recorded."""
 
     on_reveal: ClassVar[Callable[[str], None]] = staticmethod(lambda _text: None)
-    """A hook that gets each text that is revealed. A live process then masks that text in its log."""
+    """A hook that `reveal` calls with the secret's text. A real process uses it to mask that text in its log."""
 
     masked: ClassVar[Callable[[str], str]] = staticmethod(lambda text: text)
     """A hook that gets the text of an error, and replaces each secret that this process knows with `***`."""
@@ -49,20 +49,21 @@ class Secret:
         self._marked = text if _MARKED.fullmatch(text) else f"{MARK}{padded.hex()}."
 
     def reveal(self) -> str:
-        """Return the secret's text, or `***` in a replay. Only the log of this process masks the revealed text.
+        """Return the secret's text. In a replay, return `***` instead.
 
-        A process knows the secrets in the settings of its nodes, and the last 32 secrets that were revealed in the
-        process. The process masks these secrets in events, printed lines and the texts of errors, also when they are
-        quoted for a URL. It does not mask secrets of fewer than 4 characters, other encodings such as Base64, or the
-        output of subprocesses.
+        The returned text is masked in the log of this process, but not in the logs of other processes. A process knows
+        the secrets in the settings of its nodes, and the last 32 secrets that were revealed in the process. The process
+        masks these secrets in events, printed lines and the texts of errors, also when they are quoted for a URL. It
+        does not mask secrets of fewer than 4 characters, other encodings such as Base64, or the output of subprocesses.
 
-        Recordings leave out the text of secrets, with two limits. If stored state is read or sent in pieces, a secret
-        may be split between two pieces, and the part in the second piece is recorded. Recordings also have checksums of
-        writes and of the arguments of calls, which an attacker could use to guess a weak password.
+        Recordings leave out the text of secrets, with two exceptions. If stored state is read or sent in pieces, a
+        secret may be split between two pieces, and the part in the second piece is recorded. Recordings also have
+        checksums of writes and of the arguments of calls, which an attacker could use to guess a weak password.
 
         A replay does not have the real text. So if an output differs after this call, the replay says that it cannot
-        check that output. The text is also missing from the stored bytes that a replayed actor reads, from its journal
-        or by `state restore`. If those bytes contained a secret, the actor finds that their checksum is wrong.
+        check that output. Secrets are also missing from the stored bytes that a replayed actor reads from its journal
+        or gets from `zactor state restore`. So if those bytes contained a secret, their checksum does not match in the
+        replay.
         """
         digits = self._digits()
         if digits[0] == "*":

@@ -55,7 +55,7 @@ class Ref(Generic[M_contra]):
 
 
 Bulk = typing.Annotated[bytes, msgspec.Meta(description="travels on the bulk lane")]
-"""The type of a field with many bytes: `content: Bulk`. The field's value is plain `bytes`.
+"""The type of a message field for large binary data: `content: Bulk`. The field's value is plain `bytes`.
 
 A message with such a field travels on a separate connection, so it does not delay small messages. The encoder does not
 copy the bytes. The `Bulk` fields and arrays of a message may have 1 GiB together.

@@ -82,13 +82,13 @@ class Attempt:
     def number(self) -> int:
         """The number of this attempt, counted from 1.
 
-        If a crash or a stop interrupts it, it restarts with the same number.
+        If the node crashes or stops during an attempt, that attempt runs again with the same number.
         """
         return self._number
 
     @property
     def key(self) -> str:
-        """The idempotency key: the same in all attempts of this step, and in no other step.
+        """The step's idempotency key: a string that is unique to this step, and the same in all its attempts.
 
         It has 32 characters. A deploy, `renamed` and `zactor restore` do not change it.
 
@@ -108,19 +108,21 @@ class Attempt:
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the node is stopping, or the shard with this step is moving to another replica.
+        """Whether the node is stopping, or the entity or workflow run of this step is moving to another replica.
 
         If so, the attempt must end within the node's `stop_timeout`.
         """
         return self._is_stopping
 
     def emit(self, item: object) -> Awaitable[None]:
-        """Add an item to the feed of the run or actor that has made this step: `attempt.emit(Token(text="Hel"))`.
+        """Add an item to the feed of this step's workflow run or actor: `attempt.emit(Token(text="Hel"))`.
 
         A feed is a stored list of items, which clients read with `Client.follow`. Readers get the item as soon as it is
         committed. If this attempt fails or is lost, readers get a `Reset`, which tells them to discard its items. No
-        `Reset` is sent if the workflow run was cancelled. In a `def`, this call blocks while 1 MiB or 2,048 items wait
-        for their commit. In an `async def`, write `await attempt.emit(item)` to wait in the same way.
+        `Reset` is sent if the workflow run was cancelled.
+
+        If 1 MiB or 2,048 items are already waiting to be committed, this call blocks. In an `async def` it does not
+        block, so write `await attempt.emit(item)` to wait in the same way.
 
         A step can go on emitting after it was cancelled, or after `self.first` has returned the result of another step,
         because the run may still await its result. Call `check` in your loop to end early.
@@ -144,7 +146,7 @@ class Attempt:
 
     @property
     def emitted(self) -> list[Any]:
-        """For unit tests: the items that were passed to `emit`, if the test has created this `Attempt()` itself.
+        """The items that were passed to `emit`. Use this in a unit test that creates its own `Attempt()`.
 
         The items of a real step are not kept here. Read them with `Client.follow`.
         """
@@ -162,12 +164,14 @@ class Attempt:
 
             left = attempt.ask("stock:tea", Reserve(count=1), idempotency_key=attempt.key)
 
-        `node` is a name, or a link that the run has given the step. A step may run twice, so give each ask that changes
-        something its own `idempotency_key`. To reach a workflow, send `start_of(...)`, `GetStatus` or `CancelRun`.
+        `node` is the name of the target, or a link that was passed to the step's function. A step may run twice, so
+        give each ask that changes something its own `idempotency_key`. To reach a workflow, send `start_of(...)`,
+        `GetStatus` or `CancelRun`.
 
-        In a test with virtual time, or in a simulation, `ask` needs a thread to wait in. A step gets one if the name
-        `ask` appears in its function, or in a function or class that this function refers to. That thread takes turns
-        with the simulation, so the same seed still gives the same result.
+        In a test with virtual time, or in a simulation, `ask` needs a thread to wait in. zactor therefore looks for the
+        name `ask` in the step's function, and in the functions and classes that it refers to. If the name appears, the
+        step runs in a thread. That thread takes turns with the simulation, so the same seed still gives the same
+        result.
 
         Raises:
             Failure: As `Actor.ask` does.
@@ -246,7 +250,10 @@ class Attempt:
             raise Cancelled("the step was cancelled" if self._is_cancelled else "the node of the step stops")
 
     def wait(self, timeout_s: TimeSpan) -> bool:
-        """Block this thread for `timeout_s`. Wake early and return True if the step is cancelled or the node stops."""
+        """Sleep for `timeout_s`, but wake early if the step is cancelled or the node is stopping.
+
+        Return True in those two cases, and False otherwise. This call blocks the thread.
+        """
         if threading.get_ident() == self._inline_thread or simulated_thread.wait is not None:
             time.sleep(to_seconds(timeout_s))  # nothing can happen meanwhile; a simulation counts the time
             return self._event.is_set()

@@ -27,14 +27,14 @@ class IdempotencyKey(NamedTuple):
     """An idempotency key for a gateway that sends the requests of many callers. Other code can use a `str`.
 
     Set `scope` to the name of the caller, so that two callers can use the same key without a conflict. `fingerprint` is
-    the request as the caller sent it. A repeated request with the same fingerprint counts as the same message, also if
-    a `default_factory` has given a field another value.
+    the request as the caller sent it. Two requests with the same fingerprint count as the same message, even if a
+    `default_factory` has filled in different values for them.
 
     These rules hold for every idempotency key, also for a `str` and for the header `Idempotency-Key`:
 
     - It has 1 to 255 bytes, and expires by the wall clock of the node.
-    - It belongs to one node or entity, and to the token or key file of its caller. All callers that have neither a
-      token nor a key file share their idempotency keys.
+    - A key applies only to one node or entity, and only to one caller. Callers are identified by their token or key
+      file. All callers that have neither a token nor a key file share their idempotency keys.
     - The node stores the key together with the answer and a hash of the message. All three go into the same record as
       the changes of the handler.
     - `Refused` and `ActorFailed` count as answers, so a repeated ask gets them again. `Overloaded` does not use up the
@@ -42,7 +42,7 @@ class IdempotencyKey(NamedTuple):
     - If the key was used for another message, the ask raises `IdempotencyKeyReused`, and a gateway answers 422.
       Messages are compared by their class and their fields. The order within a dict does not count, and neither does a
       new field with its default.
-    - Some time after its entity was erased, a repeated ask raises `AnswerErased`.
+    - If an entity is erased, its stored answers are erased some time later. A repeated ask then raises `AnswerErased`.
     - Balancers, and nodes that are not durable, store no idempotency keys. Unless the message is `idempotent`, an `ask`
       with a key raises `UserError`, and a gateway answers 400.
     - Idempotency keys move with the state, and are a part of each backup (`zactor save`). They count towards the limit

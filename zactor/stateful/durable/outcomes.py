@@ -18,7 +18,7 @@ VALUE_SIZE_MAX = 900 << 10
 class NotStorable(Failure):
     """The result of a step, or an item of `emit`, cannot be stored.
 
-    If it is the result of a step, the step has run, and is not tried again.
+    If a step's result caused this error, the step's function has already run, and is not retried.
     """
 
 

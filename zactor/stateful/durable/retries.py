@@ -42,21 +42,23 @@ class RetryAfter(Exception):
         if response.status_code == 429:
             raise RetryAfter(response.headers.get("Retry-After"), "the CRM is busy", hold_key=True)
 
-    The attempt has failed, and uses one of the step's `retries`. The time replaces the usual pause. Jitter is only
-    added to it, so the next attempt never comes early. A time in the past counts as 0, and one beyond 24 hours as 24
-    hours. With None, or a text that cannot be read as a time, the usual pause applies. The warning
-    `retry_after_changed` reports a time that was changed or ignored.
+    The current attempt counts as failed, and uses one of the step's `retries`. The step then waits as `when` says,
+    instead of making its usual pause. Random jitter can lengthen this wait, but never shortens it.
+
+    If `when` is in the past, the wait is 0. A wait of more than 24 hours is cut to 24 hours. If `when` is None, or a
+    text that cannot be read as a time, the usual pause applies. zactor logs the warning `retry_after_changed` if it has
+    changed or ignored the time that you gave.
 
     Args:
         when: Seconds, a `timedelta`, a `datetime` (without a zone: UTC), or the text of the HTTP header `Retry-After`.
         reason: The text of the error. By default, this is the text of the exception that caused this one.
-        hold_key: Also delay all other attempts that use the same key of the step's `Limit` until that time, or for 1 s
-            if no time is given. The delay begins when the limit is told of it, and affects all workers. It applies even
-            if this was the step's last attempt.
+        hold_key: If true, also delay all other attempts that use the same key of the step's `Limit`. They wait until
+            `when`, or for 1 s if no time is given. The delay begins when the limit is told of it, and affects all
+            workers. It applies even if this was the step's last attempt.
     """
 
     when: TimeSpan | datetime | str | None = None
-    """The time as it was given."""
+    """The argument `when`, unchanged. It says when the next attempt may begin."""
     hold_key: bool = False
     """Whether all other attempts that use the same key of the step's `Limit` are delayed, too."""
 

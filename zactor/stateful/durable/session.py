@@ -130,7 +130,8 @@ class Session:
             target: A durable actor. Any other actor answers with `Unhandled`.
             message: The message to send.
             timeout_s: The time for all attempts together.
-            idempotency_key: Further asks with this key get the first answer for 24 hours, whoever makes them.
+            idempotency_key: For 24 hours, any further ask with the same key gets the answer of the first ask, even if
+                another sender makes it.
 
         Raises:
             OutcomeUnknown: No answer came in time, and the message may have taken effect.

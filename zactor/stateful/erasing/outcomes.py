@@ -16,18 +16,21 @@ class Erasure(msgspec.Struct, frozen=True):
     """The addresses of the entities that had stored data, and are now erased."""
 
     elsewhere: tuple[str, ...] = ()
-    """After a purge: the places outside the nodes, such as older backups, that may still have the entities' data."""
+    """The places outside the nodes, such as older backups, that may still have the entities' data after a purge."""
 
     remaining: tuple[str, ...] = ()
-    """After `PurgeIncomplete`: the places inside the nodes that may still have the data, each as a sentence."""
+    """The places inside the nodes that may still have the data, if `PurgeIncomplete` was raised.
+
+    Each item is a sentence that describes a place.
+    """
 
 
 class PurgeIncomplete(Failure):
-    """A purge has not finished: erased data or old values may still be on a disk, as at an unreachable replica.
+    """Erased data or old values could not yet be removed (purged) from every disk.
 
-    The error text names these places. Each replica finishes the purge by itself as soon as it can. Repeat the call to
-    check that all have finished.
+    For example, a replica may be unreachable. The error text names the places that may still have the data. Each
+    replica finishes the purge by itself as soon as it can. Repeat the call to check that all have finished.
     """
 
     erasure: Erasure = Erasure(())
-    """The entities that were erased, and the places that remain."""
+    """The entities that were erased, and the places that may still have their data."""

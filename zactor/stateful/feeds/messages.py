@@ -27,9 +27,10 @@ class WrongOffset(Refused):
 
 @dataclass(frozen=True, slots=True)
 class Missed:
-    """An item of `Client.follow` which says that `count` items were dropped before you read them.
+    """A notice that `Client.follow` yields in place of `count` items that were dropped before you could read them.
 
-    If an item that you have read is withdrawn, you always get its `Reset`, possibly between two `Missed` items.
+    You never miss a `Reset` that tells you to discard an item which you have already read. Such a `Reset` may arrive
+    between two `Missed` notices.
     """
 
     count: int
@@ -41,12 +42,13 @@ class Reset:
 
         shown = {offset: item for offset, item in shown.items() if not reset.takes_back(offset)}
 
-    Those items need not be consecutive, so `ranges` has the first and the last offset of each unbroken series.
+    `ranges` gives the offsets of those items as inclusive `(first, last)` pairs. There can be several pairs, because
+    other items may lie in between.
 
-    The stored list of items (the feed) drops its oldest items. About the dropped items, it remembers only 256 ranges
-    for each attempt, and the last 256 resets, up to 256 KiB. So the feed may no longer know the exact ranges. In that
-    case `is_complete` is False, `step` may be empty, and `ranges` also covers unrelated items. It never covers an
-    unrelated item that the feed still has.
+    If `is_complete` is False, the exact offsets are no longer known. Then `step` may be empty, and `ranges` also covers
+    unrelated items, but only items that are no longer stored. This can happen after the stored list of items (the feed)
+    has dropped its oldest items. For dropped items, the feed remembers only 256 ranges for each attempt, and only the
+    last 256 resets, up to 256 KiB.
     """
 
     step: str

@@ -47,17 +47,17 @@ _new_paths: dict[str, str] = {}
 
 
 def renamed(*, was: str) -> Callable[[F], F]:
-    """Declare that the function of a step has another name or another module now.
+    """Declare that you have renamed the function of a step, or moved it to another module.
 
         @renamed(was="hotels.book")
         def reserve(city: str, idempotency_key: str) -> str: ...
 
-    A finished step keeps its result, and a running step keeps its idempotency key. Remove the decorator after `zactor
-    state upgrade`. For two renames, write the decorator twice.
+    A finished step keeps its result, and a running step keeps its idempotency key. Remove the decorator after you have
+    run `zactor state upgrade`. If you have renamed the function twice, apply the decorator once for each former name.
 
-    If a `partial`, a decorator or a lambda wraps the function, the history has the name of the inner function. If that
-    function belongs to a library and has moved there, call it from a function of your own, and put `@renamed` on your
-    function.
+    If a `partial`, a decorator or a lambda wraps the function, the step is stored under the name of the inner function.
+    If that function belongs to a library, and the library has moved it, call it from a function of your own, and put
+    `@renamed` on your function.
 
     Args:
         was: The former module and name. A name alone means the same module.

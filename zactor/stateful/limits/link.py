@@ -28,8 +28,8 @@ class Limit(Ref[Any]):
                 return await self.step(call_crm, job.id, limit=self.crm(job.tenant, priority=job.priority))
 
     Each attempt of a step with this limit waits for a permit. Call the link with a key, such as a tenant, and a
-    `priority`. Both are optional. A higher priority goes first. Within a priority the keys take turns, and the setting
-    `each_key` limits each key by itself. See `zactor help jobs`.
+    `priority`. Both are optional. A higher priority goes first. Among attempts of equal priority, the keys take turns.
+    To give each key a limit of its own, use the setting `each_key` of the limit's node. See `zactor help jobs`.
 
     All steps without a key are treated as if they had the same key. The default priority is 0. Attempts of one key and
     priority get their permits in the order in which they began to wait. With `at_once: 1` and no `rate`, they also
@@ -46,8 +46,8 @@ class Limit(Ref[Any]):
     Under a `rate`, such as `10/s`, `600/m`, `1000/h`, `50/d` or `5/10s`, an attempt gets its permit about 200 ms before
     it starts. From then on, a step with a higher priority cannot overtake it. A step has at most one limit. A `limit=`
     that is not a `Limit`, such as `limit=10`, is passed to your function. One process of a node holds at most 256
-    permits of a limit. With a `thread_pool_size`, a priority above 0 also gets the next free thread, ahead of the steps
-    without a limit.
+    permits of a limit. If the node has a `thread_pool_size`, a step with a priority above 0 also gets the next free
+    thread, ahead of the steps without a limit.
 
     A running step keeps its permit when its workflow run is cancelled, erased or parked (suspended). A waiting step
     never starts after a cancellation or an erasure, unless the run awaits that step again. A step that has waited for a
@@ -56,7 +56,7 @@ class Limit(Ref[Any]):
     its place.
 
     To rename the node of a limit, keep the names of its links, and do not give the node a `was`. Waiting steps follow
-    their links to the new node. The limit begins with an empty state, so its pauses end.
+    their links to the new node. The new node begins with an empty state, so any pause of the old limit ends.
 
     A limit can be exceeded in these cases:
 

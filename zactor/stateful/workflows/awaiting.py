@@ -33,14 +33,15 @@ Result_co = TypeVar("Result_co", covariant=True)
 class StepHandle(Awaitable[Result_co], Protocol[Result_co]):
     """The awaitable that `self.step` returns in a workflow.
 
-    It gives the step's result, and may be awaited repeatedly.
+    Await it to get the step's result. You may await it more than once.
     """
 
     def cancel(self) -> None:
-        """Ask the running attempt to give up, and begin no further attempt. Await the step to wait for its end.
+        """Cancel the step: ask its running attempt to stop, and do not retry it.
 
-        If the function finishes in spite of the cancellation, the await returns its result or raises its exception. The
-        await raises `StepCancelled` if the function gave up, never began, or was interrupted by a crash.
+        To wait until the step has ended, await this handle. If the function finishes in spite of the cancellation, the
+        await returns its result or raises its exception. The await raises `StepCancelled` if the function gave up,
+        never began, or was interrupted by a crash.
         """
 
 

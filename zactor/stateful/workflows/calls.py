@@ -103,17 +103,18 @@ def new_arguments(subject: T) -> T:
 
     For all other steps, the check compares the arguments by these rules. Nothing else compares them.
 
-    - If an argument differs, the check replays the run again, with another value of `time.time`. An argument that
-      differs between the two replays is not compared at all. But a value such as `datetime.now().date()` is the same in
-      both replays, so it is compared. Compute such a value from `self.wall_ns()` instead.
+    - If an argument differs from the history, the check replays the run a second time, with another value of
+      `time.time`. If the argument also differs between these two replays, the check ignores it. But a value such as
+      `datetime.now().date()` is the same in both replays, so it is compared. Compute such a value from `self.wall_ns()`
+      instead.
     - A fingerprint leaves out each `Secret`. If the secret is a setting or a part of the history, the fingerprint also
       leaves out the text that `reveal` returns.
     - Values that a `partial`, a lambda or a closure has captured count as arguments. So does the object of a method.
     - A global object is compared by its name, and not by its content. The content of a generator is ignored, too.
-    - Any other client object is identified by where it is stored, such as `clients["eu"]`, or else by its class. Its
-      attributes count, too, if they hold a text or an id and are named like a parameter of its constructor. So
-      `Deployer("eu")` differs from `Deployer("us")`. Parameters with names like `api_key` or `password` do not count.
-      If none of this tells two clients apart, give the step a further argument that does, such as the region.
+    - Any other client object is identified by where it is stored, such as `clients["eu"]`, or else by its class. An
+      attribute of the client is compared, too, if it has the name of a constructor parameter and holds a text or an id.
+      So `Deployer("eu")` differs from `Deployer("us")`. Parameters with names like `api_key` or `password` do not
+      count. If none of this tells two clients apart, give the step a further argument that does, such as the region.
     - You may freely change the body of a `def`, the defaults of its parameters, and the settings that it reads.
     """
     return typing.cast("T", subject if subject.__class__ is WithNewArguments else WithNewArguments(subject))

@@ -92,11 +92,11 @@ class GetResult(Message[Any], wire="zactor.GetResult", idempotent=True):
 class CancelRun(Message[RunStatus], wire="zactor.CancelRun", idempotent=True):
     """Cancels a workflow run: `Cancelled` is raised once, at the `await` where the run waits.
 
-    The answer does not wait until the run has undone its work (its compensation).
+    This request is answered without waiting for the run to undo its work (its compensation).
 
     - If the run awaits a step, the current attempt finishes. The step is retried only if the run awaits it again.
-    - Steps that the run has called and does not await yet are cancelled, too. They continue if the run awaits them
-      later. They also continue if the run catches `Cancelled`, and then returns or calls `continue_as_new`.
+    - Steps that the run has started but not yet awaited are cancelled, too. They continue if the run awaits them later.
+      They also continue if the run catches `Cancelled`, and then returns or calls `continue_as_new`.
     - If the run awaits an ask, that message still takes effect, before all later messages to that target.
     - If the run awaits `receive`, that call consumes no signal.
     - A run that is parked (suspended after a failure) resumes, and gets `Cancelled` at the await at which it has
@@ -181,10 +181,10 @@ class ResumeRun(Message[None], wire=f"{BUILT_IN}ResumeRun"):
 
 
 def start_of(message: Message[Any], *, again: bool = False) -> StartRun | StartRunAgain:
-    """Wrap the first message of a workflow in a request that starts a run, and does not wait for the run's result.
+    """Return a request that starts a workflow run with `message` as its first message.
 
-    The answer to the request is a `RunStatus`. With `again`, a new run also starts if an earlier run with the same key
-    has ended.
+    The request is answered with a `RunStatus`, without waiting for the run's result. If a run with the same key has
+    already ended, a new run starts only if `again` is true.
     """
     kind = StartRunAgain if again else StartRun
     return kind(message=wrapped(message))

@@ -48,16 +48,17 @@ _EXAMPLE = 'nightly = Schedule(Cron("0 3 * * *", "Europe/Berlin"), Night())'
 
 
 class Schedule:
-    """Starts a run of a workflow at each time of a `Cron`, with `message` as its first message.
+    """Starts a workflow run at each time that `cron` specifies, and passes `message` to its `run` method.
 
         class Report(Workflow):
             nightly = Schedule(Cron("0 3 * * *", "Europe/Berlin"), Night())
 
             async def run(self, night: Night) -> None: ...
 
-    The key of each run is the name of the attribute and the time, such as `nightly-2026-01-05T03:00:00+01:00`. If the
-    message has a field `due`, that field gets the time. If several times were missed, only one run starts for them: see
-    `Cron`. A run starts even if the previous run has not ended. `zactor ps` shows the next time.
+    The key of each run consists of the schedule's attribute name and the scheduled time, such as
+    `nightly-2026-01-05T03:00:00+01:00`. If the message has a field `due`, that field gets the time. If several times
+    were missed, only one run starts for them: see `Cron`. A run starts even if the previous run has not ended.
+    `zactor ps` shows the next time.
 
     To let the topology choose the times, declare the `Cron` as the default of a setting, and pass it to `Schedule`. The
     schedule then uses the value of that setting. The value None turns the schedule off:
@@ -79,7 +80,10 @@ class Schedule:
     __slots__ = ("cron", "message")
 
     cron: Cron
-    """The times at which runs start. If this `Cron` is the default of a setting, the setting's value applies."""
+    """The times at which runs start.
+
+    If this `Cron` is also the default value of a setting, the topology can change the times through that setting.
+    """
     message: Message[Any]
     """The first message of each run."""
 

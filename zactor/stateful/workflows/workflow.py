@@ -128,23 +128,26 @@ class Workflow(Actor):
                 await self.receive(Approve, timeout_s=86_400)
                 return await self.step(charge, order.cents, retries=5)
 
-    After a crash `run` is called again, and gets the same results as before from a stored log, its history. So `run`
-    must get the time, random numbers and all other input only through `self`. `Refused` ends a run. Any other exception
-    parks the run: it stops until you retry it. The tasks, locks, queues and timeouts of asyncio work in a run. A plain
-    `@on def` is a query, which reads the attributes that `run` has set. The methods of `Actor` that are not listed here
-    raise TypeError. See `zactor help workflows`.
+    zactor stores the results that a run awaits in a log, which is called the history of that run. After a
+    crash `run` is called again, and gets the same results from that history. So `run` must get the time, random numbers
+    and all other input only through `self`. Raising `Refused` ends a run. Any other exception parks the run: it stops
+    until you retry it. The tasks, locks, queues and timeouts of asyncio work in a run. An `@on` handler that is not
+    async is a query: it reads the attributes that `run` has set. The methods of `Actor` that are not listed here raise
+    TypeError. See `zactor help workflows`.
 
-    A workflow has no timers, `on_start` or `upgrade`, but a `Schedule` can start its runs. A turn is the work of a run
-    between two waits. The steps and messages of a turn wait until that turn is committed to disk. A step, an ask or a
-    sleep begins at its call, and not at its await. The rules of queries:
+    A workflow has no timers, `on_start` or `upgrade`, but a `Schedule` can start its runs. The work of a run between
+    two waits is called a turn. Its steps start and its messages are sent only after that turn is committed to disk. A
+    step, an ask or a sleep begins when you call it, even if you await it later.
+
+    The rules of queries:
 
     - A query gets copies of the attributes that it reads. `self.step`, `self.tell` and `self.rng` raise TypeError
       there, and `self.wall_ns()` is the time at which the run was last woken. It does not see the run's `ContextVar`s.
     - The constants of your modules are not copied, so `self.state is IDLE` holds. Do not change them in a query.
       However, a global list, tuple or dict is copied. So is an object to which only the cache of a function refers.
       Compare such values with `==`, and not with `is`.
-    - A run that is parked, has ended or is on disk is replayed for its first query. A parked run shows the state at its
-      last await before the failure.
+    - If a run is parked, has ended or is not in memory, its first query replays it from its history. A parked run shows
+      the state at its last await before the failure.
     - The run has to be replayed after a query that fails, or that reads an object which cannot be copied, such as a
       generator or a client.
     """
@@ -156,7 +159,10 @@ class Workflow(Actor):
     """
 
     signals: ClassVar[tuple[type[Message[Any]], ...]] = ()
-    """Additional message classes that a run accepts as signals. Classes named in a call of `receive` need no entry."""
+    """Additional classes of messages (signals) that a run can wait for with `receive`.
+
+    You need not list a class that your code names directly, as in `self.receive(Approve)`.
+    """
 
     # The packages `entities`, `holds` and `sql` find the next attributes by name, on the class of a node.
     _entity_size_max: ClassVar[int] = RUN_SIZE_MAX
@@ -243,9 +249,10 @@ class Workflow(Actor):
         - Containers, dataclasses, models, your own objects, a `BytesIO` and the iterator of a list are copied. So are
           the object of a method, the values of a `partial`, and the run's variables in a lambda. If the function uses
           `self`, it gets copies of the attributes that its code mentions.
-        - A resource is passed on without a copy, even from within a copied object. An object without its own `==` is a
-          resource in three cases: it has `close`, `__enter__` or `__del__`; it holds a lock or a socket; or a setting
-          or a global holds it. A library's object that `copy.deepcopy` refuses is passed on, too.
+        - A resource is passed on without a copy, even from within a copied object. An object counts as a resource if it
+          does not define `==`, and one of these is true: it has `close`, `__enter__` or `__del__`; it holds a lock or a
+          socket; or it is stored in a setting or a global variable. A library's object that `copy.deepcopy` refuses is
+          passed on, too.
         - A generator, a file that is read, or another iterator that cannot be copied is passed on once, and the run
           finds it empty afterwards. If a second attempt or another step needs it, the run is parked (suspended).
           `zactor workflow retry` replays the run, which makes the generator again.
@@ -301,13 +308,13 @@ class Workflow(Actor):
         A durable actor, an entity or a workflow handles it exactly once, however long that takes. Any other actor
         handles it at most once.
 
-        The messages of this run's `ask` and `tell` calls keep their order. The `Refused` of a workflow or a durable
-        actor comes with its attributes and its cause.
+        The messages of this run's `ask` and `tell` calls keep their order. If a workflow or a durable actor raises
+        `Refused`, the exception that you get keeps its attributes and its cause.
 
         Raises:
-            Failure: At the await: the `Refused` of the handler; `ActorFailed`, `Unhandled` or `AskCycle`; `AskTimeout`,
-                after which the message still takes effect; `OutcomeUnknown` after a crash during an ask to an actor
-                that is not durable.
+            Failure: The await raises the handler's `Refused`, or `ActorFailed`, `Unhandled`, `AskCycle` or
+                `AskTimeout`. After `AskTimeout`, the message still takes effect. If the target is not durable and a
+                crash interrupts the ask, the await raises `OutcomeUnknown`.
         """
         time_ns = NO_TIME if timeout_s is None else span_ns("timeout_s", timeout_s)
         call = call_of(message)
@@ -333,8 +340,8 @@ class Workflow(Actor):
         The result is the oldest waiting signal, even if it came before this call.
 
         If a signal is sent to a run that never starts, it is erased after the time `retention`. The warning
-        `signals_not_received` names the signals that were never received. If `kind` is a variable, declare its classes:
-        `signals = (Approve, Reject)`.
+        `signals_not_received` names the signals that were never received. If you pass a variable as `kind`, list its
+        possible classes in your workflow class: `signals = (Approve, Reject)`.
 
         Raises:
             TimeoutError: At the await, if none has come after `timeout_s`.
@@ -351,9 +358,10 @@ class Workflow(Actor):
         return self._execution.command(command, {each.wire for each in kinds}, Call(kinds))
 
     async def gather(self, *awaitables: Awaitable[Any], return_exceptions: bool = False) -> list[Any]:
-        """Wait for several steps, asks, sleeps, signals or coroutines together. Return their results in this order.
+        """Wait for several steps, asks, sleeps, signals or coroutines, and return their results in argument order.
 
-        The first exception cancels the others, as in `first`, and is raised.
+        If one of them raises an exception, `gather` cancels the others and raises that exception. See the method
+        `first` for the effects of this cancellation.
 
         Args:
             return_exceptions: Wait for all of them, and return each exception in the place of its result.
@@ -394,7 +402,9 @@ class Workflow(Actor):
         self._execution.command(command, ToldMessage(topic, detached(message)), call)
 
     def patched(self, name: str) -> bool:
-        """Return whether this run should use the new code. False if the run passed this point with the old code.
+        """Return whether this run should take the new branch of code that you have changed.
+
+        The result is False if the run had already passed this point before you deployed the change, and True otherwise.
 
             if self.patched("fee"):
                 await self.step(fee, order)
@@ -430,12 +440,12 @@ class Workflow(Actor):
 
         @property
         def should_continue_as_new(self) -> bool:
-            """Whether it is time for `continue_as_new`: the run's history is half full, in entries or in bytes.
+            """Whether this run's stored history is half full, in entries or in bytes.
 
-            A run with a full history is parked (suspended).
+            If so, call `continue_as_new`, because a run whose history is full is parked (suspended).
 
-            if self.should_continue_as_new:
-                self.continue_as_new(Crawl(first_page=page))
+                if self.should_continue_as_new:
+                    self.continue_as_new(Crawl(first_page=page))
             """
 
     else:
@@ -452,7 +462,10 @@ class Workflow(Actor):
         return Ref(self._execution.address)
 
     def wall_ns(self) -> int:
-        """Return the time at which this run last woke up, in nanoseconds since 1970. The value never decreases."""
+        """Return the time at which this run last resumed from a wait, in nanoseconds since 1970.
+
+        The value never decreases.
+        """
         return self._execution.now_ns
 
     def now_ns(self) -> int:
@@ -465,12 +478,12 @@ class Workflow(Actor):
         return self._execution.rng
 
     def count(self, name: str, by: float = 1) -> None:
-        """Add to a counter of this node, except in a replay."""
+        """Increase this node's counter `name` by the amount `by`. Do nothing while the run is being replayed."""
         if not self._execution.is_silent:
             self._cell.measured().count(name, by)
 
     def observe(self, name: str, value: float) -> None:
-        """Add a value to a histogram of this node, except in a replay."""
+        """Record `value` in this node's histogram `name`. Do nothing while the run is being replayed."""
         if not self._execution.is_silent:
             self._cell.measured().observe(name, value)
 

@@ -76,9 +76,9 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     works as without this capability. See `zactor help agents`.
 
     Args:
-        emits: Whether the feed gets the model's text and the calls of tools. If False, the model need not stream. Turn
-            it off if your hooks must see a text before anybody else, or if a `FallbackModel` checks responses, which it
-            cannot do for streams.
+        emits: Whether the feed gets the model's text and the calls of tools. If False, the model need not stream. Pass
+            False if your hooks must see a text before any reader does. Also pass False if a `FallbackModel` checks
+            responses, because it cannot check streamed ones.
         models: Further models by their names, for `agent.run(model=...)`.
         event_stream_handler: A handler of pydantic-ai. It runs in steps, so it sees each event at least once.
         name: The name under which workflow histories store the agent's steps. The default is the agent's name. Give the
@@ -226,7 +226,10 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     # --- the feed
     @property
     def has_wrap_run_event_stream(self) -> bool:
-        """Whether the model must stream its response: for an `event_stream_handler`, or for `emits` in a workflow."""
+        """Whether the model must stream its response.
+
+        This is true if there is an `event_stream_handler`, or if the agent runs in a workflow and `emits` is true.
+        """
         return self._handler_of_user is not None or (self._emits_to_feed and is_in_run())
 
     async def wrap_run_event_stream(

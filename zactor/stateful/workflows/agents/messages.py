@@ -37,11 +37,14 @@ class ApprovalNeeded(Message[None]):
     Send the run an `Approval` with this `token`.
 
     `tool` is the name of the tool, and `call` is the id of the call. `arguments` has the arguments that the model gave,
-    and the defaults from the tool's JSON schema. A default is left out in three cases. It comes from a
-    `default_factory`. Or it belongs to a member of a union, and the arguments fit several members. Or it belongs to an
-    object in which the model gave a key that the schema lacks, such as a second alias. If a deploy would change the
-    tool's arguments, the call keeps its old defaults. Where that is not possible, it fails with pydantic-ai's
-    `UserError` before the tool runs.
+    and the defaults from the tool's JSON schema. A default is left out in these cases:
+
+    - The default comes from a `default_factory`.
+    - It belongs to a member of a union, and the model's arguments fit several members.
+    - It belongs to an object in which the model used a key that is not in the schema, such as a second alias.
+
+    If you deploy code that would change the arguments of this call, the call keeps its old defaults. Where that is not
+    possible, the call fails with pydantic-ai's `UserError` before the tool runs.
 
     `metadata` comes from pydantic-ai's exception `ApprovalRequired`. If the agent is cancelled meanwhile, a `ToolEnded`
     with the outcome "interrupted" follows.
@@ -69,7 +72,7 @@ class ToolEnded(Message[None]):
 class Approval(Message[None]):
     """Send this to a workflow run to approve or deny a tool call of its AI agent.
 
-    The model gets the `reason` of a denial.
+    If you deny the call, `reason` is passed to the model.
 
     Take `token` from `ApprovalNeeded`. Only the first `Approval` with that token has an effect. Any other is dropped,
     with the warning `token_not_awaited`.
