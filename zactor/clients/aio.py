@@ -99,9 +99,9 @@ class AsyncClient(AsyncRunCalls):
     If the topology is still starting, `async with` waits for its processes.
 
     Args:
-        topology: The name of a topology, or its file. On another computer, give a key file from `zactor key new`. To
-            reach only one run of the topology (from `up` to `down`), give that run's folder or address book. None means
-            the only topology that runs.
+        topology: The name of a topology, or the path of its file. You can omit it if only one topology is running. To
+            connect from another computer, pass a key file made by `zactor key new`. To tie the client to a single run
+            of the topology (from `zactor up` to `zactor down`), pass that run's folder or address book.
 
     Raises:
         NotRunning: On entering, if the topology does not run.
@@ -158,10 +158,10 @@ class AsyncClient(AsyncRunCalls):
             await self.close()
 
     async def close(self) -> None:
-        """Send the messages that still wait, and disconnect. Open asks and streams fail with `ActorStopped`.
+        """Send any queued messages, and disconnect. Unfinished requests and streams fail with `ActorStopped`.
 
-        Raises `OutcomeUnknown` if messages to entities were not committed within 10 seconds. The client is closed even
-        then.
+        This waits up to 10 seconds for entities to commit the messages that were sent to them. If some messages remain
+        uncommitted, it closes the client anyway, and raises `OutcomeUnknown`.
         """
         if self._closed or self._joined is None or self._pid != os.getpid():  # after a fork, the parent closes
             return
@@ -174,10 +174,12 @@ class AsyncClient(AsyncRunCalls):
             raise OutcomeUnknown(tells.text_of(left))
 
     async def flush(self, timeout_s: TimeSpan = DELIVER_S) -> None:
-        """Wait until the messages of `send` are committed. This covers entities, and nodes that set `copies`.
+        """Wait until the messages that you have sent with `send` are committed by their receivers.
 
-        If some messages remain uncommitted, this raises `OutcomeUnknown` with their number. Unless the topology was
-        stopped, the client goes on sending these messages.
+        This applies only to messages for entities, and for nodes that are replicated with `copies`.
+
+        Raises `OutcomeUnknown` if some messages remain uncommitted; the error says how many. The client keeps trying to
+        deliver them, unless the topology was stopped.
         """
         self._fresh_connection()
         if left := await self._undelivered(to_seconds(timeout_s)):
@@ -255,8 +257,8 @@ class AsyncClient(AsyncRunCalls):
                 error if you pass an idempotency key to a node that is not durable, unless the message is `idempotent`.
             TypeError: At once, if `message` is not a message.
             Forbidden: At once, if the client's key does not allow the ask.
-            Failure: At the await. `Client.ask` lists the possible failures. After `ConnectionLost`, `AskTimeout` and
-                `OutcomeUnknown` the node may have handled the message.
+            Failure: When you await the answer, if the request has failed. `Client.ask` lists the possible failures.
+                After `ConnectionLost`, `AskTimeout` and `OutcomeUnknown` the node may have handled the message.
         """
         connection, target, routed = self._resolve(node, message, "ask")
         trace = caller_trace()
@@ -311,9 +313,11 @@ class AsyncClient(AsyncRunCalls):
                 async for token in tokens:
                     print(token)
 
-        Leaving the block cancels the handler. `timeout_s` limits how long the stream may be idle, with no item arriving
-        or being read. The total time has no limit. Raises TypeError for a message that is not a `Stream`. The failures
-        of `ask` are raised in the loop, after the items that came before.
+        Leaving the block cancels the handler that produces the items. The stream times out if no item arrives or is
+        read for `timeout_s`. Its total duration has no limit.
+
+        Raises TypeError if `message` is not a `Stream`. A stream can fail with the same errors as `ask`. The iterator
+        then yields the items that arrived before the failure, and raises the error after them.
         """
         connection, target, routed = self._resolve(node, message, "ask")
         if routed:
@@ -360,16 +364,17 @@ class AsyncClient(AsyncRunCalls):
     ) -> AsyncMap[Any]:
         """Send many requests to a node, and yield the answers: `async for answer in client.map("pool", tasks)`.
 
-        Each message is a task. An overloaded balancer drops ordinary requests that have waited too long, but it keeps
-        tasks. Leaving the loop cancels the remaining tasks.
+        The requests are sent as *tasks*. Unlike an ordinary request, a task is not dropped when it has waited too long
+        at an overloaded load balancer. Leaving the loop cancels the remaining tasks.
 
         Args:
-            messages: The tasks. This input is read lazily, and may be endless. If the input raises, the loop ends with
-                that error after the answers of the earlier tasks. An input that waits should be asynchronous.
+            messages: An iterable of requests. It is read lazily, and may be endless. If it raises an exception, you
+                first get the answers to the earlier requests, and then that exception. Use an async iterable if
+                producing a request involves waiting.
             window: The maximum number of tasks that have been sent but whose answers are not yet yielded.
             ordered: With False, the loop yields `(message, answer)` as the answers come.
             retries: How often to retry a task whose worker was lost. This is for `idempotent` messages only.
-            return_exceptions: With True, the loop yields a task's `Failure` and goes on. With False, the loop raises.
+            return_exceptions: If True, a task's `Failure` is yielded in place of its answer. If False, it is raised.
             timeout_s: The timeout of each task, including its time in a queue.
         """
         options = MapOptions(window, ordered, retries, return_exceptions, timeout_s).checked()
@@ -378,10 +383,11 @@ class AsyncClient(AsyncRunCalls):
     def ask_soon(
         self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0
     ) -> Awaitable[A]:
-        """Send a request after all ready tasks have run, so that they can share it, as `Actor.ask_soon` does.
+        """Delay a request briefly, so that several asyncio tasks can combine their work into one message.
 
-        `make` is called at that time, and returns the target and the message, or None to send nothing. Several tasks
-        may await the answer.
+        After all tasks that are ready have run, the client calls `make()`. It must return `(target, message)`, or None
+        to send nothing. Keep the returned awaitable, so that several tasks can await the same answer. `Actor.ask_soon`
+        does the same in an actor.
         """
         connection = self._fresh_connection()
         loop = self._loop
@@ -404,9 +410,12 @@ class AsyncClient(AsyncRunCalls):
     def send(self, node: Ref[T], message: Sendable[T, Any], timeout_s: TimeSpan = 5.0) -> Awaitable[None]: ...
     @marked_async
     def send(self, node: str | Ref[Any], message: Any, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
-        """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
+        """Send a message to a node, without waiting for the node to handle it.
 
-        A message to an entity is repeated until its shard has committed it, and takes effect once: see `flush`.
+        If the message is still queued when you close the client, `close` sends it first.
+
+        The client resends a message to an entity until the message is committed, but it takes effect only once. Call
+        `flush` to wait for the commit.
 
         Args:
             timeout_s: How long to wait while the node's mailbox or the connection is full.
@@ -430,10 +439,11 @@ class AsyncClient(AsyncRunCalls):
     def watch(self, node: str | Ref[Any]) -> AsyncWatch:
         """Report when a node goes `Down` and is `Up` again: `async for notice in client.watch("store/1")`.
 
-        The watch begins with this call, and ends when the program no longer refers to it or the client is closed. The
-        first notice is always `Down`, and comes at once if the node is already down. Even after a `Down` with `final`,
-        the node can come back if the topology is started again. Raises UserError for an unknown node, and `Forbidden`
-        without the right `watch`.
+        Watching begins with this call. It ends when the returned iterator is garbage-collected or the client is closed.
+        The first notice is always `Down`, and comes at once if the node is already down. Even if `Down.final` is true,
+        an `Up` can follow when the whole topology is started again.
+
+        Raises UserError for an unknown node, and `Forbidden` if the client's key lacks the access right `watch`.
         """
         connection = self._fresh_connection()
         name = self._name(node)
@@ -453,9 +463,12 @@ class AsyncClient(AsyncRunCalls):
     def subscribe(self, node: str, kind: type[M], key: str = "*") -> AsyncSubscription[M]:
         """Receive the messages that a node publishes: `async for reading in client.subscribe("sensor", Reading)`.
 
-        `key` is a pattern such as `room.*`. The subscription covers the node's replicas as they change, and survives
-        restarts of the node and of the topology. Raises UserError for an unknown node, and `Forbidden` without the
-        right `watch`. The loop raises UserError if the node does not publish these messages.
+        To filter the messages by their `key` field, pass a pattern such as `key="room.*"`. You receive messages from
+        all replicas of the node, including replicas that are added later. The subscription survives restarts of the
+        node and of the topology.
+
+        Raises UserError for an unknown node, and `Forbidden` if the client's key lacks the access right `watch`. If the
+        node does not publish messages of class `kind`, iterating over the subscription raises UserError.
         """
         connection = self._fresh_connection()
         names = [name for name in connection.book.nodes if _is_replica(name, node)] or [self._name(node)]
@@ -490,11 +503,11 @@ class AsyncClient(AsyncRunCalls):
         Args:
             prefix: Only the keys that begin with this text.
             after: Only the keys that sort after this key, to go on with an earlier listing.
-            timeout_s: The time for each page.
+            timeout_s: How long to wait for each page of keys.
 
         Raises:
             UserError: The node is not keyed.
-            Forbidden: The client's key does not have the right `ask` for the node.
+            Forbidden: The client's key lacks the access right `ask` for the node.
             Failure: A shard did not answer.
         """
         async for batch in self._key_batches(node, prefix, after, timeout_s):
@@ -508,27 +521,28 @@ class AsyncClient(AsyncRunCalls):
         of the entities may be erased already, and you can repeat the call.
 
         Args:
-            entities: Their addresses, as `NODE:KEY`. Give many in one call: a purge rewrites each shard once.
-            purge: Return only when their data is gone from the disk of every copy. This also removes all recordings of
-                their nodes, and their parked messages (failed messages that are kept for a retry). It works for
-                entities that were erased before, too.
-            timeout_s: The time for each answer, and for the copies to rewrite their files.
+            entities: The addresses to erase, as `NODE:KEY`. With `purge`, pass many addresses in one call, because each
+                call rewrites the files of the affected shards once.
+            purge: If True, wait until the data is gone from the disk of every replica. This also removes all recordings
+                of the affected nodes, and the entities' parked messages (failed messages that are kept for a retry).
+                You can also purge entities that were erased earlier.
+            timeout_s: How long to wait for each answer, and for the replicas to rewrite their files.
 
         Raises:
             UserError: An address does not name an entity. Nothing was erased.
-            Forbidden: The client's key does not have the right `erase` for a node.
-            PurgeIncomplete: The entities are erased, but a copy cannot be reached, or still has their data for another
-                reason.
+            Forbidden: The client's key lacks the access right `erase` for a node.
+            PurgeIncomplete: The entities are erased, but a replica may still have their data on disk, for example
+                because it cannot be reached.
             Failure: A shard did not answer.
         """
         return await self._platform("`erase`").erase(entities, to_seconds(timeout_s), purge=purge)
 
     async def purge_former_values(self, *entities: str | Ref[Any], timeout_s: TimeSpan = 30.0) -> Erasure:
-        """Remove the old values of entities or workflow runs from the disks, such as an address that was overwritten.
+        """Remove overwritten data of entities or workflow runs from the disks, such as a customer's former address.
 
-        The entities keep their current state. Their stored answers are deleted, and so are all recordings of their
-        nodes. Arguments and errors are those of `erase` with `purge`. `zactor help gdpr` lists all places where data is
-        stored.
+        The entities keep their current state. This also deletes their stored answers to earlier requests, and all
+        recordings of their nodes. Arguments and errors are the same as for `erase(..., purge=True)`. `zactor help gdpr`
+        lists all places where data is stored.
         """
         return await self._platform("A purge").erase(entities, to_seconds(timeout_s), purge=True, keep=True)
 
@@ -547,7 +561,7 @@ class AsyncClient(AsyncRunCalls):
 
         Raises:
             UserError: The statement is wrong, or does more than read.
-            Forbidden: The client's key does not have the right `query`.
+            Forbidden: The client's key lacks the access right `query`.
             AskTimeout: The query has timed out.
             TooLarge: The result would take more than 1 GiB.
             Failure: A shard or a key cannot be read. The text names it.
@@ -570,7 +584,10 @@ class AsyncClient(AsyncRunCalls):
         return time.monotonic_ns()
 
     def names(self, nodes: str | None = None) -> list[str]:
-        """Return the names of all nodes, of one node's replicas (`store`), or of all that match a pattern (`store/*`).
+        """Return the names of the nodes in the topology.
+
+        To get only some names, pass a pattern such as `"store/*"`, or a node's name such as `"store"` to list its
+        replicas.
 
         Raises UserError if no node matches.
         """
@@ -583,11 +600,15 @@ class AsyncClient(AsyncRunCalls):
         return found
 
     def replicas(self, what: str, mark: str, is_one: Callable[[Instance], bool], node: str | None) -> list[Ref[Any]]:
-        """Return refs to the replicas of `node`. If `node` is None, use the only node for which `is_one` is true.
+        """Return refs to all replicas of a node.
 
-        Raises `UserError` if no node matches, or if several do. `what` and `mark` are only for the text of that error:
-        "the topology has no {what}: no node {mark}". The client must have been made with a `Home`, as the clients of
-        commands are.
+        If `node` is None, search the topology for the node whose instances satisfy the predicate `is_one`.
+
+        Raises `UserError` if no node matches, or if several do. `what` and `mark` are only used in the error message:
+        "the topology has no {what}: no node {mark}".
+
+        This method works only if the client was created from a `Home` object (a topology's folder). That is true of the
+        clients that `zactor` commands use.
         """
         assert isinstance(self._topology, Home), "the client was made with the home of its topology"
         return [self.ref(name) for name in self._topology.replicas(self.book.run, what, mark, is_one, node)]
@@ -617,20 +638,24 @@ class AsyncClient(AsyncRunCalls):
         raise UserError(f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(nodes)}")
 
     def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> Awaitable[dict[str, Any]]:
-        """Return the state of a process as `zactor ps` reads it. Raises UserError for an unknown process."""
+        """Return a dict with the status of a process, which is the data that `zactor ps` uses.
+
+        Raises UserError if there is no such process.
+        """
         return self._ask_kernel(process, Inspect(), timeout_s)
 
     def taken(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
         """Wait until `process` has received the messages that this client has sent to it so far.
 
-        This does not wait for bulk messages, which use a separate connection.
+        This does not wait for large (bulk) messages, which use a separate connection.
         """
         return self._ask_kernel(process, Taken(), timeout_s)
 
     def layouts(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[dict[str, bytes]]:
-        """Return a description of the fields (a layout) of each message class that a process handles.
+        """Return a dict that describes the fields of each message class that a process handles.
 
-        The keys are the names that the classes have on the wire. `zactor.kernel.formats.layouts` has the format.
+        Each key is the name under which a class is serialized. Each value is an encoded description of its fields (a
+        layout), in the format that `zactor.kernel.formats.layouts` defines.
         """
         return self._ask_kernel(process, Layouts(), timeout_s)
 

@@ -69,19 +69,23 @@ class Client(RunCalls):
         with Client("quickstart") as client:
             print(client.ask("greeter", Greet(name="world")))
 
-    Several threads, or greenlets of gevent, may use one client at once. After a fork the child connects by itself, so a
-    web application may create a client at module level. A Ctrl-C during a call cancels the call. A client has a thread
-    of its own, so call `close`, or use `with`.
+    Several threads, or greenlets of gevent, may use one client at once. A Ctrl-C during a call cancels the call. A
+    client runs a background thread, so call `close` when you are done, or use `with`.
 
-    A stream, a watch or an `AsyncClient` that is used after a fork raises RuntimeError. A client keeps working after
-    `down` and `up`, unless you gave it the folder of one particular run of the topology. When the topology stops:
+    After a fork, the client reconnects automatically in the child process, so a web application may create a client at
+    module level. Streams, watches and `AsyncClient` objects do not survive a fork: using them in the child raises
+    RuntimeError.
+
+    A client keeps working after `zactor down` and `zactor up`, unless you gave it the folder of one particular run of
+    the topology. When the topology stops, the methods behave as follows:
 
     - For a node that is not durable, `ask`, `stream` and `map` raise `ConnectionLost`, or `ActorStopped` if the node
       stopped first.
-    - `ask` of a durable node, `start` and `cancel` wait for the next `up`, until their timeouts. If a shard may have
-      the message already, they raise `OutcomeUnknown` instead.
+    - `start`, `cancel`, and an `ask` to a durable node wait for the next `up`, or until they time out. If the message
+      may already have reached a shard, they raise `OutcomeUnknown` instead.
     - `result` raises `ConnectionLost`. The workflow run continues after `up`, so call `result` again.
-    - `send` raises `ConnectionLost`. `flush` and `close` count the messages that no shard has confirmed.
+    - `send` raises `ConnectionLost`. `flush` and `close` raise `OutcomeUnknown` if messages to entities are still
+      unconfirmed; the error says how many.
     - `watch` and `subscribe` go on after the next `up`.
     - A client with a key file cannot tell a stopped topology from a broken network. Its calls wait for their timeouts,
       or end when the topology answers again.
@@ -123,10 +127,10 @@ class Client(RunCalls):
             self.close()
 
     def close(self) -> None:
-        """Send the messages that still wait, and disconnect. Threads that wait for an answer get `ActorStopped`.
+        """Send any queued messages, and disconnect. Threads that are waiting for an answer get `ActorStopped`.
 
-        Raises `OutcomeUnknown` if messages to entities were not committed within 10 seconds. The client is closed even
-        then.
+        This waits up to 10 seconds for entities to commit the messages that were sent to them. If some messages remain
+        uncommitted, it closes the client anyway, and raises `OutcomeUnknown`.
         """
         self._closed = True
         for place, thread in list(self._threads.items()):
@@ -180,11 +184,12 @@ class Client(RunCalls):
                 answer again.
 
         Raises:
-            UserError: The topology has no such node, or the key is missing or wrong.
+            UserError: The topology has no such node, or the entity's key is missing or invalid.
             Refused: The handler has refused the message. `Forbidden` means that the client's key does not allow it.
             ActorFailed: The handler has raised an exception. Python shows its traceback as the cause.
             AskTimeout: No answer came in time. The node may have handled the message.
-            ConnectionLost: The node's process has ended. Unless `sent` is False, it may have handled the message.
+            ConnectionLost: The node's process has ended. The node may have handled the message, unless the error's
+                `sent` attribute is False.
             OutcomeUnknown: A durable node did not answer in time. It handles the message at most once.
             Overloaded: The node's mailbox is full.
             ActorStopped: The node is stopped.
@@ -257,25 +262,29 @@ class Client(RunCalls):
     ) -> Iterator[Any]:
         """Send many requests to a node, and yield the answers: `for answer in client.map("pool", tasks)`.
 
-        Leaving the loop cancels the tasks that are left. The other arguments are those of `AsyncClient.map`.
+        Each request is called a task. Leaving the loop cancels the remaining tasks. With `return_exceptions=True`, you
+        get an `Unhandled` error in place of the answer if a task cannot be sent. See `AsyncClient.map` for the
+        arguments that are not described here.
 
-        `messages` is read either by your thread or by a separate thread. If you do not set `input_in_thread`, zactor
-        chooses by looking at the objects and functions that `messages` refers to. It assumes that the input blocks if
-        it refers to a queue, pipe, socket, event, future or subprocess; to a client of HTTP, Redis or Kafka; to a
-        subscription, a stream or another `map`; or to a method such as `sleep`, `wait`, `poll` or `acquire`. It assumes
-        that the input must stay in your thread if it refers to a cursor or connection of a database, to Django,
-        SQLAlchemy, PyTorch or asyncio, or to a `threading.local`. `AsyncClient.map` chooses in the same way for a
-        synchronous input.
+        `messages` is read either by your thread or by a separate thread. Your thread reads it only while no answer is
+        ready. A separate thread also reads while the body of your loop runs, and the same thread reads all items.
 
-        If your thread reads the input, it does so only while no answer is ready. If a separate thread does, it is
-        always the same thread, and it also reads while the body of your loop runs. With `return_exceptions`, a task
-        that cannot be sent gives `Unhandled`.
+        Unless you set `input_in_thread`, zactor chooses the thread by inspecting what `messages` refers to:
+
+        - Your thread is always used if `messages` refers to a database cursor or connection, a `threading.local`,
+          Django, SQLAlchemy, PyTorch or asyncio.
+        - Otherwise, a separate thread is used if `messages` refers to something that may block. This means a queue,
+          pipe, socket, event, future or subprocess; an HTTP, Redis or Kafka client; a subscription, a stream or another
+          `map`; or a method such as `sleep`, `wait`, `poll` or `acquire`.
+        - In all other cases, your thread is used.
+
+        `AsyncClient.map` chooses in the same way for a synchronous iterable.
 
         Args:
-            messages: The tasks. This input may block: each task is sent as soon as it was read.
-            input_in_thread: With True, a separate thread reads `messages`, so you get answers even while the input
-                blocks. With False, your thread reads it, which a database cursor may require. None chooses a separate
-                thread if the input blocks and does not have to stay in your thread.
+            messages: An iterable of requests, which may block. Each request is sent as soon as it has been read.
+            input_in_thread: If True, a separate thread reads `messages`, so you get answers even while the iterable
+                blocks. If False, your thread reads it, which a database cursor may require. If None, zactor chooses as
+                described above.
         """
         options = MapOptions(window, ordered, retries, return_exceptions, timeout_s).checked()
 
@@ -289,7 +298,9 @@ class Client(RunCalls):
     @overload
     def send(self, node: Ref[T], message: Sendable[T, Any], timeout_s: TimeSpan = 5.0) -> None: ...
     def send(self, node: str | Ref[Any], message: Any, timeout_s: TimeSpan = 5.0) -> None:
-        """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
+        """Send a message to a node, without waiting for the node to handle it.
+
+        If the message is still queued when you close the client, `close` sends it first.
 
         Args:
             timeout_s: How long to wait while the node's mailbox or the connection is full.
@@ -323,9 +334,10 @@ class Client(RunCalls):
     def watch(self, node: str | Ref[Any], timeout_s: TimeSpan | None = None) -> Watch:
         """Report when a node goes `Down` and is `Up` again: `for notice in client.watch("store/1", timeout_s=60)`.
 
-        A node that is down already is reported at once. The loop ends when no notice has come for `timeout_s`. You can
-        then loop over the same watch again to continue. Raises UserError for an unknown node, and `Forbidden` without
-        the right `watch`.
+        A node that is already down is reported at once. The iteration ends if no notice arrives within `timeout_s`. To
+        continue watching, iterate over the same object again.
+
+        Raises UserError for an unknown node, and `Forbidden` if the client's key lacks the access right `watch`.
         """
 
         async def watch() -> AsyncWatch:
@@ -337,14 +349,15 @@ class Client(RunCalls):
         """Receive the messages that a node publishes: `for reading in client.subscribe("sensor", Reading)`.
 
         Args:
-            node: The publisher. The subscription covers its replicas as they change, and survives its restarts.
+            node: The publishing node. You receive messages from all its replicas, including replicas that are added
+                later. The subscription survives restarts of the node.
             kind: The class of the messages.
-            key: A pattern for their keys, such as `room.*`.
+            key: Receive only the messages whose `key` field matches this pattern, such as `room.*`.
             timeout_s: The loop ends when no message has come for this long. You can then loop again to continue.
 
         Raises:
             UserError: There is no such node, or it does not publish these messages.
-            Forbidden: The client's key does not have the right `watch`.
+            Forbidden: The client's key lacks the access right `watch`.
         """
 
         async def subscribe() -> AsyncSubscription[M]:
@@ -363,23 +376,29 @@ class Client(RunCalls):
 
         For example: `for offset, item in client.follow("chats:17")`.
 
-        You get each committed item once and in order, even if the actor is killed or moves. An item may be a `Reset` or
-        a `Missed`. An object whose class this program cannot import comes as a dict. The loop ends when the run is
-        done. The feed of an entity or an actor has no end. If the entity does not exist yet, the loop waits for it.
+        You get each committed item once and in order, even if the actor is killed or moves. Besides the emitted items,
+        you may get the markers `Reset` and `Missed`. If your program cannot import an item's class, you get the item as
+        a dict.
+
+        For a workflow run, the iteration ends when the run is done. For an entity or an actor, it never ends. If the
+        entity does not exist yet, the iterator waits for it.
 
         Args:
-            after: The offset of the last item that you have. With None or 0, the loop begins at the oldest stored item.
-                With 0, you first get a `Missed` if the feed has dropped older items. Offsets grow, with gaps.
+            after: The offset of the last item that you have already read. Offsets increase, but are not consecutive.
+                Both None and 0 start at the oldest stored item. With 0, you first get a `Missed` if older items were
+                dropped.
             timeout_s: The longest wait for the next item. None waits without a limit, even while the node cannot be
                 reached.
 
         Raises:
-            Refused: The error that `result` would raise, after the last item. You also get `NoSuchEntity` if the entity
-                was erased, or if a new run has replaced this one.
-            WrongOffset: The feed has no offset `after`, or a restore has undone items that you have read.
+            Refused: The workflow run has not succeeded. After the last item, you get the same error as from
+                `Client.result`. The subclass `NoSuchEntity` means that the entity was erased, or that a new run has
+                replaced this one.
+            WrongOffset: `after` is not an offset of this feed, or a restore has undone items that you have read.
             AskTimeout: No item came within `timeout_s`.
-            ConnectionLost: The topology was stopped. Go on with `after` when it runs again.
-            Forbidden: The client's key does not have the right `watch`.
+            ConnectionLost: The topology was stopped. When it runs again, call `follow` with your last offset as
+                `after`.
+            Forbidden: The client's key lacks the access right `watch`.
             UserError: The address has no feed, or `after` is not an integer of at least 0.
         """
         return self._client._platform("A feed").follow_blocking(feed, after, timeout_s, self._wait)
@@ -399,13 +418,16 @@ class Client(RunCalls):
     def erase(self, *entities: str | Ref[Any], purge: bool = False, timeout_s: TimeSpan = 30.0) -> Erasure:
         """Erase entities or workflow runs, without running their code: `client.erase("carts:ada", purge=True)`.
 
-        With `purge` this returns only when their data is gone from the disk of every copy. Arguments and errors are
+        With `purge=True`, this waits until the data is gone from the disk of every replica. Arguments and errors are
         those of `AsyncClient.erase`.
         """
         return self._wait(lambda: self._client.erase(*entities, purge=purge, timeout_s=timeout_s))
 
     def purge_former_values(self, *entities: str | Ref[Any], timeout_s: TimeSpan = 30.0) -> Erasure:
-        """Remove old values from the disks, but keep the entities: see `AsyncClient.purge_former_values`."""
+        """Remove overwritten data of entities from the disks. The entities keep their current state.
+
+        See `AsyncClient.purge_former_values` for details.
+        """
         return self._wait(lambda: self._client.purge_former_values(*entities, timeout_s=timeout_s))
 
     def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
@@ -416,7 +438,10 @@ class Client(RunCalls):
         return self._wait(lambda: self._client.query(sql, parameters, timeout_s=timeout_s))
 
     def names(self, nodes: str | None = None) -> list[str]:
-        """Return the names of all nodes, of one node's replicas (`store`), or of all that match a pattern (`store/*`).
+        """Return the names of the nodes in the topology.
+
+        To get only some names, pass a pattern such as `"store/*"`, or a node's name such as `"store"` to list its
+        replicas.
 
         Raises UserError if no node matches.
         """
@@ -431,7 +456,10 @@ class Client(RunCalls):
         return self._client.ref(node)
 
     def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> dict[str, Any]:
-        """Return the state of a process as `zactor ps` reads it. Raises UserError for an unknown process."""
+        """Return a dict with the status of a process, which is the data that `zactor ps` uses.
+
+        Raises UserError if there is no such process.
+        """
 
         async def inspect() -> dict[str, Any]:
             return await self._client.inspect(process, timeout_s)
@@ -478,7 +506,7 @@ class Client(RunCalls):
 
 
 class Watch:
-    """The `Down` and `Up` notices of `Client.watch`, for a `for` loop."""
+    """An iterable of the `Down` and `Up` notices about a node. `Client.watch` returns it."""
 
     def __init__(self, wait: RunInLoop, watch: AsyncWatch, timeout_s: TimeSpan | None) -> None:
         self._wait = wait
@@ -505,7 +533,7 @@ class Watch:
 
 
 class Subscription(Generic[M]):
-    """The published messages of `Client.subscribe`, for a `for` loop."""
+    """An iterator over the messages that a node publishes. `Client.subscribe` returns it."""
 
     def __init__(self, wait: RunInLoop, inner: AsyncSubscription[M], timeout_s: TimeSpan | None) -> None:
         self._wait = wait
@@ -515,7 +543,11 @@ class Subscription(Generic[M]):
 
     @property
     def missed(self) -> int:
-        """The number of messages that were lost: in this client, at a publisher, or while there was no connection."""
+        """The number of published messages that this subscription has lost.
+
+        This includes messages that the client or a publisher dropped, and messages that were published while the client
+        was disconnected.
+        """
         return self._inner.missed
 
     @property

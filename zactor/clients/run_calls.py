@@ -67,26 +67,31 @@ class RunCalls:
         again: bool = False,
         idempotency_key: str | None = None,
     ) -> RunStatus:
-        """Start a workflow run, unless one exists for this key: `client.start("checkouts:17", Place(item="tea"))`.
+        """Start a workflow run, unless it already exists: `client.start("checkouts:17", Place(item="tea"))`.
 
-        The call returns when the start is committed. After any error you may make the same call again.
+        `run` is the run's address, written as `NODE:KEY`. The call returns when the start is committed. After any error
+        you may make the same call again. As for `retry`, the client needs only the access right `ask`.
 
-        A run that you start with `again` has new idempotency keys for its steps, and `result` then waits for this
-        newest run. A caller that was already waiting for the old run gets the old result. If the new run has already
-        replaced that result, the caller gets `NoSuchEntity`. In one rare case the caller may get the new result: if a
-        run is started, erased and started again within one tick of the node's clock. Like `retry`, this call needs only
-        the right `ask`.
+        With `again=True`, a new run replaces a run that has ended. The steps of the new run get new idempotency keys,
+        and later calls of `result` wait for the new run.
+
+        A call of `result` that was already waiting still refers to the old run. It returns the old result, or raises
+        `NoSuchEntity` if that result has already been replaced. It can return the new result only if the run was
+        started, erased and started again within one tick of the node's clock.
 
         Args:
-            again: Also start a run if the key's last run has ended. The new run replaces the old result.
-            idempotency_key: Further calls with this key get the first answer and start nothing, for 24 hours. Always
-                give it with `again`. Otherwise a repeated call starts a second run if the first has ended meanwhile.
+            again: If True, start a new run even if an earlier run at this address has ended. The old result is
+                replaced.
+            idempotency_key: If you repeat the call with the same value within 24 hours, it starts nothing and returns
+                the first answer. Always pass this argument with `again=True`. Otherwise, repeating the call starts a
+                second run if the first has ended meanwhile.
 
         Returns:
-            The status of the key's run. Its `is_new` says whether this call has started the run.
+            The status of the run. Its `is_new` attribute says whether this call has started the run.
 
         Raises:
-            RunParked: With `again`, if the last run was cancelled but was parked (suspended) before it could end.
+            RunParked: You passed `again=True`, but the previous run has not ended: it was cancelled, and then parked
+                (suspended).
         """
         start = _messages().start(message, again=again)
         status: RunStatus = self.ask(run, start, timeout_s, idempotency_key=idempotency_key)
@@ -96,8 +101,8 @@ class RunCalls:
         """Wait until a workflow run has ended, and return its result. If you stop waiting, the run is not cancelled.
 
         Raises:
-            Refused: The run has raised it. The subclasses `RunCancelled`, `RunParked` and `NoSuchEntity` say that the
-                run was cancelled, is suspended, or does not exist.
+            Refused: The workflow's code has raised `Refused`. You get the subclass `RunCancelled` if the run was
+                cancelled, `RunParked` if it is suspended, and `NoSuchEntity` if it does not exist.
             AskTimeout: The run has not ended within `timeout_s`.
         """
         return self.ask(run, _messages().result(), timeout_s)
@@ -113,8 +118,8 @@ class RunCalls:
     def cancel(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
         """Cancel a workflow run, and return its status.
 
-        `Cancelled` is raised once, at the `await` where the run waits. The run can then undo its work, and `result`
-        waits until it has done so.
+        Inside the workflow, the current `await` raises `Cancelled` once. The workflow can catch this exception to undo
+        its work. Call `result` to wait until the run has ended.
         """
         status: RunStatus = self.ask(run, _messages().cancel(), timeout_s)
         return status
@@ -122,24 +127,29 @@ class RunCalls:
     def retry(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
         """Resume a parked (suspended) workflow run, or retry its failed step now. Return the run's status.
 
-        A step that is waiting for its next attempt gets an extra attempt at once. This attempt does not count against
-        the step's `retries`, and does not delay the next regular attempt. Raises `NoSuchEntity`.
+        If a failed step is waiting for its next attempt, it gets an extra attempt at once. This attempt does not count
+        against the step's `retries`, and does not delay the next regular attempt.
+
+        Raises `NoSuchEntity` if the run does not exist.
         """
         status: RunStatus = self.ask(run, _messages().retry(), timeout_s)
         return status
 
     def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
-        """Pause a rate or concurrency limit, so that the steps which use it start no new attempts.
+        """Pause the workflow steps that use a rate or concurrency limit, so that they start no new attempts.
 
-        With a `key`, such as a tenant, only the steps with that key are paused: `client.pause_limit("crm", "acme")`.
+        If you pass a `key`, such as a tenant, only the steps with that key are paused:
+        `client.pause_limit("crm", "acme")`. Pass `key=""` to pause only the steps that have no key.
 
-        The call returns when the workers have given back their unused permits. For a worker that does not answer, that
-        takes about 35 s. Attempts that are already running are not interrupted. The pause lasts until `resume_limit`,
-        through restarts, `up` and failovers. The key "" means the steps without a key. The call needs the right `ask`
-        for the limit.
+        Attempts that are already running are not interrupted. The pause lasts until you call `resume_limit`, and
+        survives restarts, `zactor up` and failovers.
+
+        A worker needs a permit from the limit to start an attempt, so this call waits until all workers have returned
+        their unused permits. If a worker does not answer, the wait takes about 35 s. The client needs the access right
+        `ask` for the limit.
 
         Raises:
-            AskTimeout: The limit is paused, but a worker may still begin an attempt. Call again to wait until none can.
+            AskTimeout: The limit is paused, but a worker may still begin an attempt. Repeat the call to keep waiting.
             Refused: 1,000 keys are paused already, somebody has resumed the limit meanwhile, or a copy of the limit
                 runs an older zactor that cannot pause.
         """
@@ -150,9 +160,10 @@ class RunCalls:
             pause = self.ask(limit, look, max(until_s - self._seconds(), 1.0))
 
     def resume_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 5.0) -> None:
-        """Resume a paused rate or concurrency limit, or one of its keys.
+        """Undo `pause_limit`, so that the workflow steps which use this rate or concurrency limit can run again.
 
-        Resuming a key also ends the delay that a `RetryAfter` has set for it. Other paused keys stay paused.
+        If you pass a `key`, such as a tenant, only the steps with that key are resumed. Other paused keys stay paused.
+        If a step has delayed that key by raising `RetryAfter`, the delay ends too.
         """
         self.ask(limit, _messages().resume(limit, key), timeout_s)
 
@@ -188,7 +199,7 @@ class AsyncRunCalls:
         again: bool = False,
         idempotency_key: str | None = None,
     ) -> Awaitable[RunStatus]:
-        """Start a workflow run, unless one exists for this key, as `Client.start` does."""
+        """Start a workflow run, unless it already exists. See `Client.start` for details."""
         start = _messages().start(message, again=again)
         status: Awaitable[RunStatus] = self.ask(run, start, timeout_s, idempotency_key=idempotency_key)
         return status
@@ -218,7 +229,7 @@ class AsyncRunCalls:
         return status
 
     async def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
-        """Pause the steps that use a rate or concurrency limit, or one of its keys, as `Client.pause_limit` does."""
+        """Pause the workflow steps that use a rate or concurrency limit. See `Client.pause_limit` for details."""
         seconds = asyncio.get_running_loop().time
         until_s = seconds() + to_seconds(timeout_s)
         client: Any = self
@@ -232,5 +243,5 @@ class AsyncRunCalls:
             pause = await self.ask(limit, look, max(until_s - seconds(), 1.0))
 
     async def resume_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 5.0) -> None:
-        """Resume a paused rate or concurrency limit, or one of its keys, as `Client.resume_limit` does."""
+        """Resume the workflow steps that `pause_limit` has paused. See `Client.resume_limit` for details."""
         await self.ask(limit, _messages().resume(limit, key), timeout_s)

@@ -33,8 +33,8 @@ class _Waiters:
 class AsyncStream(StreamItems[A]):
     """An async iterator over the items of `AsyncClient.stream`.
 
-    The handler that produces the items is cancelled at the end of an `async with` block, by `close`, or when the
-    program drops this object.
+    The handler that produces the items is cancelled when you call `close`, when you leave the stream's `async with`
+    block, or when the stream is garbage-collected.
     """
 
     def __init__(self, inflow: StreamInflow, loop: asyncio.AbstractEventLoop) -> None:
@@ -62,8 +62,8 @@ class AsyncStream(StreamItems[A]):
 
         If the stream fails before its first item, this raises the failure.
 
-        A web app awaits this before it begins its response, so that it can still answer `Overloaded` with an HTTP error
-        status.
+        In a web app, await this before you begin the response. If the stream fails at once, for example with
+        `Overloaded`, you can then still send an HTTP error status.
         """
         try:
             await self._has_items()
@@ -73,10 +73,13 @@ class AsyncStream(StreamItems[A]):
         return self
 
     async def several(self) -> list[A]:
-        """Wait for an item, and return all items that have come. Return an empty list at the end.
+        """Wait until at least one item is available, and return all items that have arrived.
 
-        For backpressure, the items count as read only when you call this again. A cancelled call loses no item. Raises
-        the stream's failure.
+        Return an empty list if the stream has ended. If the stream has failed, raise its `Failure`. Cancelling this
+        call loses no items.
+
+        The returned items are acknowledged to the producer only when you call this method again. This slows the
+        producer down while you are still processing them (backpressure).
         """
         await self._has_items()
         return self.take() or []
@@ -118,13 +121,16 @@ class AsyncStream(StreamItems[A]):
     def close(self) -> None:
         """Stop reading, and cancel the handler that produces the items.
 
-        A further read raises `ActorStopped`, unless all items were read.
+        Reading from the closed stream raises `ActorStopped`, unless you had already read all its items.
         """
         self._waiters.callback = None
         self._inflow.close(self._closed())
 
     async def aclose(self) -> None:
-        """Call `close`. `contextlib.aclosing` and libraries that treat this object as a generator need this name."""
+        """Close the stream, as `close` does.
+
+        This method exists for code that expects an async generator, such as `contextlib.aclosing`.
+        """
         self.close()
 
     def _close_soon(self) -> None:
@@ -147,8 +153,8 @@ class AsyncStream(StreamItems[A]):
 class BlockingStream(Generic[A]):
     """An iterator over the items of `Client.stream`.
 
-    The handler that produces the items is cancelled at the end of a `with` block, by `close`, or when the program drops
-    this object.
+    The handler that produces the items is cancelled when you call `close`, when you leave the stream's `with` block, or
+    when the stream is garbage-collected.
     """
 
     def __init__(self, wait: RunInLoop, inner: AsyncStream[A]) -> None:
@@ -160,7 +166,7 @@ class BlockingStream(Generic[A]):
 
     @property
     def id(self) -> int:
-        """The id of the stream's message, for `zactor trace`."""
+        """The id of the request that started this stream. You can pass it to `zactor trace`."""
         return self._inner.id
 
     def __iter__(self) -> Self:
@@ -185,7 +191,7 @@ class BlockingStream(Generic[A]):
     def close(self) -> None:
         """Stop reading, and cancel the handler that produces the items.
 
-        A further read raises `ActorStopped`, unless all items were read.
+        Reading from the closed stream raises `ActorStopped`, unless you had already read all its items.
         """
         self._is_closed = True
         self._inner._close_soon()

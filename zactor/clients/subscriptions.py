@@ -39,7 +39,7 @@ class SubscriptionLosses(NamedTuple):
 class AsyncSubscription(Generic[M]):
     """An async iterator over published messages.
 
-    It ends when you close it or its client, or when the program drops it.
+    The subscription ends when you close it, when you close its client, or when it is garbage-collected.
     """
 
     def __init__(self, publishers: list[str], kind: type[M], key: str, node: str = "") -> None:
@@ -66,7 +66,11 @@ class AsyncSubscription(Generic[M]):
 
     @property
     def missed(self) -> int:
-        """The number of messages that were lost: in this client, at a publisher, or while there was no connection."""
+        """The number of published messages that this subscription has lost.
+
+        This includes messages that the client or a publisher dropped, and messages that were published while the client
+        was disconnected.
+        """
         return self._losses().missed
 
     @property
@@ -101,7 +105,7 @@ class AsyncSubscription(Generic[M]):
         self._check()
 
     def close(self) -> None:
-        """End the subscription, and each loop over it."""
+        """End the subscription. Any `async for` loops over it end too."""
         self._has_ended = True
         self._news.set()
         self._leave()
@@ -115,7 +119,10 @@ class AsyncSubscription(Generic[M]):
         raise StopAsyncIteration
 
     async def several(self, count_max: int) -> list[M]:
-        """Wait for a message, and return up to `count_max` messages. Return an empty list at the end."""
+        """Wait until at least one message is available, and return up to `count_max` messages.
+
+        Return an empty list if the subscription has ended.
+        """
         while not self._has_ended:
             if messages := self._take(count_max):
                 return messages

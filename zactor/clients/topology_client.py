@@ -41,20 +41,20 @@ class TopologyClient(AsyncClient):
     async def reach(self, nodes: Iterable[str]) -> None:
         """Wait until the connections to these nodes are open or have failed.
 
-        Call this before asks with a short timeout.
+        Call this before you send requests with a short timeout, so that connecting does not use up the timeout.
 
-        Connecting to another host takes about ten round trips, and an answer only one.
+        Connecting to another host takes about ten round trips, whereas a request and its answer take only one.
         """
         homes = self.book.nodes
         await asyncio.gather(*map(self.reach_process, {homes[node] for node in nodes if node in homes}))
 
     async def reach_process(self, process: str) -> str:
-        """Wait for the connection to a process on one of the topology's `hosts`.
+        """Wait until the client has connected to a process on another computer (one of the topology's `hosts`).
 
-        Return "" if it is open, or else the reason why it is not.
+        Return "" on success, or an error message if the client could not connect.
 
-        The result is also "" for a process that is not on a host, or is not running. An ask to that process then
-        reports any problem.
+        If the process is not running, or does not belong to one of the `hosts`, return "" without checking the
+        connection. Any problem then shows up when you send a request to the process.
         """
         entry = self.book.processes.get(process)
         if entry is None or not entry.host or entry.endpoint is None or entry.host in self.book.away:
@@ -82,7 +82,8 @@ class TopologyClient(AsyncClient):
     def answer_s(self, near_s: float) -> float:
         """Return a timeout in seconds that allows for a slow network.
 
-        `near_s` is the timeout that is enough on a fast network. The time of the slowest `reach` so far is added to it.
+        Pass the timeout that is enough on a fast network as `near_s`. The result is `near_s` plus the longest time that
+        `reach` has needed to connect so far, in whole seconds.
         """
         return near_s + int(self._slowest_s)
 
@@ -102,10 +103,11 @@ class TopologyClient(AsyncClient):
         return because
 
     async def blocked_hosts(self, *, has_failed: bool) -> list[str]:
-        """Return an error text for each host whose ports this client has needed but cannot reach.
+        """Return an error message for each host that this client has tried to connect to, but cannot reach.
 
-        Pass `has_failed=True` after a request has failed. The client then first looks for processes that have not
-        answered its handshake, and tests one port on each of their hosts.
+        With `has_failed=False`, this reports only the hosts that are already known to be unreachable. Pass True after a
+        request has failed. The client then also tests one port on each host where a process has not answered the
+        connection handshake.
         """
         book = self.book
         links = self._usable_connection().kernel.peers.links if has_failed else {}
@@ -132,7 +134,7 @@ class TopologyClient(AsyncClient):
 
     @property
     def topology(self) -> Topology:
-        """The topology, as its launcher runs it."""
+        """The description of the topology that is currently running."""
         return self._home.read_run(self.book.run)
 
     def nodes(self, *kinds: str) -> list[str]:

@@ -18,8 +18,8 @@ NOTICES_MAX = 100
 class AsyncWatch:
     """An async iterator over the `Down` and `Up` notices about a node. It ends when its client is closed.
 
-    `Down` and `Up` alternate, except that a `Down` may be followed by a final `Down`. `missed` counts the notices that
-    were dropped.
+    `Down` and `Up` normally alternate. However, a `Down` may be followed by a second `Down` whose `final` is true. If
+    too many notices are unread, the oldest are dropped. The attribute `missed` is the number of dropped notices.
     """
 
     def __init__(self) -> None:

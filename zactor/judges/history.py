@@ -39,9 +39,11 @@ _INTEGER_MAX = 2**63 - 1
 class Call(msgspec.Struct, frozen=True):
     """One call to the system under test, with its answer. A `Model` decides whether that answer is possible.
 
-    A call names neither the client nor the time, so calls with the same function, key and arguments are
-    interchangeable. The owner of a lock must therefore be an argument. `known` is False if there is no answer, and
-    `result` then means nothing.
+    If the call got no answer, `known` is False and `result` has no meaning.
+
+    A `Call` does not record which client made it, or when. So calls with the same function, key and arguments are
+    interchangeable. If a model needs to know the client, for example as the owner of a lock, pass the client as an
+    argument.
     """
 
     function: str
@@ -51,7 +53,7 @@ class Call(msgspec.Struct, frozen=True):
     known: bool = True
 
     def answered(self, value: object) -> bool:
-        """Return whether the call's answer may have been `value`. An unknown answer may have been any value."""
+        """Return True if the call's result equals `value`, or if the result is unknown and so could be any value."""
         return not self.known or (self.result == value and _equal_in_json(self.result, value))
 
     def __str__(self) -> str:
@@ -64,9 +66,9 @@ class Call(msgspec.Struct, frozen=True):
 class Operation(msgspec.Struct, frozen=True):
     """One call by one client, with its start, its end and its outcome.
 
-    `invoked` and `completed` are positions in the order of the history's events. `completed` is None unless the
-    operation was answered. `ended_ns` is the time at which the outcome was recorded, and None for a `pending`
-    operation.
+    A history numbers its events in order. `invoked` is the number of the event that started this operation. `completed`
+    is the number of the event that answered it, or None if there was no answer. `ended_ns` is the time at which the
+    outcome was recorded, or None while the outcome is `"pending"`.
     """
 
     id: int
@@ -172,13 +174,14 @@ class _OperationLog:
 class History:
     """Records the operations of all clients of one run, for the checkers (judges).
 
-    Arguments and results are JSON values. `operations` returns them immutable: lists as tuples, and objects as tuples
-    of sorted pairs.
+    The arguments and results of operations must be JSON values. They are stored in an immutable form, so `operations()`
+    returns a list as a tuple, and a dict as a sorted tuple of `(key, value)` pairs.
 
     Args:
         now_ns: A clock that is the same for all clients, and never goes back.
         model: The name of the model by which the history is judged, such as `register` or `kv`.
-        write: Gets each line of the history's file, with its line break. Without `write` the history is only in memory.
+        write: A function that saves the history, such as a file's `write` method. It is called with each line,
+            including the line break. If it is None, the history is kept only in memory.
     """
 
     def __init__(self, now_ns: Callable[[], int], model: str = "", write: Callable[[str], object] | None = None):
@@ -207,7 +210,10 @@ class History:
         self._add(_Fail(self._now_ns(), operation))
 
     def unknown(self, operation: int) -> None:
-        """Record that it is unknown whether an operation happened, or will happen."""
+        """Record that an operation's outcome is unknown, for example after a timeout.
+
+        The operation may have taken effect already, may take effect later, or may never take effect.
+        """
         self._add(_Unknown(self._now_ns(), operation))
 
     def operations(self) -> list[Operation]:

@@ -18,11 +18,13 @@ from zactor.judges.search import NEVER, NOTHING_SHOWN, CallFacts, SearchItem
 
 
 class Model(Protocol):
-    """The specification of a system that does one operation after another.
+    """Describes how a correct system behaves if it runs one operation at a time.
 
-    `reads` names the functions that never change the state, and `writes` all other functions of the model. `initial` is
-    the state before the first operation. Calls with different results of `partition` share no state, so they are judged
-    separately.
+    A checker compares the answers that clients have recorded with this model.
+
+    `reads` holds the names of the operations that never change the state, and `writes` the names of all others.
+    `initial` is the state before the first operation. The checker groups the calls by `partition(call)`, and checks
+    each group separately with a state of its own.
     """
 
     reads: frozenset[str]
@@ -30,15 +32,16 @@ class Model(Protocol):
     initial: Any
 
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
-        """Return whether the call's answer is possible in `state`, and the state after the call.
+        """Apply `call` to `state`, and return the pair `(is_possible, next_state)`.
 
-        A call with an unknown answer is possible in every state, since `call.answered` is then always True. The next
-        state is the state after the call has taken effect.
+        `is_possible` says whether a correct system in `state` could have given the call's recorded answer. An unknown
+        answer is always possible, because `call.answered` then returns True for any value. `next_state` is the state
+        after the call has taken effect.
         """
         ...
 
     def partition(self, call: Call) -> Hashable:
-        """Return the name of the part of the state that the call uses. Usually this is the call's key."""
+        """Return a value that identifies which independent part of the state the call uses, usually `call.key`."""
         ...
 
 
@@ -90,17 +93,23 @@ class Register(Keyed):
     initial: Any = None
 
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
-        """Return whether the call's answer is possible while the register holds `state`, and the next value."""
+        """Apply `call` to a register whose value is `state`, and return the pair `(is_possible, next_value)`.
+
+        `is_possible` says whether a correct register could have given the call's recorded answer.
+        """
         if call.function == "read":
             return call.answered(state), state
         return True, call.arguments[0]
 
     def states(self, call: Call) -> tuple[Any, ...] | None:
-        """Return the value that the register holds after this call, as the only item of a tuple."""
+        """Return `(value,)`, where `value` is what the register holds after this call."""
         return (call.result if call.function == "read" else call.arguments[-1],)
 
     def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
-        """Return the writes that the checker can ignore: their outcome is unknown, and nobody read their value."""
+        """Find the writes that the checker can skip, and return their ids in `CallFacts.absent`.
+
+        A write can be skipped if its outcome is unknown and no read has returned its value.
+        """
         writes = {item.id: item.call.arguments[0] for item in items if item.call.function == "write"}
         values = [item.call.result for item in items if item.call.function == "read"]
         return shown_of_writes(writes, values, _optional(items))
@@ -172,7 +181,10 @@ class Counter(Keyed):
     initial: Any = 0
 
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
-        """Return whether the call's answer is possible while the sum is `state`, and the next sum."""
+        """Apply `call` to a counter whose value is `state`, and return the pair `(is_possible, next_value)`.
+
+        `is_possible` says whether a correct counter could have given the call's recorded answer.
+        """
         if call.function == "read":
             return call.answered(state), state
         after = state + call.arguments[0]

@@ -35,7 +35,7 @@ from zactor.judges.history import Call
 from zactor.plugins import registry
 
 NEVER = 1 << 62
-"""A time later than all others. It is the `SearchItem.end` of a call that may never have taken effect."""
+"""A timestamp later than all others. `SearchItem.end` has this value if it is unknown whether the call took effect."""
 
 SLICE_STEPS = 1_000
 """The number of calls that a search tries between two pauses."""
@@ -57,18 +57,19 @@ Guard = Callable[[Any, AbstractSet[int]], bool]
 
 
 class CallFacts(NamedTuple):
-    """Hints that a model derives from a whole history, to speed up the checker's search for a valid order of calls.
+    """Hints from a model that help the checker to find a valid order of the recorded calls faster.
 
-    Calls are named by their ids.
+    The model derives the hints from the whole history. `contrary` and `absent` contain call ids. The other fields are
+    mappings whose keys are call ids.
 
-    - `contrary`: calls whose answers cannot all be true. The search then fails at once.
-    - `absent`: calls with an unknown outcome that the search can ignore, because no valid order needs them.
-    - `guards`: for a call, a function that says whether the call may come next. It gets the state and the ids of the
-      calls so far.
-    - `needs`: for a write, the state that must hold just before the write.
-    - `makes`: for a write, the states that the write can produce and that some call has seen. This replaces the result
-      of the model's `states`.
-    - `alike`: for a call, another call with the same visible effect, which the search uses instead.
+    - `contrary` lists calls whose answers contradict each other. If there are any, the search fails at once.
+    - `absent` lists calls with an unknown outcome that the search can skip, because no valid order needs them.
+    - `guards` maps a call to a function that returns whether the call may come next. The function gets the current
+      state, and the ids of the calls that are already in the order.
+    - `needs` maps a write to the state that must hold just before it.
+    - `makes` maps a write to the states that it can produce, limited to those that some call has observed. The search
+      uses these states instead of the result of the model's `states` method.
+    - `alike` maps a call to a substitute with the same visible effect, which the search uses instead.
     """
 
     contrary: Sequence[int] = ()
@@ -83,12 +84,14 @@ NOTHING_SHOWN = CallFacts()
 
 
 class SearchItem(NamedTuple):
-    """One call in the checker's search for a valid order of a history.
+    """A recorded call, together with the interval in which it can have taken effect.
 
-    The item has the id of its operation, and the earliest and the latest time at which the call can have taken effect.
+    The checker searches for a valid order of these items. `id` is the id of the call's `Operation`. `start` and `end`
+    are the earliest and the latest time at which the call can have taken effect.
 
     If `end` is `NEVER`, the call may not have happened at all. If `only_reads` is true, the call never changes the
-    state. All starts and ends are different numbers, except that several starts may be -1, and several ends `NEVER`.
+    state. Each `start` and `end` is unique within a history. Only `start == -1` and `end == NEVER` can occur
+    repeatedly.
     """
 
     id: int

@@ -18,7 +18,8 @@ SHOWN_MAX = 20
 class Verdict(msgspec.Struct, frozen=True):
     """The result of a checker: `word` is "ok", "violation" or "unknown", and `because` gives the reason in a sentence.
 
-    The `evidence` of a violation has operations that cannot all be right, in the order in which they were invoked.
+    For a violation, `evidence` lists the operations that contradict each other, in the order in which they were
+    invoked.
     """
 
     word: Word

@@ -34,9 +34,11 @@ class Work(Message[None]):
 class Workload(Actor):
     """A test client for `zactor sim` and `zactor chaos`, which records its operations for the checkers (judges).
 
-    A subclass has links to the nodes under test, and implements `run`. `run` calls `invoke` before each request, and
-    then `answered`, `failed` or `unknown`. A test runs `clients` workloads at once, and gives each a `number`, counted
-    from 0.
+    In your subclass, declare links to the nodes under test, and implement `run`. Call `invoke` before each request.
+    Afterwards, record the outcome with `answered`, `failed` or `unknown`.
+
+    A test runs several instances of the workload at once; its option `clients` says how many. Each instance has a
+    different `number`, starting from 0.
     """
 
     number: int = 0
@@ -48,19 +50,20 @@ class Workload(Actor):
     """The operations that must succeed once the faults have ended, even if they never succeeded during the faults."""
 
     beside_group: ClassVar[tuple[str, ...]] = ()
-    """The operations that are served by a node outside the replicated group.
+    """The names of the operations that do not go to the replicated group under test, but to some other node.
 
-    A simulated `recover` of the group does not undo these operations.
+    When the simulator runs `recover` on the group, the group may lose operations. The operations named here are not
+    undone.
     """
 
     _late_answers: ClassVar[tuple[str, ...]] = ()
     """The functions whose client cleans up before it returns the answer. The state may be replaced meanwhile."""
 
     last_client: ClassVar[str] = ""
-    """The kind of a second workload, which runs alone after the faults have ended and these clients have stopped.
+    """The kind of a second workload, which runs alone at the end of the test.
 
-    The last client can read the final state for a checker. Its `run` must end within the time that the system gets to
-    recover from the faults.
+    That workload starts after the faults have ended and the regular clients have stopped, so it can read the final
+    state for a checker. Its `run` method must return within the time that the system gets to recover from the faults.
     """
 
     _operations = 0
@@ -71,18 +74,21 @@ class Workload(Actor):
 
     @on(interleave=True)
     async def work(self, message: Work) -> None:  # noqa: ARG002 - the message has no fields
-        """Await `run`, and log that the workload has finished if `run` returns."""
+        """Call `run`. If `run` returns, log that the workload has finished."""
         await self.run()
         _record(self, "info", FINISHED)
 
     async def run(self) -> None:
-        """Make the client's operations, one after another, for ever. Each subclass implements this method."""
+        """Send requests to the system under test, one after another, in an endless loop. Subclasses implement this."""
         raise NotImplementedError(
             f"{type(self).__name__} must define the method `run`, which performs the operations of its clients"
         )
 
     def invoke(self, function: str, *arguments: Any, key: str = "") -> int:
-        """Record an operation before sending it. Return the number that `answered`, `failed` and `unknown` take."""
+        """Record the start of an operation, and return its id. Call this before you send the request.
+
+        To record the outcome later, pass the id to `answered`, `failed` or `unknown`.
+        """
         self._operations += 1
         _record(self, "info", INVOKED, operation=self._operations, function=function, arguments=arguments, key=key)
         return self._operations
@@ -96,7 +102,10 @@ class Workload(Actor):
         _record(self, "info", FAILED, operation=operation, because=str(because))
 
     def unknown(self, operation: int, because: object) -> None:
-        """Record that it is unknown whether an operation happened, or will happen."""
+        """Record that an operation's outcome is unknown, for example after a timeout.
+
+        The operation may have taken effect already, may take effect later, or may never take effect.
+        """
         _record(self, "info", UNKNOWN, operation=operation, because=str(because))
 
     def bad_answer(self, because: str) -> None:

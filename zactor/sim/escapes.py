@@ -39,7 +39,10 @@ from zactor.sim.heap import WALL_NS
 
 
 class SimulationEscape(ZactorError):
-    """An actor used something that a simulation cannot repeat. The text names the file and the line."""
+    """Raised when an actor makes a nondeterministic call, such as `time.time()`, in a simulation.
+
+    The simulator could not repeat such a run. The error message names the file and the line of the call.
+    """
 
 
 _OWN = str(Path(__file__).resolve().parents[1]) + os.sep

@@ -118,7 +118,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture
 def zactor_seed() -> int:
-    """Give a test the random seed that its fixture `simulated` uses."""
+    """Return the random seed that the fixture `simulated` uses in the current test."""
     return SEED
 
 
@@ -144,7 +144,7 @@ def simulated(request: pytest.FixtureRequest, zactor_seed: int) -> Iterator[Simu
 
     The methods for faults include `kill`, `power`, `pause`, `partition`, `trouble` and `hold`.
 
-    `pytest --zactor-seeds 100` runs the test with each of 100 seeds, and `--zactor-seed 17` with one.
+    `pytest --zactor-seeds 100` runs the test with each of 100 seeds. `--zactor-seed 17` runs it only with seed 17.
     """
     from zactor.testing.faults import Simulated
 

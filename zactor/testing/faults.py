@@ -45,13 +45,15 @@ M = TypeVar("M", bound=Message[Any])
 class Simulated(Stage):
     """A `Stage` that can also inject faults: the fixture `simulated`.
 
-    Latency, disks, start-up and `rng` differ from seed to seed.
+    The seed determines the network's latency, the behaviour of disks, the start-up of processes, and the values of
+    `rng`.
 
         simulated.kill("counter")
         assert simulated.ask("counter", Add(amount=3)) == 5
 
-    A fault hits a process. A test names the process, or a node in it. If you name an entity, or a node that is
-    replicated with `copies`, the fault hits the process that serves it now. Faults without an end last until `heal`.
+    A fault always affects a whole process. You can pass the name of the process, or of a node that runs in it. For an
+    entity, or a node that is replicated with `copies`, the fault affects the process that currently serves it. If you
+    give no duration, a fault lasts until you call `heal`.
 
     To script an exact order of events, `hold` messages, and then `deliver`, `lose` or `release` them. To choose whose
     timer fires next, call `hold_timers`, and then `until_timer`.
@@ -100,12 +102,13 @@ class Simulated(Stage):
     def faults(self) -> Counter[str]:
         """How often each kind of fault has happened so far.
 
-        A fault that is set to happen at a later write counts only once it has happened.
+        Some faults wait for a process's next write to disk. Such a fault is counted when it happens, not when it is
+        scheduled.
         """
         return Counter(fault.do for fault in self._happened)
 
     def tally(self) -> tuple[int, int] | None:
-        """Return how many of the faults that `trouble` planned have happened, and how many have not.
+        """Count the random faults that `trouble` has scheduled, and return the pair `(happened, not_happened)`.
 
         The result is None if `trouble` was not called.
         """
@@ -116,11 +119,14 @@ class Simulated(Stage):
 
     @property
     def trace(self) -> str:
-        """A hash of all that has happened: the same for the same seed and the same code."""
+        """A hash of all events of the simulation so far. The same seed and the same code always give the same hash."""
         return self.sim.trace.hexdigest()
 
     def guard(self) -> AbstractContextManager[list[str]]:
-        """Return a context in which an actor's call of `time.time()` and the like raises `SimulationEscape`."""
+        """Return a context manager that detects nondeterministic calls in actors, such as `time.time()`.
+
+        Inside the `with` block, such a call raises `SimulationEscape`.
+        """
         return guarded(self._runs_actors, lambda: self.now_ns, self.seed or 0)
 
     def _runs_actors(self) -> bool:
@@ -131,7 +137,7 @@ class Simulated(Stage):
     def kill(self, node: Any, *, stay: bool = False) -> None:
         """Kill a process, as `kill -9` does.
 
-        It is restarted automatically; with `stay=True`, only when you call `start`.
+        By default the process restarts automatically. With `stay=True`, it stays down until you call `start`.
         """
         node = self._remembered(node)
         self.do("kill", node)
@@ -139,7 +145,7 @@ class Simulated(Stage):
             self.launcher.hold(self._home(node))
 
     def power(self, node: Any) -> None:
-        """End a process by a power failure. Writes that were not synced are lost or torn."""
+        """Simulate a power failure of a node's process. Writes that were not synced are lost or only partly stored."""
         self.do("power", node)
 
     @also_named(run="node")
@@ -152,7 +158,11 @@ class Simulated(Stage):
         again: bool = False,
         idempotency_key: str | None = None,
     ) -> Any:
-        """Restart a process that was killed with `stay=True`. If you give a message, start a workflow run instead."""
+        """Restart a process that was stopped by `kill(node, stay=True)`, or start a workflow run.
+
+        Without `message`, this restarts the process of `node`. With `message`, it starts the workflow run named `node`,
+        as `Client.start` does.
+        """
         if message is not None:
             return super().start(node, message, timeout_s, again=again, idempotency_key=idempotency_key)
         return self.launcher.let(self._held.pop(name_of(node), "") or self._home(node))
@@ -197,15 +207,17 @@ class Simulated(Stage):
     def do(
         self, kind: str, *nodes: Any, others: tuple[Any, ...] = (), for_s: TimeSpan | None = None, **more: Any
     ) -> None:
-        """Cause a fault now, by its name in a topology's `nemesis`: `simulated.do("pause", "store/0", for_s=2)`.
+        """Inject a fault now, given its name: `simulated.do("pause", "store/0", for_s=2)`.
+
+        `kind` is one of the fault names that you can use under `nemesis` in a topology file.
 
         Args:
-            others: The other side, for a fault between nodes.
+            others: For a network fault such as a partition, the nodes on the other side.
             for_s: The duration. By default the fault lasts until `heal`.
             more: Further fields of the fault, such as `one_way`.
 
         Raises:
-            ValueError: There is no such fault, or it would have done nothing.
+            ValueError: `kind` is unknown, or the fault would have no effect, for example on a process that is down.
         """
         self.begin()
         fault = self._with_apps(self._fault(kind, nodes, others, for_s, more))
@@ -225,7 +237,9 @@ class Simulated(Stage):
             raise ValueError(f"{kind} {', '.join(fault.nodes)}: nothing was done: {text}")
 
     def trouble(self, seconds: TimeSpan, *kinds: str) -> None:
-        """Schedule random faults for the next `seconds`. This lets no time pass: call `run` next, and then `heal`.
+        """Schedule random faults for the next `seconds` of virtual time, and return immediately.
+
+        Call `run` afterwards so that the faults happen, and then `heal` to end them.
 
         Args:
             kinds: The faults to choose from, such as `"kill"`. The default is all faults that destroy no durable data.
@@ -242,10 +256,11 @@ class Simulated(Stage):
         self._backend.nemesis.schedule(drawn)
 
     def heal(self) -> None:
-        """End all temporary faults, cancel the scheduled ones, and start the processes that a `stop` fault stopped.
+        """End all temporary faults, such as partitions and pauses, and cancel the faults that are still scheduled.
 
-        Held messages and timers are released. A process that was killed with `stay=True` still waits for `start`.
-        Damaged data, and clocks that were stepped or drift, stay as they are.
+        This also releases held messages and timers, and restarts the processes that a `stop` fault has stopped. A
+        process that was killed with `stay=True` stays down until you call `start`. Damaged data is not repaired, and
+        clocks that have jumped or are drifting are not corrected.
         """
         if self._holding is not None:
             self.release()
@@ -259,19 +274,23 @@ class Simulated(Stage):
 
     # --- scripts
     def hold(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
-        """Hold the messages from `source` to `target` that arrive from now on, until `release` or `heal`.
+        """Hold back messages from `source` to `target` instead of delivering them, until you call `release` or `heal`.
 
             simulated.hold("peer/1", "peer/0", Vote)
 
-        As in ZeroMQ, messages from one process to another keep their order, so later ones wait behind a held message.
-        Small answers travel in a separate queue, and so do large messages. Held messages are lost with their
-        connection, as when one of the two processes ends. Heartbeats pass, so nobody notices a hold.
+        The hold applies to messages that arrive after this call. As in ZeroMQ, messages from one process to another
+        keep their order, so a held message also delays the messages behind it. However, small answers and large
+        messages each have a separate queue.
+
+        If a connection breaks, for example because one of its processes ends, its held messages are lost. Heartbeats
+        are not held, so the connection still looks healthy to both processes.
 
         Args:
             source: An actor, a node with all its replicas, a process, or a list of them. `*` means all actors and the
                 test.
-            target: As `source`. Messages within one process cannot be held.
-            kinds: Classes of messages; by default all. A class also means its subclasses, and the answers to them.
+            target: The receivers, written in the same way as `source`. Messages within one process cannot be held.
+            kinds: The message classes to hold. Their subclasses, and the answers to these messages, are held too. By
+                default, all messages are held.
 
         Raises:
             ValueError: There is no such node, or both ends are in one process.
@@ -285,10 +304,12 @@ class Simulated(Stage):
         self._story.mark(self.now_ns, "script", f"hold each {selection}")
 
     def release(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
-        """Undo `hold`, which has the same arguments. The messages arrive when the test next advances time.
+        """Stop holding back messages. The arguments select the messages in the same way as in `hold`.
+
+        The released messages arrive when the test next advances virtual time.
 
         If several calls of `hold` and `release` match a message, the last call decides. So you can hold all messages,
-        and then release one path.
+        and then release only those from one actor to another.
         """
         selection = self._selection(source, target, kinds)
         self._story.mark(self.now_ns, "script", f"release each {selection}")
@@ -309,8 +330,9 @@ class Simulated(Stage):
 
             assert simulated.deliver("peer/1", "peer/0", Vote).message.granted
 
-        Messages that wait before it on its path arrive first. Time passes until the receiver has handled the message
-        and synced its disk, and until the messages that it has sent meanwhile have arrived or are held.
+        Any messages that are queued ahead of this message are delivered first. Virtual time then advances until the
+        receiver has handled the message and synced its disk. If the receiver has sent messages meanwhile, the call also
+        waits until each of them has arrived or is held.
 
         Raises:
             AssertionError: No such message was held in `within` virtual seconds.
@@ -330,8 +352,9 @@ class Simulated(Stage):
     ) -> list[HeldMessage]:
         """Drop the next message that `hold` holds back. The arguments are those of `deliver`.
 
-        ZeroMQ loses a message only with its connection. So all other messages between the two processes are lost, too,
-        and their open asks fail with `ConnectionLost`. The processes connect again at once, and the hold stays.
+        ZeroMQ loses messages only when a connection breaks, so this call breaks the connection between the two
+        processes. All other messages in transit between them are lost too, and unanswered requests fail with
+        `ConnectionLost`. The processes reconnect at once, and `hold` remains in effect.
 
         Returns:
             All held messages that were lost, oldest first.
@@ -354,13 +377,16 @@ class Simulated(Stage):
         return lost
 
     def hold_timers(self, node: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
-        """Hold the timers of `after` and `every` when they are due, until `until_timer`, `release_timers` or `heal`.
+        """Keep timers that were set with `Actor.after` or `Actor.every` from firing.
 
             simulated.hold_timers("peer", ElectionTimeout)
             simulated.until_timer("peer/2", ElectionTimeout)  # only this peer times out
 
-        The actors go on handling messages and other timers, and can still cancel a held timer. A timer of `every` fires
-        once for all the times that it has missed. Sleeps and the timeouts of asks are not held.
+        Call `until_timer` to let one held timer fire, or `release_timers` or `heal` to end the hold. A periodic timer
+        then fires only once, even if it has missed several periods.
+
+        During the hold, the actors still handle messages and other timers, and can cancel a held timer. Sleeps and the
+        timeouts of `ask` are not affected.
 
         Args:
             node: An actor, a node with all its replicas, or a list of them. `*` means all nodes that are neither keyed
@@ -379,7 +405,10 @@ class Simulated(Stage):
         self._story.mark(self.now_ns, "script", f"hold each {selection}")
 
     def release_timers(self, node: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
-        """Undo `hold_timers`, which has the same arguments. Overdue timers fire when the test next advances time."""
+        """Stop holding back timers. The arguments select the timers in the same way as in `hold_timers`.
+
+        Overdue timers fire when the test next advances virtual time.
+        """
         selection = self._timer_selection(node, kinds)
         self._story.mark(self.now_ns, "script", f"release each {selection}")
         self.__timers.release(selection)
@@ -393,13 +422,16 @@ class Simulated(Stage):
     def until_timer(
         self, node: Any, kind: Callable[..., Message[Any]] | None = None, within: TimeSpan = PATIENCE_S
     ) -> Any:
-        """Advance virtual time until an actor has handled its next timer of `after` or `every`. Return its message.
+        """Advance virtual time until an actor has handled its next timer, and return the timer's message.
 
             simulated.until_timer("peer/0", ElectionTimeout)
 
-        No timer fires early, so the timers of other actors may fire first, unless `hold_timers` holds them. If the
-        awaited timer is held, only this timer is let through, and the others stay held. Afterwards time passes as in
-        `deliver`.
+        This applies to timers that were set with `Actor.after` or `Actor.every`. The timer does not fire before it is
+        due, so other timers may fire first. Use `hold_timers` to prevent that: this call then lets only the awaited
+        timer fire, and the others stay held.
+
+        Like `deliver`, this also waits until the actor has synced its disk, and until each message that it has sent has
+        arrived or is held.
 
         Args:
             node: An actor or a node. For a node, wait for the first timer of any of its replicas.
@@ -434,7 +466,10 @@ class Simulated(Stage):
         return message
 
     def fill(self, kernel: Kernel, process: Process) -> None:
-        """Add the actors of a process to its new runtime, `kernel`. zactor calls this whenever the process starts."""
+        """Create the actors of `process` in `kernel`, the object that runs them.
+
+        zactor calls this method whenever a process starts or restarts.
+        """
         super().fill(kernel, process)
         if self._holds_timers:
             filter_timers(kernel, self.__timers.holds)
@@ -444,7 +479,7 @@ class Simulated(Stage):
     def client(self, name: str) -> Probe:
         """Add a `Probe` (an actor that the test controls) that acts as a client.
 
-        Its name begins with `@`. When you give `*` as the target of a fault or of `hold`, this probe is included.
+        `name` must begin with `@`. When you pass `*` as the target of a fault or of `hold`, this probe is included.
         """
         probe = super().client(name)
         if self._holding is not None:

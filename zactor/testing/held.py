@@ -24,9 +24,10 @@ class HeldMessage:
         source: The name of the actor that has sent it.
         target: The name of the actor that it is for. For a published message: the names of all subscribers in one
             process, separated by commas.
-        message: The message. For an answer, this is the message that was asked.
-        is_answer: Whether it is an answer, or a part of a stream.
-        answer: The value or the `Failure` of an answer. None for a message, and for a part of a stream.
+        message: The held message. If an answer is held, this is the request that it answers.
+        is_answer: True if an answer or a part of a stream is held.
+        answer: The value or the `Failure` of a held answer. It is None if an ordinary message or a part of a stream is
+            held.
     """
 
     source: str

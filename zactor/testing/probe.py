@@ -102,7 +102,7 @@ class Listener(Actor):
 
 
 class Answer(Generic[A]):
-    """The result of `start_ask`: an answer that may not be there yet."""
+    """A future for the answer to a request. `start_ask` returns it, and `result()` waits for the answer."""
 
     def __init__(self, stage: Stage, wait: Wait) -> None:
         self._stage = stage
@@ -111,11 +111,11 @@ class Answer(Generic[A]):
 
     @property
     def done(self) -> bool:
-        """Whether the answer, or the failure, is there."""
+        """Whether the request has been answered or has failed."""
         return self._wait.done
 
     def result(self) -> A:
-        """Advance virtual time until the ask has ended, and return its answer. Raises its `Failure`."""
+        """Advance virtual time until the answer arrives, and return it. If the request fails, raise its `Failure`."""
         __tracebackhide__ = True
         self._stage.until(lambda: self._wait.done, within=None, what="the answer")
         if self._wait.error is not None:
@@ -128,7 +128,8 @@ class Answer(Generic[A]):
 class StageStream(StreamItems[A]):
     """An iterator over the items of `Stage.stream`. Time passes while the test waits for the next item.
 
-    `close`, or the end of a `with` block, cancels the handler as soon as time passes again.
+    To cancel the handler that produces the items, call `close` or leave the `with` block. The cancellation takes effect
+    when the test next advances virtual time.
     """
 
     def __init__(self, stage: Stage, inflow: StreamInflow) -> None:
@@ -161,7 +162,8 @@ class StageStream(StreamItems[A]):
 class Probe:
     """An actor that the test controls (a test double).
 
-    The test reads its messages, and sends and answers through it.
+    Use `expect` to read the messages that the probe receives, and `reply` to answer them. Use `tell` and `ask` to send
+    messages from the probe.
     """
 
     def __init__(self, stage: Stage, name: str, cell: Callable[[], Cell]) -> None:
@@ -176,9 +178,9 @@ class Probe:
 
     # --- receiving
     def expect(self, kind: Callable[..., M], within: TimeSpan = WITHIN_S) -> M:
-        """Advance virtual time until a message is there, and remove and return that message.
+        """Remove and return the probe's next message. If none has arrived yet, advance virtual time until one does.
 
-        Raises `AssertionError` if the message has another class than `kind`, or if none comes `within` seconds.
+        Raises `AssertionError` if the message is not of class `kind`, or if no message arrives in `within` seconds.
         """
         __tracebackhide__ = True
         kind = cast("type[M]", kind)  # a type checker takes the message class of a `@method` for a function
@@ -193,7 +195,10 @@ class Probe:
         raise AssertionError(f"{self.name!r} expected a {kind.__name__}, but got {shown(message)}")
 
     def expect_nothing(self, within: TimeSpan = QUIET_S) -> None:
-        """Let `within` seconds pass. Raises `AssertionError` if a message arrives or is already waiting."""
+        """Assert that the probe receives no message during the next `within` seconds of virtual time.
+
+        Raises `AssertionError` if a message arrives, or if an unread message is already waiting.
+        """
         __tracebackhide__ = True
         received = self._received()
         self._stage.run(within, until=lambda: bool(received))
@@ -202,16 +207,16 @@ class Probe:
 
     @property
     def sender(self) -> str | None:
-        """The name of the actor that sent the message that `expect` has returned last, or None if it has no sender."""
+        """The sender's name for the last message returned by `expect`, or None if that message has no sender."""
         return self._expected().sender
 
     def reply(self, value: Any) -> None:
-        """Answer the message that `expect` has returned last."""
+        """Send `value` as the answer to the last message returned by `expect`."""
         body, blobs = split(value)
         self._later().reply(Opaque(name="", body=msgspec.Raw(encoded(body)), blobs=blobs))
 
     def fail(self, error: Failure) -> None:
-        """Fail the message that `expect` has returned last: its asker gets this error."""
+        """Answer the last message returned by `expect` with a failure. The sender's `ask` then raises `error`."""
         self._later().fail(error)
 
     def _expected(self) -> Received:
@@ -248,10 +253,12 @@ class Probe:
         retry: bool = False,
         idempotency_key: str | IdempotencyKey | None = None,
     ) -> Answer[A]:
-        """Ask an actor without waiting. The request is delivered when the test lets time pass.
+        """Send a request to an actor, and return an `Answer` without waiting.
 
-        `retry` works as in `Actor.ask`. A probe that was made by `Stage.client` retries asks to durable nodes
-        automatically, as a `Client` does. Such an ask takes effect once, or raises `OutcomeUnknown`.
+        The request is delivered when the test next advances virtual time, for example with `Answer.result`.
+
+        `retry` works as in `Actor.ask`. If the probe was created by `Stage.client`, it automatically retries requests
+        to durable nodes, as a `Client` does. Such a request takes effect once, or fails with `OutcomeUnknown`.
         """
         _check_message(message)
         stage = self._stage
@@ -300,7 +307,10 @@ class Probe:
         return StageStream(self._stage, caller.stream(caller.ref(name_of(node)), message, to_ns(timeout_s)))
 
     def watch(self, target: Any) -> None:
-        """Watch an actor: `expect(Down)` and `expect(Up)` then return the notices about it."""
+        """Notify this probe when `target` goes down or is up again.
+
+        Read the notifications with `expect(Down)` and `expect(Up)`.
+        """
         Caller(self._acting()).watch(name_of(target))
 
     def _acting(self) -> Cell:

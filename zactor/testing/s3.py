@@ -44,7 +44,10 @@ class S3Server:
         self.start()
 
     def fail(self, times: int = 1, *, call: str = "", code: str = "InternalError") -> None:
-        """Answer the next `times` requests with an S3 error. `call` selects requests by name, such as `PutObject`."""
+        """Make the next `times` requests fail with the S3 error `code`.
+
+        If `call` names an S3 operation, such as `"PutObject"`, only requests for that operation fail.
+        """
         self._ask("Fail", times=times, call=call, code=code)
 
     def _ask(self, name: str, **fields: Any) -> Any:

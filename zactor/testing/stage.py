@@ -81,8 +81,8 @@ class Stage(RunCalls):
         greeter = virtual.add("greeter", Greeter)
         assert virtual.ask(greeter, Greet(name="world")) == "Hello, world!"
 
-    Where a method expects an actor, you can give its name, its ref or a probe. `seed` is None, since nothing here is
-    random.
+    Where a method expects an actor, you can pass its name, its `Ref` or a `Probe`. The attribute `seed` is None,
+    because this fixture makes no random choices.
     """
 
     seed: int | None = None
@@ -109,9 +109,10 @@ class Stage(RunCalls):
 
     @property
     def stand_ins(self) -> StandIns:
-        """Fakes for the coroutine functions that actors pass to `call`.
+        """A dict of fakes that replace the coroutine functions which actors run with `Actor.call`.
 
-        Each fake is a plain function that takes the same arguments.
+        After `virtual.stand_ins[charge] = fake_charge`, zactor calls `fake_charge` instead of `charge`. The fake is a
+        plain function that takes the same arguments as the real function.
         """
         return self._backend.stand_ins
 
@@ -122,20 +123,22 @@ class Stage(RunCalls):
 
     # --- adding actors
     def add(self, name: str, kind: type[Actor] | str, *, process: str = "", **given: Any) -> Any:
-        """Add an actor, and return its ref. The actor starts with the next call that lets time pass.
+        """Add an actor, and return its ref. The actor starts when the test next advances virtual time, as `ask` does.
 
         Args:
             kind: The actor's class, or a kind as a topology names it, such as `"entities.limit"`.
-            process: The actor's process. By default the actor has its own, so its messages are really encoded.
-            given: Its settings and links. A setting may be written as in a topology, such as `"30d"`. A link takes
-                names, refs or probes. As in a topology, a durable class also takes `copies`, `repair_after` and
-                `hung_after`, and a keyed one `replicas`, `shards`, `active` and `erase_within`.
+            process: The name of the actor's process. By default each actor gets a separate process, so its messages are
+                serialized as in production.
+            given: The actor's settings and links, as keyword arguments. You can write a setting as in a topology file,
+                such as `"30d"`. For a link, pass names, refs or probes. A durable class also accepts the topology
+                options `copies`, `repair_after` and `hung_after`. A keyed class (one actor per key) also accepts
+                `replicas`, `shards`, `active` and `erase_within`.
 
         Returns:
             The actor's ref. For a keyed class this is a `Keyed`, so `carts["ada"]` is the entity `carts:ada`.
 
         Raises:
-            TypeError: The class has no such setting or link, or a setting has another type.
+            TypeError: The class has no such setting or link, or a setting has the wrong type.
             ValueError: The name is taken, or the process runs already.
         """
         if isinstance(kind, str):
@@ -157,14 +160,17 @@ class Stage(RunCalls):
         return Keyed(name) if instances[0].keyed else Ref(name)
 
     def add_topology(self, file: Path | str) -> None:
-        """Add all nodes of a topology's file, in their processes. Raises `UserError` for errors in the file."""
+        """Add all nodes of a topology file. Each node runs in the process that the file assigns to it.
+
+        Raises `UserError` if the file is invalid.
+        """
         for process in load(Path(file)).processes:
             for instance in process.instances:
                 self._place(instance, process.name)
                 self._environments[instance.name] = process.environment
 
     def add_invariant(self, invariant: Callable[..., object] | str) -> None:
-        """Check an invariant now, and after each turn of an actor. A violation fails the test at that message.
+        """Register a condition that must always hold (an invariant), and fail the test as soon as it is violated.
 
             def one_leader(actors: Mapping[str, Peer]) -> str | None:
                 leaders = [name for name, peer in actors.items() if peer.is_leader]
@@ -172,18 +178,21 @@ class Stage(RunCalls):
 
             simulated.add_invariant(one_leader)
 
-        A turn is one batch of messages. The invariant gets a mapping from names to the actors that are ready, except
-        for probes. After a violation, each call that lets time pass raises `BrokenInvariant`, which shows the last
-        changes of the actors' attributes.
+        The invariant is called now, and again whenever an actor has handled a batch of messages. Its argument maps
+        names to actor objects, and includes all actors that are ready, except probes. It returns None if the condition
+        holds, and otherwise a description of the problem.
+
+        After a violation, every method that advances virtual time raises `BrokenInvariant`. The error shows the latest
+        changes to the actors' attributes.
 
         Args:
-            invariant: A function or a class, as `sim.judges` takes them, or an object of such a class. Or a name, such
-                as `"raft.is_safe"` or `"./invariants.py:one_leader"`.
+            invariant: A function, a class with `__call__`, or an instance of such a class. You can also pass a name as
+                in a topology's `sim.judges`, such as `"raft.is_safe"` or `"./invariants.py:one_leader"`.
 
         Raises:
             BrokenInvariant: The invariant is violated already.
-            UserError: The argument is not an invariant. If the invariant itself raises later, the call that lets time
-                pass raises this error.
+            UserError: The argument is not an invariant. If the invariant raises an exception later, you also get a
+                `UserError`, from the method that is advancing virtual time.
         """
         __tracebackhide__ = True
         self.__invariants = self.__invariants or StageInvariants(self._backend)
@@ -204,7 +213,7 @@ class Stage(RunCalls):
     def client(self, name: str) -> Probe:
         """Add a `Probe` (an actor that the test controls) that acts as a client.
 
-        Its name begins with `@`. When you give `*` as the target of a fault, this probe is included.
+        `name` must begin with `@`. A fault whose target is `*` also affects this probe.
         """
         if name[:1] != "@":
             raise ValueError(f"the name of a client must begin with @: @{name}")
@@ -215,9 +224,12 @@ class Stage(RunCalls):
 
     @also_named(node="subscriber", kind="source")
     def subscribe(self, subscriber: Any, source: Any, key: str = "*", timeout_s: TimeSpan | None = None) -> Any:
-        """Subscribe an actor or a probe to `NODE` or `NODE.TOPIC`, as `subscribe` in a topology does.
+        """Subscribe an actor or a probe to the messages that `source` publishes.
 
-        With a node and a class of messages, as in `subscribe("sensor", Reading)`, this works like `Client.subscribe`.
+        Write `source` as `"NODE"` or `"NODE.TOPIC"`, as under `subscribe` in a topology file.
+
+        To read the messages in the test itself, pass the publisher and a message class instead, as in
+        `subscribe("sensor", Reading)`. This form works like `Client.subscribe`, and returns an iterator.
         """
         if isinstance(source, type):
             return self._as_client().subscribe(name_of(subscriber), source, key, timeout_s)
@@ -249,9 +261,10 @@ class Stage(RunCalls):
             self._sharded.setdefault(instance.node, []).append(instance)
 
     def begin(self) -> None:
-        """Start the actors that were added, and let time pass until their processes are up and shards have leaders.
+        """Start the actors that were added, and advance virtual time until their processes are running.
 
-        Each call that lets time pass does this first.
+        For keyed or replicated nodes, this also waits until each shard has a leader. Every method that advances virtual
+        time calls `begin` automatically.
         """
         __tracebackhide__ = True
         if not self._waiting:
@@ -277,7 +290,10 @@ class Stage(RunCalls):
         return staged_entities().is_served(self._backend.kernels().values(), self._sharded[node])
 
     def fill(self, kernel: Kernel, process: Process) -> None:
-        """Add the actors of a process to its new runtime, `kernel`. zactor calls this whenever the process starts."""
+        """Create the actors of `process` in `kernel`, the object that runs them.
+
+        zactor calls this method whenever a process starts or restarts.
+        """
         kernel.tap = self._story
         watch_unasked_failures(kernel, self._unasked.add)
         if self.__invariants is not None:
@@ -313,7 +329,7 @@ class Stage(RunCalls):
             idempotency_key: If you repeat an ask with the same key, a durable node returns the first answer again.
 
         Raises:
-            Failure: The failure that an asker would get, such as `Refused`, `ActorFailed` or `AskTimeout`.
+            Failure: The request has failed, for example with `Refused`, `ActorFailed` or `AskTimeout`.
         """
         __tracebackhide__ = True
         return self._outside.start_ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key).result()
@@ -333,29 +349,36 @@ class Stage(RunCalls):
 
     @also_named(target="node")
     def stream(self, node: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
-        """Ask an actor for a stream: `list(virtual.stream("model", Generate(prompt="Hi")))` has all its items.
+        """Ask an actor for a stream, and return an iterator over its items.
+
+        For example, `list(virtual.stream("model", Generate(prompt="Hi")))` collects all items.
 
         Time passes while the test waits for an item. If the stream fails, the iteration raises that `Failure`.
         """
         return self._outside.stream(node, message, timeout_s)
 
     def tell(self, target: Any, message: Message[Any]) -> None:
-        """Send an actor a message. The actor handles it when time passes, such as in `settle` or the next `ask`."""
+        """Send a message to an actor, and return immediately.
+
+        The actor handles the message when the test next advances virtual time, for example with `settle` or `ask`.
+        """
         self._outside.tell(target, message)
 
     # --- the calls that go to a real client, so that code which takes a `Client` also takes a stage
     def asgi(self, node: Addressee) -> httpx.Client:
-        """Start the app of a `gateway.asgi`, and return an httpx client for its routes.
+        """Start the web app of a `gateway.asgi` node, and return an httpx client that sends requests to the app.
 
             virtual.add_topology("topology.yaml")
             assert virtual.asgi("web").post("/carts/ada", json={"item": "tea"}).json() == 1
 
-        The app's `state.zactor` reaches the actors of this stage, and errors get the same HTTP statuses as in
-        production. A bug in a route gives 500, and the log event `app_failed`. The lifespan lasts until the test ends,
-        or the node's process does. Tokens and origins are not checked, and httpx has no WebSockets.
+        In the app, `state.zactor` is a client for the actors of this test. Errors get the same HTTP statuses as in
+        production. A bug in a route results in status 500, and is logged as `app_failed`. The app's ASGI lifespan ends
+        when the test or the node's process ends. Tokens and origins are not checked, and httpx does not support
+        WebSockets.
 
-        From this call until the test ends, the variables of the node's `env` and `env_file` are set, unless the test's
-        process has them already. A module that was imported earlier did not see these variables during its import.
+        This call sets the environment variables from the node's `env` and `env_file` for the rest of the test.
+        Variables that are already set keep their values. Code that ran before this call, such as a module's import, has
+        not seen the new variables.
 
         Sleeps and timeouts of asyncio take virtual time, and so does the `timeout` of httpx: 120 s by default. While a
         thread of a thread pool works, virtual time stands still, for at most 5 real seconds. If the app has sockets or
@@ -390,11 +413,14 @@ class Stage(RunCalls):
         return self._started_clients().of_test
 
     def send(self, node: Addressee, message: Message[Any], timeout_s: TimeSpan = 5.0) -> None:
-        """Send a message as `Client.send` does. Unlike `tell`, this lets time pass while the mailbox is full."""
+        """Send a message without waiting for its handler, as `Client.send` does.
+
+        If the receiver's mailbox is full, this advances virtual time until there is room. `tell` never waits.
+        """
         self._as_client().send(name_of(node), message, timeout_s)
 
     def flush(self, timeout_s: TimeSpan = 10.0) -> None:
-        """Advance virtual time until all messages to entities are committed, as `Client.flush` does."""
+        """Advance virtual time until entities have committed all messages sent with `send`. See `Client.flush`."""
         self._as_client().flush(timeout_s)
 
     def map(
@@ -465,10 +491,10 @@ class Stage(RunCalls):
         seconds: TimeSpan | Callable[[AsyncClient], Coroutine[Any, Any, Any]],
         until: Callable[[], bool] = lambda: False,
     ) -> Any:
-        """Let this many virtual seconds pass, or fewer if `until` becomes true. Timers that are due fire meanwhile.
+        """Advance virtual time by `seconds`, and run the actors and their timers. Stop early if `until()` is true.
 
-        If you pass a coroutine function that takes an `AsyncClient`, this works like `Client.run`: time passes until
-        the function returns.
+        Instead of a duration, you can pass a coroutine function, as with `Client.run`. The function is called with an
+        `AsyncClient`, and virtual time advances until the function returns.
         """
         __tracebackhide__ = True
         if callable(seconds):
@@ -481,7 +507,7 @@ class Stage(RunCalls):
         """Advance virtual time until a condition is true: `virtual.until(lambda: virtual.actor("clock").ticks == 3)`.
 
         Args:
-            within: The longest virtual time to wait. None waits as long as anything happens.
+            within: The longest virtual time to wait. With None, wait until no events are left to run.
             what: A description of the condition, for the error.
 
         Raises:
@@ -500,7 +526,8 @@ class Stage(RunCalls):
         This does not wait for timers and sleeps.
 
         Raises:
-            AssertionError: The actors are still busy after `within` virtual seconds. The text names the busiest.
+            AssertionError: The actors are still busy after `within` virtual seconds. The error names the busiest
+                actors.
         """
         __tracebackhide__ = True
         self.begin()
@@ -590,10 +617,11 @@ class Stage(RunCalls):
 
     # --- inspecting the world
     def actor(self, name: Any) -> Any:
-        """Return the object of an actor, so that the test can read its state. Raises ValueError if it does not run.
+        """Return the Python object of an actor, so that the test can read its attributes.
 
-        An entity such as `carts:ada` is loaded if it is not active, and time passes for that. Raises `NoSuchEntity` if
-        nothing is stored for the entity.
+        If you name an entity that is not in memory, such as `carts:ada`, virtual time advances while it is loaded.
+
+        Raises ValueError if the actor is not running, and `NoSuchEntity` if the entity has no stored state.
         """
         __tracebackhide__ = True
         self.begin()
@@ -607,7 +635,10 @@ class Stage(RunCalls):
         return entities.entity(self._leader(name), parse_address(name)[1])
 
     def keys(self, node: Any, *, prefix: str = "", after: str = "", timeout_s: TimeSpan = 30.0) -> list[str]:
-        """Return the sorted keys of the stored entities of a node. Raises ValueError if it is not keyed."""
+        """Return the keys of a node's stored entities, in sorted order.
+
+        Raises ValueError if the node is not keyed, that is, if it does not have one actor per key.
+        """
         __tracebackhide__ = True
         name = name_of(node)
         if not any(each.keyed for each in self._sharded.get(name, ())):
@@ -615,9 +646,10 @@ class Stage(RunCalls):
         return staged_entities().stored_keys(partial(self.ask, timeout_s=timeout_s), name, prefix, after)
 
     def leader(self, entity: Any) -> str:
-        """Return the name of the current leader, such as `carts/1`, of an entity's shard or of a node with `copies`.
+        """Return the name of the replica that currently serves an entity (the leader of its shard), such as `carts/1`.
 
-        Time passes while the shard has no leader. Raises ValueError if the shard gets none.
+        You can also pass a node that is replicated with `copies`. If there is no leader at the moment, virtual time
+        advances until a leader is elected. Raises ValueError if none is elected in time.
         """
         self.begin()
         name = name_of(entity)
@@ -658,14 +690,17 @@ class Stage(RunCalls):
         return any(each.name == name and each.durable for process in self._processes for each in process.instances)
 
     def is_sharded(self, name: Any) -> bool:
-        """Return whether a name belongs to a node that is keyed, or is replicated with `copies`.
+        """Return whether a node has one actor per key, or is replicated with the option `copies`.
 
-        The name may be that of the node, of one of its instances, or of one of its entities.
+        `name` can name the node (`carts`), one of its replicas (`carts/1`), or one of its entities (`carts:ada`).
         """
         return name_of(name).partition(":")[0].partition("#")[0].partition("/")[0] in self._sharded
 
     def logged(self, event: str, node: Any = None) -> list[dict[str, Any]]:
-        """Return the fields of all log events of that name, in their order. `node` selects a node or an entity."""
+        """Return the log events named `event`, oldest first. Each event is a dict of its fields.
+
+        If `node` is given, return only the events that this node or entity has logged.
+        """
         name = None if node is None else name_of(node)
         found = [(who, LoggedFields(fields)) for _, _, who, what, fields in self._story.logs if what == event]
         whole, _, key = (name or "").partition(":")
@@ -675,13 +710,14 @@ class Stage(RunCalls):
         return [fields for who, fields in found if who in names and (not key or fields.get("key") == key)]
 
     def expect_failure(self, kind: FailureKind = Exception, node: Any = None, within: TimeSpan = 3.0) -> str:
-        """Wait until a handler fails while nobody waits for its answer, as after `tell`. Return the failure's text.
+        """Wait for a handler's failure that no caller receives, and return the error message.
 
             virtual.tell(shop, Sell(item="unknown"))
             assert "unknown" in virtual.expect_failure(KeyError, shop)
 
-        Virtual time advances during the wait. Each call consumes one failure, which may have happened before the call.
-        This method also calls `allow_failures` with the same arguments.
+        Such a failure happens, for example, if a handler raises for a message that was sent with `tell`. Virtual time
+        advances during the wait. A failure from before this call also matches, but each failure is returned only once.
+        This method also calls `allow_failures(kind, node)`.
 
         Raises:
             AssertionError: There was no such failure in `within` virtual seconds.
@@ -694,14 +730,16 @@ class Stage(RunCalls):
         return self._unasked.take(kind, name).text
 
     def allow_failures(self, kind: FailureKind = Exception, node: Any = None) -> None:
-        """Allow handlers to fail while nobody waits for their answers, as after `tell`.
+        """Let the test pass even if a handler raises an exception that no caller receives.
 
-        With the setting `zactor_strict`, such a failure would otherwise fail the test. The test also passes if no
-        failure happens.
+        For example, no caller receives the exception if the message was sent with `tell`. If the pytest setting
+        `zactor_strict` is on, such an exception normally fails the test. Unlike `expect_failure`, this method does not
+        require that a failure happens.
 
         Args:
-            kind: A class of exceptions, a tuple of them, or a part of the failure's text, such as `"wrong_type"`.
-            node: Only the failures of this node, or of this entity.
+            kind: The failures to allow: an exception class, a tuple of such classes, or a substring of the error
+                message, such as `"wrong_type"`.
+            node: Allow only the failures of this node or entity.
         """
         self._unasked.allow(kind, None if node is None else name_of(node))
 
@@ -712,7 +750,7 @@ class Stage(RunCalls):
     def story(self, *, whole: bool = False) -> str:
         """Return a text with the latest log events and all faults and restarts, one per line.
 
-        With `whole`, it has all log events.
+        With `whole=True`, the text includes all log events instead of only the latest.
         """
         return self._story.text(whole=whole)
 
@@ -731,7 +769,10 @@ class Stage(RunCalls):
 
     # --- as a context
     def guard(self) -> AbstractContextManager[list[str]]:
-        """Return a context manager that does nothing. In `Simulated`, it catches calls such as `time.time()`."""
+        """Return a context manager that does nothing.
+
+        The subclass `Simulated` overrides this method to detect nondeterministic calls such as `time.time()`.
+        """
         return nullcontext(self._escapes)
 
     def __enter__(self) -> Self:

@@ -27,9 +27,9 @@ VALUES_EACH = 100
 
 
 class TransactionStep(msgspec.Struct, frozen=True):
-    """One step of a transaction: it appends `value` to the list of `key`, or reads that list if `value` is None.
+    """One step of a transaction: an append to the list that is stored under `key`, or a read of that list.
 
-    A step can be a field of a message.
+    If `value` is None, the step reads the list. Otherwise it appends `value`. You can send steps in messages.
     """
 
     key: str
@@ -49,8 +49,8 @@ class TransactionWorkload(Workload):
             async def transact(self, steps: list[TransactionStep]) -> list[list[int]]:
                 return await self.ask(self.store, Store.run(steps=steps))
 
-    A topology can set `key_count`, the number of keys in use at a time; `steps_max`, the most steps of a transaction;
-    and `pause`, the longest pause between two transactions of one client.
+    The workload has three settings. `key_count` is the number of keys in use at a time. `steps_max` is the maximum
+    number of steps in a transaction. `pause` is the longest pause between two transactions of one client.
     """
 
     key_count: Annotated[int, msgspec.Meta(ge=1)] = 4
@@ -60,9 +60,10 @@ class TransactionWorkload(Workload):
     model = LIST_APPEND
 
     async def transact(self, steps: list[TransactionStep]) -> Sequence[Sequence[int] | None]:
-        """Run the steps in their order as one transaction, and return a list for each read among them.
+        """Run `steps` in order as one transaction, and return the results of the steps that read.
 
-        Each list begins empty, and None counts as an empty list. A read must include the transaction's earlier appends.
+        Each key holds a list, which is initially empty. The result of a read is that whole list, including the values
+        that this transaction has already appended. You may return None in place of an empty list.
 
         Raises:
             TransactionAborted: The transaction has certainly not committed.
