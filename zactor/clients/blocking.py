@@ -271,14 +271,15 @@ class Client(RunCalls):
 
         Unless you set `input_in_thread`, zactor chooses the thread by inspecting what `messages` refers to:
 
-        - Your thread is always used if `messages` refers to a database cursor or connection, a `threading.local`,
-          Django, SQLAlchemy, PyTorch or asyncio.
+        - Your thread is used if `messages` refers to a database cursor or connection, a `threading.local`, Django,
+          SQLAlchemy, PyTorch or asyncio.
         - Otherwise, a separate thread is used if `messages` refers to something that may block. This means a queue,
           pipe, socket, event, future or subprocess; an HTTP, Redis or Kafka client; a subscription, a stream or another
           `map`; or a method such as `sleep`, `wait`, `poll` or `acquire`.
         - In all other cases, your thread is used.
 
-        `AsyncClient.map` chooses in the same way for a synchronous iterable.
+        zactor follows references only a few levels deep. `AsyncClient.map` chooses in the same way for a synchronous
+        iterable.
 
         Args:
             messages: An iterable of requests, which may block. Each request is sent as soon as it has been read.

@@ -70,14 +70,14 @@ class RunCalls:
         """Start a workflow run, unless it already exists: `client.start("checkouts:17", Place(item="tea"))`.
 
         `run` is the run's address, written as `NODE:KEY`. The call returns when the start is committed. After any error
-        you may make the same call again. As for `retry`, the client needs only the access right `ask`.
+        you may make the same call again. The access right `ask` is enough to call `start` or `retry`.
 
         With `again=True`, a new run replaces a run that has ended. The steps of the new run get new idempotency keys,
         and later calls of `result` wait for the new run.
 
         A call of `result` that was already waiting still refers to the old run. It returns the old result, or raises
-        `NoSuchEntity` if that result has already been replaced. It can return the new result only if the run was
-        started, erased and started again within one tick of the node's clock.
+        `NoSuchEntity` if that result has already been replaced. There is one rare exception: it may return the new
+        result if the run was started, erased and started again within one tick of the node's clock.
 
         Args:
             again: If True, start a new run even if an earlier run at this address has ended. The old result is
@@ -136,7 +136,7 @@ class RunCalls:
         return status
 
     def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
-        """Pause the workflow steps that use a rate or concurrency limit, so that they start no new attempts.
+        """Pause the steps that use a rate or concurrency limit, so that they start no new attempts.
 
         If you pass a `key`, such as a tenant, only the steps with that key are paused:
         `client.pause_limit("crm", "acme")`. Pass `key=""` to pause only the steps that have no key.
@@ -160,7 +160,7 @@ class RunCalls:
             pause = self.ask(limit, look, max(until_s - self._seconds(), 1.0))
 
     def resume_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 5.0) -> None:
-        """Undo `pause_limit`, so that the workflow steps which use this rate or concurrency limit can run again.
+        """Undo `pause_limit`, so that the steps which use this rate or concurrency limit can run again.
 
         If you pass a `key`, such as a tenant, only the steps with that key are resumed. Other paused keys stay paused.
         If a step has delayed that key by raising `RetryAfter`, the delay ends too.
@@ -229,7 +229,7 @@ class AsyncRunCalls:
         return status
 
     async def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
-        """Pause the workflow steps that use a rate or concurrency limit. See `Client.pause_limit` for details."""
+        """Pause the steps that use a rate or concurrency limit. See `Client.pause_limit` for details."""
         seconds = asyncio.get_running_loop().time
         until_s = seconds() + to_seconds(timeout_s)
         client: Any = self
@@ -243,5 +243,5 @@ class AsyncRunCalls:
             pause = await self.ask(limit, look, max(until_s - seconds(), 1.0))
 
     async def resume_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 5.0) -> None:
-        """Resume the workflow steps that `pause_limit` has paused. See `Client.resume_limit` for details."""
+        """Resume the steps that `pause_limit` has paused. See `Client.resume_limit` for details."""
         await self.ask(limit, _messages().resume(limit, key), timeout_s)

@@ -49,7 +49,7 @@ class TopologyClient(AsyncClient):
         await asyncio.gather(*map(self.reach_process, {homes[node] for node in nodes if node in homes}))
 
     async def reach_process(self, process: str) -> str:
-        """Wait until the client has connected to a process on another computer (one of the topology's `hosts`).
+        """Wait until the client has connected to a process on one of the computers in the topology's `hosts`.
 
         Return "" on success, or an error message if the client could not connect.
 

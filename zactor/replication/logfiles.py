@@ -218,8 +218,8 @@ class LogFiles(Generic[H]):
         """Whether acknowledged records may be missing from the end of the journal.
 
         The value is `EndDoubt.TORN` if the member found a partly written last record when it started, `EndDoubt.LOST`
-        if the journal was shorter than expected, and otherwise `EndDoubt.NONE`. It is stored on disk, and stays until
-        you call `end_doubt`.
+        if the journal was shorter than expected, and otherwise `EndDoubt.NONE`. A member without peers does not set
+        `TORN`. The value is stored on disk, and stays until you call `end_doubt`.
         """
         return self._length.doubt
 

@@ -204,7 +204,8 @@ class Member(Actor, Generic[C]):
         """Return this member's warnings for the operator.
 
         For example, it warns if the group has no quorum, or would lose its quorum with one more failure. It also warns
-        if it has asked its peers and is still in no group. `down` has the names of the actors that are down.
+        if this member has contacted its peers, but could not yet form or join a group. `down` has the names of the
+        actors that are down.
         """
         return self._member_parts.group_health.warnings(down)
 

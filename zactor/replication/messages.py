@@ -51,11 +51,13 @@ class OutOfWindow(Refused):
 
 
 class OtherGroup(Refused):
-    """The request was not carried out, because it was meant for a group with a different cluster id (`origin`).
+    """A group of replicas has refused a request, because the cluster id in the request is not the id of this group.
 
     A group gets a new id when its state is deleted. A `SessionClient` normally handles this error itself, and continues
-    with the new id. It raises the error only for a watch that you began before the state was deleted. The text in
-    `detail` consists of two numbers, which are available as the properties `origin` and `index`.
+    with the new id. It raises the error only for a watch that you began before the state was deleted.
+
+    `origin` is the group's current id, and `index` is the index of the last command that the replica has applied. Both
+    properties are read from the text in `detail`.
     """
 
     @property

@@ -415,7 +415,8 @@ class Stage(RunCalls):
     def send(self, node: Addressee, message: Message[Any], timeout_s: TimeSpan = 5.0) -> None:
         """Send a message without waiting for its handler, as `Client.send` does.
 
-        If the receiver's mailbox is full, this advances virtual time until there is room. `tell` never waits.
+        If the receiver's mailbox is full, this advances virtual time until there is room, but for at most `timeout_s`.
+        `tell` never waits.
         """
         self._as_client().send(name_of(node), message, timeout_s)
 
@@ -507,7 +508,7 @@ class Stage(RunCalls):
         """Advance virtual time until a condition is true: `virtual.until(lambda: virtual.actor("clock").ticks == 3)`.
 
         Args:
-            within: The longest virtual time to wait. With None, wait until no events are left to run.
+            within: The longest virtual time to wait. With None, give up only when no events are left to run.
             what: A description of the condition, for the error.
 
         Raises:

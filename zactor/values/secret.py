@@ -51,8 +51,8 @@ class Secret:
     def reveal(self) -> str:
         """Return the secret's text. In a replay, return `***` instead.
 
-        The returned text is masked in the log of this process, but not in the logs of other processes. A process knows
-        the secrets in the settings of its nodes, and the last 32 secrets that were revealed in the process. The process
+        The returned text is an ordinary `str`, which is masked only in the log of this process. A process knows the
+        secrets in the settings of its nodes, and the last 32 secrets that were revealed in the process. The process
         masks these secrets in events, printed lines and the texts of errors, also when they are quoted for a URL. It
         does not mask secrets of fewer than 4 characters, other encodings such as Base64, or the output of subprocesses.
 

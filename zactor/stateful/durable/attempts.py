@@ -124,8 +124,8 @@ class Attempt:
         If 1 MiB or 2,048 items are already waiting to be committed, this call blocks. In an `async def` it does not
         block, so write `await attempt.emit(item)` to wait in the same way.
 
-        A step can go on emitting after it was cancelled, or after `self.first` has returned the result of another step,
-        because the run may still await its result. Call `check` in your loop to end early.
+        Cancelling a step does not stop it from emitting, because the run may still await the step's result. The same is
+        true of a step that has lost the race in `Workflow.first`. To end early, call `attempt.check()` in your loop.
 
         Raises:
             NotStorable: The item cannot be stored. One with more than 900 KiB raises `TooLarge`.

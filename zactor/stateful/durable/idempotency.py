@@ -27,8 +27,8 @@ class IdempotencyKey(NamedTuple):
     """An idempotency key for a gateway that sends the requests of many callers. Other code can use a `str`.
 
     Set `scope` to the name of the caller, so that two callers can use the same key without a conflict. `fingerprint` is
-    the request as the caller sent it. Two requests with the same fingerprint count as the same message, even if a
-    `default_factory` has filled in different values for them.
+    the request as the caller sent it. Two requests with the same key and fingerprint count as the same message, even if
+    a `default_factory` has filled in different values for them.
 
     These rules hold for every idempotency key, also for a `str` and for the header `Idempotency-Key`:
 

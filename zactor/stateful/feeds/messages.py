@@ -45,10 +45,12 @@ class Reset:
     `ranges` gives the offsets of those items as inclusive `(first, last)` pairs. There can be several pairs, because
     other items may lie in between.
 
-    If `is_complete` is False, the exact offsets are no longer known. Then `step` may be empty, and `ranges` also covers
-    unrelated items, but only items that are no longer stored. This can happen after the stored list of items (the feed)
-    has dropped its oldest items. For dropped items, the feed remembers only 256 ranges for each attempt, and only the
-    last 256 resets, up to 256 KiB.
+    The items are stored in a list (the feed), which drops its oldest items when it is full. The feed may then forget
+    which of the dropped items came from this attempt. If so, `is_complete` is False, `step` may be empty, and `ranges`
+    covers other dropped items as well. For the items that are still stored, `ranges` never covers too much.
+
+    About dropped items, the feed remembers at most 256 ranges for each attempt, and the last 256 resets (up to 256
+    KiB).
     """
 
     step: str

@@ -101,7 +101,8 @@ def new_arguments(subject: T) -> T:
     fingerprints. A deploy checks the new code against the stored histories. That check skips a step that is marked with
     `new_arguments`. A step in flight makes its next attempt with the new arguments, and its old idempotency key.
 
-    For all other steps, the check compares the arguments by these rules. Nothing else compares them.
+    Arguments are compared only during that check. For a step without `new_arguments`, these rules decide what counts as
+    a change:
 
     - If an argument differs from the history, the check replays the run a second time, with another value of
       `time.time`. If the argument also differs between these two replays, the check ignores it. But a value such as
@@ -111,10 +112,11 @@ def new_arguments(subject: T) -> T:
       leaves out the text that `reveal` returns.
     - Values that a `partial`, a lambda or a closure has captured count as arguments. So does the object of a method.
     - A global object is compared by its name, and not by its content. The content of a generator is ignored, too.
-    - Any other client object is identified by where it is stored, such as `clients["eu"]`, or else by its class. An
-      attribute of the client is compared, too, if it has the name of a constructor parameter and holds a text or an id.
-      So `Deployer("eu")` differs from `Deployer("us")`. Parameters with names like `api_key` or `password` do not
-      count. If none of this tells two clients apart, give the step a further argument that does, such as the region.
+    - An object such as an API client, if it is not a global itself, is identified by where it is stored, such as
+      `clients["eu"]`, or else by its class. An attribute of the client is compared, too, if it has the name of a
+      constructor parameter and holds a text or an id. So `Deployer("eu")` differs from `Deployer("us")`. Parameters
+      with names like `api_key` or `password` do not count. If none of this tells two clients apart, give the step a
+      further argument that does, such as the region.
     - You may freely change the body of a `def`, the defaults of its parameters, and the settings that it reads.
     """
     return typing.cast("T", subject if subject.__class__ is WithNewArguments else WithNewArguments(subject))

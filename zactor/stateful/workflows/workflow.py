@@ -404,7 +404,7 @@ class Workflow(Actor):
     def patched(self, name: str) -> bool:
         """Return whether this run should take the new branch of code that you have changed.
 
-        The result is False if the run had already passed this point before you deployed the change, and True otherwise.
+        The result is False if the run has already passed this point with the old code, and True otherwise.
 
             if self.patched("fee"):
                 await self.step(fee, order)
@@ -462,7 +462,7 @@ class Workflow(Actor):
         return Ref(self._execution.address)
 
     def wall_ns(self) -> int:
-        """Return the time at which this run last resumed from a wait, in nanoseconds since 1970.
+        """Return the time at which this run started or last resumed from a wait, in nanoseconds since 1970.
 
         The value never decreases.
         """
