@@ -57,7 +57,6 @@ MUTANTS = (
         QUORUMS,
         "return self._count(names) >= self.phase1\n",
         "return self._count(names) >= self.phase1 - 1\n",
-        may_survive=True,
     ),
     Mutant(
         "one acceptance less is enough",
@@ -176,14 +175,12 @@ MUTANTS = (
         CORE,
         "chosen = self.slots.chosen if self.is_replica",
         "chosen = self.slots.arrived if self.is_replica",
-        may_survive=True,
     ),
     Mutant(
         "after a start what is accepted and not chosen is missing",
         MEMBER,
         "head.index, found.accepted)",
         "head.index, [each for each in found.accepted if each.slot <= found.chosen])",
-        may_survive=True,
     ),
     Mutant(
         "after a start the state of the snapshot is missing",
@@ -214,7 +211,6 @@ MUTANTS = (
         MEMBER,
         "Slots(found.promised, found.chosen, head.index, found.accepted)",
         "Slots(found.promised, found.chosen, 0, found.accepted)",
-        may_survive=True,
     ),
     # --- what Paxos has in common with Raft
     *(each for each in SHARED if each.name in FOUND_HERE),
