@@ -415,8 +415,8 @@ class Stage(RunCalls):
     def send(self, node: Addressee, message: Message[Any], timeout_s: TimeSpan = 5.0) -> None:
         """Send a message without waiting for its handler, as `Client.send` does.
 
-        If the receiver's mailbox is full, this advances virtual time until there is room, but for at most `timeout_s`.
-        `tell` never waits.
+        If the receiver's mailbox is full, this advances virtual time until the message fits, but for at most
+        `timeout_s`. `tell` never waits.
         """
         self._as_client().send(name_of(node), message, timeout_s)
 
