@@ -312,7 +312,7 @@ def test_a_target_that_is_full_or_loses_bytes_fails_the_save_without_its_secret(
     Bucket.capacity = capacity
     Bucket.loses = loses
 
-    with pytest.raises(Refused, match=r"the backup to bucket://me:\*\*\*@b/x failed: .*(is full|bytes that)") as caught:
+    with pytest.raises(Refused, match=r"the backup to bucket://me:\*\*\*@b/x failed: .*(is full|were sent)") as caught:
         save("bucket://me:hunter2@b/x")
 
     assert "hunter2" not in str(caught.value)

@@ -130,7 +130,9 @@ def test_chunks_are_foreign_from_just_below_the_origin_and_from_the_next_inode_o
     assert verdicts == [ChunkVerdict.FOREIGN, ChunkVerdict.GARBAGE, ChunkVerdict.GARBAGE, ChunkVerdict.FOREIGN]
 
 
-@pytest.mark.parametrize(("gap", "text"), [("journal", "journal.2 is missing"), (1, "6 after 4"), (-1, "4 after 4")])
+@pytest.mark.parametrize(
+    ("gap", "text"), [("journal", "journal.2 is missing"), (1, "6 after change 4"), (-1, "4 after change 4")]
+)
 def test_a_former_folder_with_a_gap_is_not_converted(gap, text) -> None:
     former = Former()
     run(former.live(with_snapshot=False))

@@ -114,7 +114,7 @@ def test_the_retention_counts_from_the_end_or_else_from_the_last_signal() -> Non
 @pytest.mark.parametrize(
     ("status", "age_ns", "expected"),
     [
-        (history.DONE, 9, "shortens"),
+        (history.DONE, 9, "earlier than before"),
         (history.DONE, 10, "erases 1 ended run"),
         (history.REFUSED, 19, "erases 1 ended run"),
         (history.WITHDRAWN, 19, "erases 1 ended run"),

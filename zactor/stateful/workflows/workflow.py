@@ -567,5 +567,5 @@ def _first_messages(kind: Any) -> tuple[Any, ...]:
     names = inspect.unwrap(function).__globals__ | {kind.__name__: kind}
     kinds = message_classes(type_hints(function, names, is_needed=lambda name, _: name == parameter).get(parameter))
     if not all(isinstance(each, type) and issubclass(each, Message) and not is_stream(each) for each in kinds):
-        raise TypeError(f"{place_of(function)}: `{parameter}` needs the type of a Message, as in `{expected}`")
+        raise TypeError(f"{place_of(function)}: `{parameter}` must be annotated with a Message class: `{expected}`")
     return kinds
