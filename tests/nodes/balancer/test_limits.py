@@ -271,6 +271,41 @@ def test_a_hedged_request_outlives_the_failure_of_one_of_its_two_workers() -> No
     assert (request.holders, request.has_ended) == (1, False)
 
 
+def test_a_request_is_not_sent_and_hedged_in_one_batch_of_decisions() -> None:
+    world = World("ring", workers=2)
+    world.warm()
+    request = sent(world, is_idempotent=True)
+    stalled = world.worker(request)
+    other = "w1" if stalled.name == "w0" else "w0"
+    world.balancer.drain(other, is_draining=True)
+    world.act(SECOND_NS // MS_NS)
+    assert (stalled.is_stalled, request.holders) == (True, 1)
+    world.balancer.drain(other, is_draining=False)
+    world.balancer.given_back(request, stalled, world.now_ns)
+    world.balancer.policy.pick = lambda *_: stalled
+    stalled.is_stalled = True
+
+    first = [each.worker.name for each in world.balancer.ready(world.now_ns).sent]
+    second = [each.worker.name for each in world.balancer.ready(world.now_ns).sent]
+
+    assert (first, second) == ([stalled.name], [other])
+
+
+def test_a_request_is_not_hedged_at_its_own_worker_after_that_has_joined_again() -> None:
+    world = World("round_robin", workers=2)
+    world.warm()
+    request = sent(world, is_idempotent=True)
+    stalled = world.worker(request)
+    world.balancer.drain("w1" if stalled.name == "w0" else "w0", is_draining=True)
+    world.act(SECOND_NS // MS_NS)
+    assert stalled.is_stalled
+
+    world.balancer.gone(stalled.name)
+    world.balancer.join(stalled.name)
+
+    assert not world.balancer.ready(world.now_ns).sent
+
+
 # --- clients that do not read
 def test_deferred_requests_keep_their_order_and_hold_up_no_others() -> None:
     world = World("round_robin", workers=0)
