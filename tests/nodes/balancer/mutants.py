@@ -192,8 +192,8 @@ MUTANTS = (
     Mutant(
         "a hanging request is shared with busy workers",
         CORE,
-        "idle = [worker for worker in self.workers if not worker.held and worker.name not in request.tried]",
-        "idle = [worker for worker in self.workers.all.values() if worker.name not in request.tried]",
+        "idle = [worker for worker in self.workers if not worker.held and worker.name not in excluded]",
+        "idle = [worker for worker in self.workers.all.values() if worker.name not in excluded]",
     ),
     Mutant(
         "the balancer checks the time once",
