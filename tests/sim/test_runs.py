@@ -20,11 +20,12 @@ from tests.bench.peers.newer import pythons
 from tests.sim import stage
 from zactor.actor import Actor, on
 from zactor.errors import UserError
-from zactor.message import Message
+from zactor.message import Message, Opaque
 from zactor.sim import runner
 from zactor.sim.bundle import Bundle, read_bundle
 from zactor.sim.escapes import guarded
 from zactor.sim.shrink import shrink
+from zactor.sim.trace import Trace
 from zactor.sim.world import Knobs, ProcessWorld, Simulation
 from zactor.testing import Simulated
 from zactor.topology.read import load
@@ -99,6 +100,17 @@ def test_a_failure_is_told_without_the_folder_in_which_the_code_stands() -> None
     except ValueError:
         assert re.fullmatch(r"test_runs\.py:\d+", told(traceback.format_exc()))
     sim.close()
+
+
+def test_the_trace_of_a_failed_handler_does_not_depend_on_where_its_message_lies_in_memory() -> None:
+    messages = [Opaque(name=name, body=msgspec.Raw(b"\x90")) for name in ("Put", "Put", "Get")]
+    hashes = []
+    for message in messages:
+        trace = Trace()
+        trace.log(0, 1, "handler_failed", "work", {"message": repr(message)})
+        hashes.append(trace.hexdigest())
+
+    assert hashes[0] == hashes[1] != hashes[2]
 
 
 def test_another_seed_is_another_run() -> None:

@@ -7,6 +7,7 @@ actor got an input that the simulator does not control.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -53,6 +54,9 @@ class Trace:
             return
         if not UNSTABLE.isdisjoint(fields):
             fields = {name: value for name, value in fields.items() if name not in UNSTABLE}
+        if event == "handler_failed" and isinstance(text := fields.get("message"), str):
+            # The `repr` of an undecoded body has a memory address, which differs between runs.
+            fields = {**fields, "message": re.sub(" at 0x[0-9a-f]+", "", text)}
         self.value(now_ns, number, LOG, (event, node, fields))
 
     def mail(self, now_ns: int, number: int, message_id: int, message: Any) -> None:
