@@ -93,6 +93,10 @@ class Service:
             assert self.replica.waiting or self._proposed.count, "a stamp that is on its way waits, or is proposed"
         if self._rewinds and self._guard.halt is None:
             assert self.applied < self.floor, "a rewind waits only until the count has jumped"
+        lineage_guard = self._parts.lineage_guard
+        if lineage_guard.current is not None and self._guard.halt is None:
+            has_jumped = self.has_jumped_for(lineage_guard.floor)
+            assert self.is_before_jump != has_jumped, "whoever changes a floor or the state calls `look_for_jump`"
 
     @property
     def origin(self) -> int:
