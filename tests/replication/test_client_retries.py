@@ -294,3 +294,20 @@ def test_requests_that_have_timed_out_together_search_for_the_leader_once(reques
 
     targets = [name for name, _ in host.attempts]
     assert (targets.count("a"), len(targets)) == (21, 21 + SUSPECTED_TIMES)
+
+
+def test_a_large_change_does_not_spend_its_time_at_a_hung_leader_once_a_follower_has_answered_quickly() -> None:
+    host = Replicas()
+    host.fault = in_turn(Submit, NotLeader("it follows", "a"))
+
+    async def work(client: SessionClient) -> bytes:
+        client.follow(REPLICAS)
+        await client.open()
+        host.hung = "ab"
+        host.attempts.clear()
+        return await client.submit(bytes(10**6))
+
+    assert run(host, work) == bytes(10**6) + b"!"
+    assert [name for name, _ in host.attempts[:4]] == ["a", "b", "c", "a"]
+    assert host.attempts[2][1] > GIVE_UP_S / 2
+    assert host.attempts[3][1] == 8 * FIRST_ATTEMPT_S

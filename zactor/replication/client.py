@@ -130,6 +130,7 @@ class RetryBudget:
     # Checkpoints of 0.6.0 lack these attributes.
     _has_timed_out = False  # the last attempt did
     _slow_s = 0.0  # the timeout for a link that seems slow
+    _slow_since_ns = 0  # when the last attempt with that timeout began
 
     def __init__(self, door: Caller, give_up_s: float = GIVE_UP_S, pause_s_max: float = PAUSE_S_MAX) -> None:
         self._door = door
@@ -151,7 +152,8 @@ class RetryBudget:
         """Note that an attempt with this timeout has failed. `size` is that of the request, if it may be large.
 
         One timeout points to a replica that hangs. A second in a row points to a slow link, on which each repetition
-        only queues behind the others. Later attempts then get the time that a large request or answer may need.
+        only queues behind the others. Later attempts then get the time that a large request or answer may need. If a
+        follower then answers quickly, the link is not that slow, and a leader that hangs must not use up the budget.
         """
         is_timeout = isinstance(error, AskTimeout)
         if is_timeout and self._has_timed_out:
@@ -160,6 +162,11 @@ class RetryBudget:
             if timeout_s >= ATTEMPT_S:
                 self._slow_s = max(self._slow_s, 2 * timeout_s)
         self._has_timed_out = is_timeout
+        if self._slow_s:
+            now_ns = self._door.now_ns()
+            if size > GATHERED_SIZE and isinstance(error, NotLeader):  # the whole request has crossed the link
+                self._slow_s = min(self._slow_s, 3 * (now_ns - self._slow_since_ns) / 1e9)
+            self._slow_since_ns = now_ns
 
     def _timeout_s(self, usual_s: float) -> float:
         """Return the timeout of the next attempt: the usual one, or more on a link that seems slow."""
