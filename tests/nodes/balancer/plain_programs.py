@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
 from pathlib import Path
@@ -21,11 +22,11 @@ def main(role: str, address: str, key_file: str, seconds: str, routing_id: str =
         socket.curve_serverkey = key["server"].encode()
     socket.connect(address)
     timeout_ms = int(float(seconds) * 1000)
+    with contextlib.suppress(zmq.Again):  # once the handshake has failed, a blocking send may never return
+        socket.send(b"tea" if role == "ask" else b"READY", zmq.NOBLOCK)
     if role == "ask":
-        socket.send(b"tea")
         print(b" ".join(socket.recv_multipart()).decode() if socket.poll(timeout_ms) else "no answer")
         return
-    socket.send(b"READY")
     while socket.poll(timeout_ms):
         tag, _, request = socket.recv_multipart()
         socket.send_multipart([tag, b"", request.upper()])

@@ -280,7 +280,8 @@ def test_zeromq_with_keys_has_no_exception_although_the_topology_has_only_a_toke
         plain.linger = 0
         with plain.get_monitor_socket() as monitor:
             plain.connect(guarded.topology.url("zeromq"))
-            plain.send(msgpack.packb(["till", "Add", {"amount": 1}]))
+            with contextlib.suppress(zmq.Again):  # once the handshake has failed, a blocking send may never return
+                plain.send(msgpack.packb(["till", "Add", {"amount": 1}]), zmq.NOBLOCK)
             while (event := zmq.utils.monitor.recv_monitor_message(monitor)["event"]) != zmq.EVENT_DISCONNECTED:
                 assert event != zmq.EVENT_HANDSHAKE_SUCCEEDED
             plain.disable_monitor()
