@@ -247,7 +247,7 @@ def snapshot(
     if remove is not None and path is not None:
         raise UserError("--remove takes only the name of a snapshot: zactor fs snapshot --remove NAME")
     if path is not None and name is None:
-        raise UserError(f"a snapshot needs a name: zactor fs snapshot {path} NAME; without arguments, all are listed")
+        raise UserError(f"a snapshot needs a name: zactor fs snapshot {path} NAME; give no arguments to list snapshots")
 
     async def work(files: FilesClient) -> None:
         if remove is not None:

@@ -99,7 +99,9 @@ def unpacked(body: bytes) -> Any:
     except msgpack.StackError:
         raise _too_deep() from None
     except (ValueError, TypeError, OverflowError, msgpack.UnpackException) as problem:
-        raise malformed(f"the body is not one value in msgpack: {str(problem)[:100] or 'a wrong byte'}") from None
+        raise malformed(
+            f"the body is not a single valid msgpack value: {str(problem)[:100] or 'invalid byte'}"
+        ) from None
     if count > DEPTH_MAX:
         _check_structure(_depth_of(value), count)
     return value

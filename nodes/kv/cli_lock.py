@@ -79,7 +79,9 @@ async def _lease(kv: KvClient, ttl_s: float, wait_s: float | None) -> HeldLease:
     except TimeoutError:
         if not limit.expired():
             raise
-        raise AskTimeout(f"the store has not answered for {limit_s:g} s: its peers are paused, busy or away") from None
+        raise AskTimeout(
+            f"the store has not answered for {limit_s:g} s: its peers are paused, busy or unreachable"
+        ) from None
 
 
 class _EndSignals:

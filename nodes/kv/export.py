@@ -70,7 +70,9 @@ def bounded_lines(file: BinaryIO, name: str) -> Iterator[bytes]:
     """Yield the lines of a file. Raises `UserError` at a line of `LINE_SIZE_MAX` bytes, without reading on."""
     while line := file.readline(LINE_SIZE_MAX):
         if len(line) == LINE_SIZE_MAX:
-            raise UserError(f"{name}: `kv save` did not write this: a line exceeds {format_size(LINE_SIZE_MAX)}")
+            raise UserError(
+                f"{name}: this file is not in the format of `kv save`: a line exceeds {format_size(LINE_SIZE_MAX)}"
+            )
         yield line
 
 
@@ -87,7 +89,9 @@ def read_with_head(lines: Iterable[bytes], name: str) -> tuple[FirstLine, list[E
             items.append(item)
             size += len(item.key) + len(item.value)
             if size > op.STORE_SIZE_MAX:
-                raise UserError(f"{name}:{number}: a store holds at most {format_size(op.STORE_SIZE_MAX)}")
+                raise UserError(
+                    f"{name}:{number}: too much data: a store holds at most {format_size(op.STORE_SIZE_MAX)}"
+                )
     except UNDECODABLE as error:
         raise UserError(f"{name}:{number}: this line is not in the format of `kv save`: {error}") from None
     if head.keys != len(items):
@@ -100,7 +104,7 @@ def _checked(head: FirstLine, name: str) -> FirstLine:
         hint = "use the zactor that wrote it"
         if head.zactor:
             hint += f": {head.zactor}"
-        raise UserError(f"{name}:1: it has format {head.zactor_kv}; this version reads {FORMAT}; {hint}")
+        raise UserError(f"{name}:1: the file has format {head.zactor_kv}, but this version reads {FORMAT}; {hint}")
     if not 0 <= head.revision <= FLOOR_MAX:
         raise UserError(f"{name}:1: revision: expected 0 to {FLOOR_MAX}, found {head.revision}")
     return head

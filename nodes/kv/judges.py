@@ -127,7 +127,9 @@ def _not_older_than_bound(operations: Sequence[Operation]) -> None:
 
 def _check_not_older(read: Operation, seen: Operation) -> None:
     if revision_of(read) < revision_of(seen):
-        raise Wrong(f"a read saw revision {revision_of(read)}, but had to see at least {revision_of(seen)}", read, seen)
+        raise Wrong(
+            f"a read saw revision {revision_of(read)}, but should have seen at least {revision_of(seen)}", read, seen
+        )
 
 
 def revision_of(operation: Operation) -> int:
@@ -304,7 +306,9 @@ def _check_watches(operations: Sequence[Operation]) -> None:
         (start,) = asked.call.arguments
         for change in own[asked.client, asked.call.key]:
             if (change.completed or 0) < asked.invoked and revision_of(change) >= start:
-                raise Wrong(f"`changed` has missed the client's change at {revision_of(change)}", asked, change)
+                raise Wrong(
+                    f"`changed` has missed the client's change at revision {revision_of(change)}", asked, change
+                )
 
 
 def _check_places(operations: Sequence[Operation]) -> None:
@@ -312,7 +316,7 @@ def _check_places(operations: Sequence[Operation]) -> None:
     places: set[tuple[str, str, int]] = set()
     for each in _answered(operations, "list", "watch"):
         if GOES_ON in each.call.arguments and (each.client, each.call.key, each.call.arguments[0]) not in places:
-            raise Wrong("a watch continued from a revision that this store has never given", each)
+            raise Wrong("a watch continued from a revision that this store never returned", each)
         places.add((each.client, each.call.key, revision_of(each) + 1))  # the next watch begins after this answer
 
 

@@ -112,7 +112,7 @@ class Store:
         try:
             question = op.decode_question(body)
         except UNDECODABLE as error:
-            raise Refused(f"this is no question to the store: {error}") from None
+            raise Refused(f"the store cannot decode this query: {error}") from None
         return encode(ANSWERS[question.__class__](self, question))
 
     def events(self) -> list[WatchAnswer]:
@@ -188,7 +188,7 @@ class Store:
         try:
             watch = op.decode_watch(body)
         except UNDECODABLE as error:
-            raise Refused(f"this is no watch: {error}") from None
+            raise Refused(f"the store cannot decode this watch request: {error}") from None
         changes = self._watches.add(token, watch, self.revision)
         return None if changes is None else encode(changes)
 

@@ -81,7 +81,7 @@ class Watches:
         if changes is not None:
             return changes
         if len(self._waiting) >= WATCHES_MAX:
-            raise TooMuch(f"{WATCHES_MAX} watches wait already; ask another replica")
+            raise TooMuch(f"too many watches: {WATCHES_MAX} are already waiting; ask another replica")
         group = Group(watch.key, watch.end, watch.start if watch.start > revision + 1 else 0)
         self._groups.setdefault(group, {})[token] = None
         if group.end is not None or group.start:
@@ -124,7 +124,7 @@ class Watches:
             first = backlog.compacted + 1
             why = " (the store was restored or recovered)" if first - watch.start >= SKIPPED // 2 else ""
             known = f"changes are known from revision {first} on, not from {watch.start}{why}"
-            raise Compacted(f"{known}: read what is there, and go on", str(first))
+            raise Compacted(f"{known}: read the current values, then watch from their revision", str(first))
         start = backlog.find(watch.start)
         end = len(backlog.changes)
         if end - start > SCAN_MAX:

@@ -226,7 +226,7 @@ def plot(run: RunOption = "latest", output: OutputOption = None, flags: Topology
     with RunLog(where) as log:
         clocks = points_of(log.read())
     if not clocks:
-        raise UserError(f"{where.name}: no clock was steered in this run: {ADD_A_CLOCK}")
+        raise UserError(f"{where.name}: no clock was adjusted in this run: {ADD_A_CLOCK}")
     write_out(svg(f"clocks of {where.name}", clocks), output)
 
 

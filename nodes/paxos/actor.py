@@ -54,7 +54,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
     async def recover(self, message: Recover) -> Survived:  # noqa: ARG002
         """Go on as the only acceptor of a new lineage. Raises `Refused`, `DiskFull`."""
         if not self.is_proposer:
-            raise Refused(f"{self.ref.name} is a learner, which never leads; recover a replica")
+            raise Refused(f"{self.ref.name} is a learner, so it cannot become the leader; recover a replica instead")
         await self._member_parts.founding.recover(self._stand_alone)
         return Survived(self.applied_index, self._member_parts.log_service.time_of_day_ns)
 

@@ -457,7 +457,7 @@ class EmptyMachine:
 
     def query(self, body: bytes) -> bytes:  # noqa: ARG002
         """Refuse the query: raises `Refused`."""
-        raise Refused("an acceptor has no state; ask a replica")
+        raise Refused("an acceptor does not hold the application's state; ask a replica")
 
     def events(self) -> list[object]:
         """Return no events."""

@@ -190,7 +190,7 @@ class Reconfiguring:
             self._parts.core_driver.go_on()
         while not self._are_there(quorums) or regrouping.awaited:
             if actor.now_ns() > until_ns:
-                raise Unavailable("the new acceptors were proposed, and have not promised anything yet")
+                raise Unavailable("the new acceptors were proposed, but the leader is still waiting for their promises")
             await actor.sleep(LOOK_S)
         await self._until_saved(until_ns)
         return tuple(map(self._parts.roster.node_of, quorums.acceptors))
@@ -208,7 +208,7 @@ class Reconfiguring:
             if not late:
                 return
             if actor.now_ns() > until_ns:
-                raise Unavailable(f"the acceptors are changed, and {', '.join(late)} still needs the former ones")
+                raise Unavailable(f"the acceptors were changed, but {', '.join(late)} still needs the old acceptors")
             await actor.sleep(LOOK_S)
         raise actor.not_leader()  # the client asks the next leader, which knows the progress of the replicas
 
@@ -225,10 +225,12 @@ class Reconfiguring:
             if not actor.may_accept(node):
                 raise Refused(f"{node} is not an acceptor of this topology")
             if node in self._parts.disk_space.full_nodes:
-                raise Refused(f"{node} can accept nothing, since its disk is full; free some space first")
+                raise Refused(f"{node} cannot be an acceptor, since its disk is full; free some space first")
             progress = actor.core.leadership.progress.get(node)
             if progress is not None and progress.arrived + BEHIND_MAX < actor.core.slots.chosen:
-                raise Refused(f"{node} has not caught up yet: it has slots up to {progress.arrived}")
+                raise Refused(
+                    f"{node} has not caught up yet: it has received the log only up to slot {progress.arrived}"
+                )
 
     async def _quorums(self, nodes: Sequence[str]) -> Quorums:
         identities = [await self._identity_of(node) for node in nodes]

@@ -219,7 +219,9 @@ class PaxosStorage(LogFiles[PaxosHead]):
         self._length.known = JournalLength(self.number, hole.offset + hole.size, (promised_number, *_UNUSED_FACTS))
         await self._length.begin_doubt(EndDoubt.LOST)
         if not self._length.is_written:
-            raise DiskFull(f"{journal.file} has a hole, and its repair needs space for the file `{LENGTH}`")
+            raise DiskFull(
+                f"{journal.file} has a gap that cannot be repaired: no disk space to write the file `{LENGTH}`"
+            )
         await self._disk.sync_folder()  # the file `length` may be new
         await journal.cut(hole.offset)
         return [each for each in salvaged[:at] if isinstance(each, bytes)]

@@ -40,7 +40,7 @@ def stored_reader(stored: StoredLog) -> tuple[str, PageReader]:
     snapshot: RaftHead | None = decoder(RaftHead)(stored.snapshot_head) if stored.snapshot_head else None
     members = heads[0].members if snapshot is None else snapshot.members
     if members is None:
-        raise Corrupt("the beginning of its log is gone")
+        raise Corrupt("the beginning of this peer's log is missing")
     index, term = (0, 0) if snapshot is None else (snapshot.index, snapshot.term)
     recovery = LogRecovery(index, term)
     for records in stored.journals:

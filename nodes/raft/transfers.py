@@ -81,4 +81,4 @@ class Transfers:
             because = f"it was asked to, and has not won within {format_duration(timeout_ns)}; see its log"
         else:
             return
-        raise Refused(f"{node} {CANNOT_LEAD}, and {actor.own_name} goes on leading: {because}")
+        raise Refused(f"{node} {CANNOT_LEAD}, so {actor.own_name} remains the leader: {because}")

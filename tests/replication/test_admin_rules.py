@@ -113,7 +113,7 @@ def test_a_repair_ends_at_once_if_the_machine_halts_again():
         ("kv/1", WHOLE, Refused, "kv/1 needs no repair"),
         ("kv/1", JOINING, Refused, "^it has no group"),
         ("kv/1", HELD, Unavailable, "kv/1 does not answer, so nothing was done; start it first: no answer"),
-        ("kv1", WHOLE, UserError, r"there is no member 'kv1'. Did you mean 'kv/1'\? There are kv/0, kv/1"),
+        ("kv1", WHOLE, UserError, r"there is no member 'kv1'. Did you mean 'kv/1'\? The members are kv/0, kv/1"),
     ],
 )
 def test_a_repair_changes_nothing_at_a_peer_that_is_sound_silent_or_unknown(node, answer, error, text):

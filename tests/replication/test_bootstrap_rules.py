@@ -317,9 +317,9 @@ def test_a_member_without_peers_says_that_its_folder_is_older_and_goes_on_when_i
 @pytest.mark.parametrize(
     ("changes", "refusal"),
     [
-        ({"progress": (1, 3)}, "kv/1 has its log, too; recover the one that has more"),
-        ({}, "kv/1 has its log, too; stop kv/1 to give it up"),
-        ({"lineage": (9,)}, "kv/1 has its log, too"),
+        ({"progress": (1, 3)}, "kv/1 also has a copy of the log; recover the one that has more"),
+        ({}, "kv/1 also has a copy of the log; stop kv/1 to give it up"),
+        ({"lineage": (9,)}, "kv/1 also has a copy of the log"),
         ({"lineage": ()}, ""),
         ({"genesis": {"kv/1": 99}}, ""),
     ],

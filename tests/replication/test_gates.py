@@ -85,7 +85,7 @@ def test_a_follower_takes_no_request_that_needs_the_leader_and_nobody_recovers_a
         with pytest.raises(NotLeader) as refusal:
             peers.stage.ask(follower, request)
         assert refusal.value.detail == peers.leader()
-    for name, because in ((peers.leader(), "it is the leader"), (follower, "has its log, too")):
+    for name, because in ((peers.leader(), "it is the leader"), (follower, "also has a copy of the log")):
         with pytest.raises(Refused, match=because):
             peers.stage.ask(name, Recover(), 10.0)
 

@@ -93,7 +93,7 @@ def test_a_member_that_does_not_serve_names_the_leader_as_far_as_it_knows(show_o
     show.following(b"x")
     assert refusals(show) == {("kv/0 does not lead; kv/1 does", "kv/1")}
     assert show.peer.status().endswith(", 1 commands")
-    with pytest.raises(Refused, match="no longer known to differ"):
+    with pytest.raises(Refused, match="no longer reports a diverged state"):
         show.ask(GiveUpState())
 
     show.first.obeys = True

@@ -233,7 +233,9 @@ def test_recover_is_refused_while_another_peer_has_its_log(peers: Peers) -> None
     one, other = followers(peers)
     stop(peers, peers.leader())
 
-    with pytest.raises(Refused, match=f"{one} cannot go on alone: (it is the leader|{other} has its log, too)"):
+    with pytest.raises(
+        Refused, match=f"{one} cannot go on alone: (it is the leader|{other} also has a copy of the log)"
+    ):
         peers.stage.ask(one, Recover(), 10.0)
 
 
@@ -257,7 +259,7 @@ def test_raft_refuses_to_remove_the_wrong_peer_or_one_that_is_no_node(stage: Sim
 
     with pytest.raises(Refused, match=f"without {healthy} no majority"):
         peers.operate("remove", healthy)
-    with pytest.raises(Refused, match="kv1 is no peer here"):
+    with pytest.raises(Refused, match="kv1 is not a peer of this group"):
         peers.operate("remove", "kv1")
     peers.do(b"b")
 

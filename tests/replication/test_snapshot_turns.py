@@ -173,7 +173,7 @@ def test_no_snapshot_begins_beside_other_work_on_the_files(member: Member, work:
 
     assert not member.begins_at(101)
     assert member.snapshots.is_active == (work != "full disk")
-    with pytest.raises(Refused, match="is full" if work == "full disk" else "here already"):
+    with pytest.raises(Refused, match="is full" if work == "full disk" else "already taking"):
         asyncio.run(member.snapshots.take_now())
     if work in ("taking", "installing"):
         with pytest.raises(Refused):

@@ -89,7 +89,7 @@ class GroupAdmin(Generic[S]):
         await self.check_answers(peer)
         status: Any = await self._caller.ask(peer, self.status_query)
         if not status.machine_state:
-            raise Refused(f"{node} needs no repair: no difference from the state of its peers was found")
+            raise Refused(f"{node} needs no repair: its state is not known to differ from that of its peers")
         await self.find_leader()
         prepared = await self._client.ask(PrepareRepair(node=node), self._first, attempt_s=RECOVER_S)
         await SessionClient(self._caller, peer, self._give_up_s).ask(GiveUpState(), attempt_s=CHANGE_S)
@@ -125,5 +125,7 @@ class GroupAdmin(Generic[S]):
         """Return the member of that name. Raises `UserError`."""
         names = [peer.name for peer in self._peers]
         if name not in names:
-            raise UserError(f"there is no member {name!r}.{did_you_mean(name, names)} There are {', '.join(names)}")
+            raise UserError(
+                f"there is no member {name!r}.{did_you_mean(name, names)} The members are {', '.join(names)}"
+            )
         return self._peers[names.index(name)]

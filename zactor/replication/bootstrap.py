@@ -183,7 +183,9 @@ class Founding(Generic[A, R]):
             end = None if self._found is None else self.saved_end(self._found, floor_of(lineage))
             owed_floor = known.owed_floor or floor_of(lineage)
             await self.remember(lineage=lineage, restored_ns=setback.wall_ns, saved_end=end, owed_floor=owed_floor)
-            actor.log.warning("state_restored", floor=floor_of(self._known.lineage), because="a save was restored")
+            actor.log.warning(
+                "state_restored", floor=floor_of(self._known.lineage), because="the state was restored from a backup"
+            )
         if setback.cause == "new" and self._found is None and actor.regrouping.may_found(setback.founders):
             await self.remember(token=draw_token(actor.rng), founders=setback.founders)
             because = "the launcher knows that no peer ever had a state, and does not reach the others"
@@ -346,7 +348,7 @@ class Founding(Generic[A, R]):
             ours = [peer for peer in heard.values() if peer and peer.lineage == self._known.lineage]
             leaders = [peer for peer in ours if peer.leads]
             if not leaders or self.here.leads:
-                raise Unavailable(f"no other peer leads, so {self._actor.ref.name} keeps its log")
+                raise Unavailable(f"{self._actor.ref.name} cannot discard its log, since no other peer is the leader")
             await self._set_aside(leaders[0], because)
         finally:
             self._is_inquiring = False
@@ -422,7 +424,7 @@ class Founding(Generic[A, R]):
         for name, peer in heard.items():
             if peer is not None and is_related(me, peer) and peer.lineage >= me.lineage and not peer.has_empty_log:
                 fix = "recover the one that has more" if peer.progress > me.progress else f"stop {name} to give it up"
-                raise Refused(f"{cannot}: {name} has its log, too; {fix}")
+                raise Refused(f"{cannot}: {name} also has a copy of the log; {fix}")
         if self._parts.group_health.hears_leader and not me.leads:
             raise Refused(f"{cannot}: {actor.not_leader()}")
 

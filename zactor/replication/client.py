@@ -817,7 +817,7 @@ class Mark:
         """Wait until the mark holds no change back any more. Raises one of `RETRIED` when the budget is used up."""
         while self._is_asking and self._is_open:
             if not budget.left_s:
-                raise Unavailable("no leader has answered, and changes wait until a watch knows where it begins")
+                raise Unavailable("the change was not sent: a new watch must start first, and no leader has answered")
             await self._client._door.sleep(TURN_S)
         if not self._is_open:
             return

@@ -146,7 +146,7 @@ class CoreTimer:
         return self._member.saving.pace.delays_election(now_ns)
 
     def _leave_to_faster_disks(self, because: str) -> None:
-        self._member.log.warning("leader_too_slow", because=because, rule="a leader that cannot write hands over")
+        self._member.log.warning("leader_too_slow", because=because, rule="a leader that cannot write steps down")
         self._member.let_another_lead()
 
 

@@ -552,6 +552,6 @@ class ServingMember(Member[C]):
             return
         if not self._member_parts.machine_health.state:
             meanwhile = "it has restarted, or was repaired meanwhile"
-            raise Refused(f"{self.own_name} is no longer known to differ: {meanwhile}; look at the status again")
+            raise Refused(f"{self.own_name} no longer reports a diverged state: {meanwhile}; check the status again")
         finish_anyway(self._cell.kernel)  # a log must not be left half given up
         await self._member_parts.founding.start_over("an operator repairs its state")

@@ -68,7 +68,7 @@ class Roster:
         """Return the ref of a node. Raises `Refused` if the topology has no such peer."""
         ref = self._member.ref if node == self._member.own_name else self.refs.get(node)
         if ref is None:
-            raise Refused(f"{node} is no peer here; there are {', '.join(sorted(self.nodes))}")
+            raise Refused(f"{node} is not a peer of this group; the peers are {', '.join(sorted(self.nodes))}")
         return ref
 
     def stamped(self, message: M) -> M:

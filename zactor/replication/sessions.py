@@ -231,7 +231,7 @@ class _Session:
         """Raise `OutOfWindow` for a submit that was acknowledged, or is too far ahead."""
         low = max(self.acknowledged_below, acknowledged_below)
         if not low <= sequence < low + WINDOW:
-            raise OutOfWindow(f"submit {sequence}; those from {low} to {low + WINDOW - 1} are open")
+            raise OutOfWindow(f"sequence number {sequence} is out of range: expected {low} to {low + WINDOW - 1}")
 
     def begins(self, sequence: int, acknowledged_below: int) -> bool:
         """Return whether a submit of the log is new. From now on the submit counts as made."""
@@ -303,7 +303,7 @@ class Sessions:
     def _session(self, session: int) -> _Session:
         known = self._sessions.get(session)
         if known is None:
-            raise SessionExpired(f"session {session} is over; open another one")
+            raise SessionExpired(f"session {session} has ended; open a new session")
         return known
 
     # --- from the log

@@ -204,7 +204,7 @@ class Snapshots(Generic[H]):
         if self._actor.saving.is_full:
             raise Refused("the disk of this peer is full; free some space first")
         if self._is_busy:
-            raise Refused("a snapshot is being taken, sent or installed here already; try again when it is done")
+            raise Refused("this peer is already taking, sending or installing a snapshot; try again when it is done")
         self._is_taking = True
         self._is_asked_for = True
         self._keeps_entries = keeps_entries

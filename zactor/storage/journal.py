@@ -130,7 +130,7 @@ def record(payload: bytes, place: int = 0) -> bytes:
     size = len(payload)
     place &= LOW
     if size > RECORD_SIZE_MAX:
-        raise TooLarge(f"a record of {size} bytes; at most {RECORD_SIZE_MAX} fit into a journal's record")
+        raise TooLarge(f"a record of {size} bytes is too large: a journal allows at most {RECORD_SIZE_MAX}")
     return HEADER.pack(size, place, crc32c(payload, crc32c(_LENGTH_AND_PLACE.pack(size, place)))) + payload
 
 

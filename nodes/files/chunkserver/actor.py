@@ -258,7 +258,7 @@ class FileServer(Actor):
             await self._store.confirm(chunk, message.size, message.crc)
             return
         if chunk in self._copying:
-            raise MissingChunk(f"{self._store.name(chunk)} is being copied already")
+            raise MissingChunk(f"{self._store.name(chunk)} is already being copied")
         self._space.check(message.size, may_overdraw=message.may_overdraw)
         self._copying[chunk] = None
         try:
@@ -296,7 +296,7 @@ class FileServer(Actor):
             await self._store.confirm(chunk, size, location.crc)
             return location.crc
         if chunk in self._copying:
-            raise MissingChunk(f"{self._store.name(chunk)} is being joined already")
+            raise MissingChunk(f"{self._store.name(chunk)} is already being joined")
         self._space.check(size, may_overdraw=message.may_overdraw)
         self._copying[chunk] = None
         try:

@@ -130,7 +130,7 @@ class BindingGuard:
         """Raise `WrongVolume` for a request of another file system, and `Superseded` for that of a deposed leader."""
         self.check_volume(message.volume)
         if message.fence < self.binding.fence:
-            raise Superseded(f"{self._name} knows a later leader or a later state of the metadata server")
+            raise Superseded(f"{self._name} refused an outdated request: it has seen a newer metadata leader or state")
 
     async def accept_leader(self, message: Survey) -> None:
         """Accept the sender of a survey as the leader, and take over the fence. The first survey binds the folder.

@@ -141,7 +141,7 @@ class ChunkFiles:
             raise MissingChunk(f"{self._name(chunk)} is sealed, so it cannot be written")
         is_new = offset == 0 and (partial is None or version > partial.version)
         if not is_new and (partial is None or partial.version != version or partial.checksums is None):
-            raise MissingChunk(f"{self._name(chunk)} is not being written under version {version}; reopen it")
+            raise MissingChunk(f"{self._name(chunk)} is not open for writing at version {version}; reopen it")
         there = 0 if is_new or partial is None else partial.size
         if offset != there or offset % BLOCK_SIZE or not 0 < size <= FRAME_SIZE or offset + size > CHUNK_SIZE_MAX:
             raise BadFrame(
@@ -178,11 +178,11 @@ class ChunkFiles:
         """Return the partial chunk if it has exactly this version, size and checksum. Raises the same as `expect`."""
         partial = self.partials.get(chunk)
         if partial is None:
-            raise MissingChunk(f"{self._name(chunk)} is not being written")
+            raise MissingChunk(f"{self._name(chunk)} is not open for writing")
         if version < partial.version:
             raise self._stale(partial, version)
         if version > partial.version or partial.checksums is None:
-            raise MissingChunk(f"{self._name(chunk)} is not being written under version {version}; reopen it")
+            raise MissingChunk(f"{self._name(chunk)} is not open for writing at version {version}; reopen it")
         if size != partial.size:
             raise BadFrame(
                 f"{self._name(chunk)} cannot be sealed: it has {partial.size} bytes, but the writer expects {size}"
@@ -232,7 +232,7 @@ class ChunkFiles:
         if version < partial.version:
             raise self._stale(partial, version)
         if partial.size < size:
-            raise MissingChunk(f"{self._name(chunk)} has {partial.size} bytes, not {size}")
+            raise MissingChunk(f"{self._name(chunk)} has only {partial.size} bytes; expected at least {size}")
         old = partial.file
         partial.version = version  # changes `partial.file`; older versions are refused from here on
         if old != partial.file:

@@ -176,7 +176,7 @@ class Download:
         while True:
             try:
                 if not request.chunk.servers:
-                    raise Corrupt(f"chunk {request.chunk.chunk:016x} has no copy")
+                    raise Corrupt(f"chunk {request.chunk.chunk:016x} has no copy on any file server")
                 loaded = await self._load_checksums(request)
                 assert request.answer is not None, "a chunk with servers was asked for"
                 content = self._check(request, await request.answer, loaded)
@@ -201,7 +201,7 @@ class Download:
         checksums = unpack_checksums(await answer)
         if len(checksums) != block_count(chunk.size) or seal_crc(checksums) != chunk.crc:
             raise Corrupt(
-                f"chunk {chunk.chunk:016x} from {request.server}: its checksum is not the one that the namespace has"
+                f"chunk {chunk.chunk:016x} from {request.server}: its checksum does not match the file's metadata"
             )
         self._state.learn(chunk.chunk, checksums)
         return checksums
@@ -212,16 +212,18 @@ class Download:
         first_block = request.offset // BLOCK_SIZE
         where = f"chunk {chunk.chunk:016x} from {request.server}"
         if len(piece.content) != request.size:
-            raise Corrupt(f"{where}: {len(piece.content)} bytes at {request.offset}; expected {request.size}")
+            raise Corrupt(
+                f"{where}: got {len(piece.content)} bytes at offset {request.offset}; expected {request.size}"
+            )
         if loaded is not None:
             expected = loaded[first_block : first_block + block_count(request.size)]
         else:  # the piece is a whole chunk, and brings all block checksums itself
             expected = piece.checksums
             if seal_crc(expected) != chunk.crc:
-                raise Corrupt(f"{where}: its checksum is not the one that the namespace has")
+                raise Corrupt(f"{where}: its checksum does not match the file's metadata")
         wrong = bad_block(piece.content, expected)
         if wrong is not None:
-            raise Corrupt(f"{where}: block {first_block + wrong} is not what was put")
+            raise Corrupt(f"{where}: block {first_block + wrong} is damaged: its checksum is wrong")
         return piece.content
 
     async def _try_another(self, request: PieceRequest, failures: list[Failure], error: Failure) -> None:

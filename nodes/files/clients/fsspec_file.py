@@ -180,7 +180,9 @@ class ZactorFile(AbstractBufferedFile):
             self.loc = self.buffer.seek(loc, whence)
         elif (loc, whence) not in ((self.loc, 0), (0, 1), (0, 2)):
             raise OSError(
-                errno.ESPIPE, "data that was sent cannot be changed; seek works only until 1 MiB is written", self.path
+                errno.ESPIPE,
+                "cannot seek after 1 MiB has been written, since uploaded data cannot be changed",
+                self.path,
             )
         return self.loc
 

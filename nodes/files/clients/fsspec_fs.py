@@ -343,7 +343,9 @@ class ZactorFileSystem(AbstractFileSystem):
 
     def touch(self, path: str, truncate: bool = True, **_options: Any) -> None:
         if not truncate and self.exists(path):
-            raise NotImplementedError("touch cannot change only the time of a file; truncate=True empties the file")
+            raise NotImplementedError(
+                "touch cannot update a file's time and keep its content; truncate=True empties it"
+            )
         if self._intrans:
             self.open(path, "wb").close()
             return

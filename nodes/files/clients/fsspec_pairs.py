@@ -64,7 +64,7 @@ def removed_paths_of(argument: Any) -> Paths:
     """Convert the paths to remove or move, like `paths_of`. Refuse "", which fsspec would take for the root."""
     paths = paths_of(argument)
     if "" in ([paths] if isinstance(paths, str) else paths):
-        raise FileNotFoundError(errno.ENOENT, 'an empty path names no file; write "/" for all files', "")
+        raise FileNotFoundError(errno.ENOENT, 'an empty path is not allowed; write "/" for all files', "")
     return paths
 
 
@@ -237,7 +237,7 @@ class PairFinder:
         if not folders:
             return
         if self._call.moves:
-            raise IsADirectoryError(errno.EISDIR, "a folder is moved only with recursive=True", folders[0].path)
+            raise IsADirectoryError(errno.EISDIR, "cannot move a folder without recursive=True", folders[0].path)
         more = f" and of {len(folders) - 1} more" if len(folders) > 1 else ""
         text = f"the content of the folder {folders[0].path}{more} is left out; pass recursive=True to copy it"
         warnings.warn(text, stacklevel=2)

@@ -224,7 +224,9 @@ class TransferPlanner:
         while folder and folder not in self._parent_folders:
             earlier = self._written_by.get(folder)
             if earlier is not None and earlier.found.kind != "folder":
-                raise NotAFolder(f"{pair.target} needs the folder {folder}, but that is the target of {earlier.source}")
+                raise NotAFolder(
+                    f"{pair.target} needs {folder} to be a folder, but the file {earlier.source} goes there"
+                )
             self._parent_folders.add(folder)
             folder = folder.rpartition("/")[0]
 
@@ -274,7 +276,7 @@ class TransferPlanner:
             text = f"{step.source} and {earlier.source} have the same target, {step.target}"
             raise AlreadyExists(f"{text}; give {step.source} another target")
         if step.found.kind != "folder" and step.target in self._parent_folders:
-            raise IsAFolder(f"{step.source} cannot become {step.target}: another target needs that folder")
+            raise IsAFolder(f"{step.source} cannot be written to {step.target}: another target needs a folder there")
         if self._verb != "copy" and read_by != NEVER and not self._merges(step.found):
             raise BadPath(f"{step.source} is moved twice; copy it to {step.target} first")
 
@@ -298,7 +300,7 @@ class TransferPlanner:
             raise AlreadyExists(f"{link} is a link, but {file} is not; remove {target}, or give another target")
         leads_somewhere = kind == "link" and await behind_link(self._sources, source) is not None
         if leads_somewhere and await self._sources.place(source, True) == target:
-            raise AlreadyExists(f"{source} is a link to {target}, and would replace the file that it leads to")
+            raise AlreadyExists(f"{source} is a link to {target}, and would replace the file that it points to")
 
     async def _entry_candidates(self, step: TransferStep, existing: Stat | LocalStat | None) -> list[_Candidate]:
         """Return the entries of a source folder, each with its target, in reverse order for the stack in `add`."""

@@ -37,7 +37,9 @@ class SourceReader:
             source = BytesIO(source)
         elif isinstance(source, str | PurePath | TextIOBase):
             hint = "encode a text, or open a file in the mode 'rb'"
-            raise TypeError(f"a put takes bytes, a binary file or pieces of bytes, not {type(source).__name__}: {hint}")
+            raise TypeError(
+                f"put takes bytes, a binary file or an iterable of bytes, not {type(source).__name__}: {hint}"
+            )
         self._file: Any = source if hasattr(source, "read") else None
         self._start = None if self._file is None else _seekable_position(source)
         self._pieces = None if self._file is not None else _as_async(source)  # type: ignore[arg-type]

@@ -312,7 +312,7 @@ class Metadata(RaftPeer):
             return _answer_now(self, encode("soon" if self._leadership is None else self._leadership.want_room()))
         if is_early and (is_health or (message.level == "linearizable" and _is_about_problems(message.body))):
             self.leading()  # raises on a follower
-            raise Unavailable(f"{self.ref.name} has just begun to lead, and is asking the file servers")
+            raise Unavailable(f"{self.ref.name} has just become the leader, and is still contacting the file servers")
         if is_health and self._leadership is not None:
             return _answer_now(self, encode(self._leadership.health()))
         return super().query(message)
@@ -447,7 +447,7 @@ def _why_not_upgraded(actor: Metadata, question: Query) -> str:
         return ""
     if actor._leadership is None:
         actor.leading()  # raises on a follower
-        raise Unavailable(f"{actor.ref.name} has just begun to lead")
+        raise Unavailable(f"{actor.ref.name} has just become the leader, and is not ready yet")
     return actor._leadership.upgrade.obstacle
 
 

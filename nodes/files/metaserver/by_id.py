@@ -245,7 +245,7 @@ class RequestsById:
     def answer(self, query: op.IdQuestion, index: int) -> op.Answer:
         """Answer a query from the state at the log's `index`. Raises `Refused`."""
         if not self._superblock.era:
-            raise NotUpgraded("not all metadata servers are known to run 0.5 or later")
+            raise NotUpgraded("all metadata servers must run 0.5 or later, but some are older or have not answered")
         self._check_era(query.era)
         match query:
             case op.GetEntry():

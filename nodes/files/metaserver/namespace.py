@@ -292,7 +292,7 @@ class Namespace:
         try:
             query = op.decode_question(body)
         except UNDECODABLE as error:
-            raise Refused(f"this is no query to a namespace: {error}") from None
+            raise Refused(f"the metadata server cannot decode this query: {error}") from None
         if isinstance(query, op.GetDated):
             return encode(op.Dated(self._index, self.query(query.question)))
         if isinstance(query, op.IdQuestion):
@@ -367,7 +367,7 @@ class Namespace:
         try:
             after = bytes.fromhex(query.after)
         except ValueError:
-            raise Refused(f"{query.after!r} is no cursor; begin with '', go on with the one that came") from None
+            raise Refused(f"{query.after!r} is not a valid cursor; pass '' or the previous page's cursor") from None
         found = self.inodes.slice(after, query.limit, by_path=True)
         problems = []
         for key, inode, index, stored in found.chunks:

@@ -437,7 +437,7 @@ class FuseCalls:
         head = protocol.RENAME2_IN if call.request.opcode == Opcode.RENAME2 else protocol.NUMBER
         to_folder, *flags = head.unpack_from(body)
         if flags not in ([], [0], [protocol.RENAME_NOREPLACE]):
-            raise OSError(errno.EINVAL, "names cannot be exchanged")
+            raise OSError(errno.EINVAL, "unsupported rename flag: only RENAME_NOREPLACE is supported")
         name, to_name = _texts(body[head.size :])
         await self._collect(self._names.open_at_or_below(Place(call.node.id, name)))
         await self._names.rename(call.node, name, self._files.nodes[to_folder], to_name, may_replace=not any(flags))
@@ -498,7 +498,7 @@ class FuseCalls:
         _, flags = protocol.SETXATTR_IN.unpack_from(call.request.body)
         name, value = _xattr_in(call.request.body[protocol.SETXATTR_IN.size :])
         if flags not in _MUST_EXIST:
-            raise OSError(errno.EINVAL, "XATTR_CREATE and XATTR_REPLACE exclude each other")
+            raise OSError(errno.EINVAL, "XATTR_CREATE and XATTR_REPLACE cannot be used together")
         try:
             await self._names.set_xattr(call.node, name, value, _MUST_EXIST[flags])
         except OSError as error:

@@ -77,7 +77,7 @@ class MountPoint:
             if error.errno in (errno.ENOTCONN, errno.ECONNABORTED):
                 self._unmount()
                 return True
-        raise UserError(f"{self.folder} is mounted already; to end that mount: {UNMOUNTER} -u {self.folder}")
+        raise UserError(f"{self.folder} is mounted already; unmount it with: {UNMOUNTER} -u {self.folder}")
 
     def check(self) -> None:
         """Raise `UserError` unless the folder exists and is empty."""

@@ -170,7 +170,11 @@ class Remote:
         """Raise the error `number` unless all metadata servers know hard links and extended attributes."""
         async with self.calling(subject):
             if not await self.metadata.has_format():
-                raise OSError(number, "not all metadata servers are known to run 0.6 or later", str(subject))
+                raise OSError(
+                    number,
+                    "all metadata servers must run 0.6 or later, but some are older or have not answered",
+                    str(subject),
+                )
 
     async def refuse_if_servers_away(self, subject: object, error: NoRoom) -> None:
         """Raise EIO if a store has found no room since too few file servers run. Deleting files would not help then."""

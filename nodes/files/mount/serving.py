@@ -50,7 +50,7 @@ async def serve(
         channel.listen(calls.receive)
         await _either(channel.has_ended, calls.is_mounted)
         if not calls.is_mounted.is_set():
-            raise UserError(f"the kernel has ended the mount on {point.folder} at once; see: dmesg")
+            raise UserError(f"the kernel unmounted {point.folder} right after it was mounted; see: dmesg")
         on_mounted()
         await _either(channel.has_ended, stopping)
         is_unmounted = channel.has_ended.is_set() and not point.is_mounted

@@ -64,7 +64,7 @@ def read_keys(path: Path) -> dict[str, AccessKey]:
     is_mounted_secret = belongs_to_root or os.statvfs(path).f_flag & os.ST_RDONLY
     if status.st_mode & (0o037 if is_mounted_secret else 0o077):
         hint = f"chmod 600 {path}" + (", or mount it with defaultMode: 0400" if is_mounted_secret else "")
-        raise UserError(f"{path} has secrets, and others can open it: {hint}")
+        raise UserError(f"{path} contains secrets, but other users can access it; run {hint}")
     return keys_of(text, str(path))
 
 
@@ -97,14 +97,18 @@ class Origins(AllowedOrigins):
     def preflight(self, asked: Mapping[str, str]) -> dict[str, str]:
         """Return the further headers for the answer to a browser's OPTIONS request. Raises `S3Error` to refuse it."""
         if "origin" not in asked or "access-control-request-method" not in asked:
-            raise S3Error("BadRequest", "OPTIONS is for CORS, and needs Origin and Access-Control-Request-Method")
+            raise S3Error("BadRequest", "an OPTIONS request needs the headers Origin and Access-Control-Request-Method")
         origin = asked["origin"]
         method = asked["access-control-request-method"]
         if not self.allows(origin):
             text = f"CORS is not enabled for {origin}: add it to the setting `origins` of the gateway"
             raise S3Error("AccessForbidden", text, Method=method)
         if method not in CORS_METHODS:
-            raise S3Error("AccessForbidden", f"CORS is enabled for {', '.join(CORS_METHODS)}", Method=method)
+            raise S3Error(
+                "AccessForbidden",
+                f"this method is not allowed: CORS is enabled only for {', '.join(CORS_METHODS)}",
+                Method=method,
+            )
         found = {
             "vary": "Origin, Access-Control-Request-Headers, Access-Control-Request-Method",
             "access-control-allow-methods": ", ".join(CORS_METHODS),

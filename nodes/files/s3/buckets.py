@@ -90,7 +90,7 @@ async def _check_configuration(request: S3Request) -> None:
         if name in ("Tags", "Location", "Bucket"):
             raise S3Error("NotImplemented", f"{name} of CreateBucketConfiguration is not supported")
         if name != "LocationConstraint":
-            raise S3Error("MalformedXML", f"CreateBucketConfiguration has no element {name[:50]}")
+            raise S3Error("MalformedXML", f"unknown element {name[:50]} in CreateBucketConfiguration")
 
 
 async def head_bucket(request: S3Request) -> None:
@@ -106,7 +106,7 @@ async def delete_bucket(request: S3Request) -> None:
     await check_bucket(request, bucket)
     unfinished = await uploads.folders_of(files, bucket)  # listed now: later uploads may belong to a new bucket
     if (await files.keys(folder_of(bucket), limit=1)).items:
-        raise S3Error("BucketNotEmpty", f"the bucket {bucket} has objects")
+        raise S3Error("BucketNotEmpty", f"the bucket {bucket} is not empty")
     try:
         await files.remove(folder_of(bucket))
     except NotEmpty:

@@ -145,4 +145,4 @@ def check_headers(head: RequestHead) -> None:
         elif _UNSERVED.fullmatch(header) or (header.startswith(CHECKSUM) and header not in _KNOWN_CHECKSUMS):
             raise S3Error("NotImplemented", f"the header {header} is not supported", Header=header)
         elif header.endswith("-expected-bucket-owner") and value != OWNER_ID:
-            raise S3Error("AccessDenied", f"{header}: the owner of all buckets here is {OWNER_ID}")
+            raise S3Error("AccessDenied", f"{header} does not match: all buckets are owned by {OWNER_ID}")

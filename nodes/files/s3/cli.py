@@ -94,7 +94,7 @@ def s3(
 def _read_pipes(keys: Path | None, *pems: Path | None) -> dict[Path | None, str]:
     """Read the paths that are pipes or `-`, which can be read only once. Return their texts. Raises `UserError`."""
     if keys == STANDARD_INPUT and STANDARD_INPUT in pems:
-        raise UserError("standard input can be the keys or the certificate, not both; give one of them as a file")
+        raise UserError("cannot read both the keys and the certificate from standard input; give one as a file")
     texts: dict[Path | None, str] = {}
     for path in dict.fromkeys((keys, *pems)):
         is_stdin = path == STANDARD_INPUT

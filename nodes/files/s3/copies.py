@@ -111,7 +111,7 @@ async def copy_object(request: S3Request) -> None:
     async with source(request) as (found, reader):
         if is_itself and not (replaces_headers or wanted or STORAGE_CLASS in head.headers):
             text = "a copy of an object onto itself must change its metadata, its storage class or its checksum"
-            raise S3Error("InvalidRequest", f"{text}; see x-amz-metadata-directive: REPLACE")
+            raise S3Error("InvalidRequest", f"{text}; to change the metadata, send x-amz-metadata-directive: REPLACE")
         kind = {STORAGE_CLASS: head.headers.get(STORAGE_CLASS, STANDARD)}  # a copy does not inherit the class
         attributes = attributes_of(head.headers if replaces_headers else stored_headers(found) | kind)
         if head.key.endswith("/"):

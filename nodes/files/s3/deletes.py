@@ -99,9 +99,9 @@ async def delete_objects(request: S3Request) -> None:
         raise S3Error("MalformedXML", f"expected 1 to {DELETES_MAX} objects, found {len(named)}")
     for each in asked.findall("Object/*"):
         if each.tag in ("LastModifiedTime", "Size") and each.text:
-            raise S3Error("NotImplemented", f"{each.tag} of a delete is not supported; use ETag")
+            raise S3Error("NotImplemented", f"{each.tag} is not supported as a delete condition; use ETag")
         if each.tag not in ("Key", "VersionId", "ETag") and each.text:
-            raise S3Error("MalformedXML", f"Object has no element {each.tag[:50]}")
+            raise S3Error("MalformedXML", f"unknown element {each.tag[:50]} in Object")
     if any(len(each.findall("Key")) != 1 for each in named):
         raise S3Error("MalformedXML", "each Object needs one Key")
     present = [each for each in named if each.findtext("VersionId", "") in ("", "null")]

@@ -189,7 +189,7 @@ class S3Gateway:
 
         def secret_of(name: str) -> str:
             if name not in keys:
-                raise S3Error("InvalidAccessKeyId", "there is no key with this name", AWSAccessKeyId=name)
+                raise S3Error("InvalidAccessKeyId", "this access key does not exist", AWSAccessKeyId=name)
             return keys[name].secret
 
         name, request.chain = signature.verify(request.head, secret_of, time.time())
@@ -208,7 +208,9 @@ class S3Gateway:
             raise S3Error("AccessDenied", text)
         is_page = "origin" in head.headers or head.headers.get("sec-fetch-site") == "cross-site"
         if is_page and not self._origins.allows(head.headers.get("origin", "")):
-            raise S3Error("AccessDenied", "without keys this gateway serves only the pages of its `origins` (CORS)")
+            raise S3Error(
+                "AccessDenied", "this origin is not allowed (CORS); add it to the gateway's `origins`, or set up keys"
+            )
 
     def _raise_injected_error(self, name: str) -> None:
         for call, (times, code) in self._injected_errors.items():

@@ -72,13 +72,13 @@ def head_of(
         pairs = parse_qsl(query.decode(), keep_blank_values=True, errors="strict") if query else []
         sent_path = path.decode()
     except UnicodeDecodeError:
-        raise S3Error("InvalidURI", "the address is not in UTF-8") from None
+        raise S3Error("InvalidURI", "the URL is not valid UTF-8") from None
     bucket, key = place_of(f"/{host_bucket}{sent_path}" if host_bucket else sent_path)
     head = RequestHead(method, sent_path, dict(pairs), headers, bucket, key, pairs, is_hosted=bool(host_bucket))
     if len(head.query) < len(pairs):
         for name, value in pairs:
             if value != head.query[name] and _SIGNIFICANT.fullmatch(name):
-                raise S3Error("InvalidURI", f"the address has the parameter {name} twice")
+                raise S3Error("InvalidURI", f"the parameter {name} appears twice in the URL")
     return head
 
 
@@ -99,7 +99,7 @@ def place_of(path: str) -> tuple[str, str]:
     try:
         bucket, _, key = unquote(path, errors="strict").removeprefix("/").partition("/")
     except UnicodeDecodeError:
-        raise S3Error("InvalidURI", "the address is not in UTF-8") from None
+        raise S3Error("InvalidURI", "the URL is not valid UTF-8") from None
     if (bucket or key) and not is_bucket(bucket):
         text = f"{bucket!r} is not a valid bucket: a bucket is a folder in / whose name does not begin with a dot"
         raise S3Error("InvalidBucketName", text, BucketName=bucket)
@@ -151,7 +151,7 @@ def path_of(bucket: str, key: str) -> str:
     try:
         split(path)
     except BadPath as problem:
-        raise S3Error("InvalidArgument", f"keys are paths here, and {problem}") from None
+        raise S3Error("InvalidArgument", f"an object key must be a valid file path: {problem}") from None
     if path.isprintable():
         return path
     if not _is_valid_escape(path):

@@ -187,7 +187,7 @@ async def _compose(request: S3Request, asked: Sequence[Element], given: Mapping[
         parts = _named_parts(asked, stored_parts, head.query["uploadId"])
         size = sum(each.size for each in parts)
         if SIZE in head.headers and number_of(head.headers[SIZE], SIZE) != size:
-            raise S3Error("InvalidRequest", f"{SIZE} is {head.headers[SIZE]}, and the parts have {size} bytes")
+            raise S3Error("InvalidRequest", f"{SIZE} is {head.headers[SIZE]}, but the parts add up to {size} bytes")
         wanted = [*given, *_part_checksums(about)]
         named = zip(parts, asked, strict=True)
         sums = [await _verify_part(request, folder, part, element, wanted) for part, element in named]
@@ -271,7 +271,7 @@ def _object_checksum(
     if kind not in ("", COMPOSITE, FULL_OBJECT):
         raise S3Error("InvalidRequest", f"{TYPE}: expected {COMPOSITE} or {FULL_OBJECT}")
     if upload_kind and kind not in ("", upload_kind):
-        raise S3Error("BadDigest", f"{TYPE} is {kind}, and the upload began with {upload_kind}")
+        raise S3Error("BadDigest", f"{TYPE} is {kind}, but the upload was created with {upload_kind}")
     kind = kind or upload_kind
     announced = _part_checksums(about)
     shared = [name for name in CHECKSUMS if all(name in each for each in sums)]
@@ -279,7 +279,7 @@ def _object_checksum(
     for name in [*announced, *given] or shared[:1]:
         values = _values_by_type(name, parts, sums)
         if kind and kind not in values:
-            raise S3Error("InvalidRequest", f"{checksums.algorithm_of(name)} has no checksum of the type {kind}")
+            raise S3Error("InvalidRequest", f"{checksums.algorithm_of(name)} does not support the checksum type {kind}")
         if name in given:
             possible = [values[kind]] if kind else values.values()
             value = next((each for each in possible if _is_form_of(given[name], each)), None)

@@ -187,7 +187,7 @@ async def find_matching(request: S3Request, key: str, tags: str) -> Stat:
     """Return the `Stat` of an object whose ETag is among `tags`. Raises `PreconditionFailed` or `NoSuchKey`."""
     present = await find(request, request.head.bucket, key)
     if not matches(tags, etag_of(present)):
-        raise S3Error("PreconditionFailed", "the object has another ETag", Condition="If-Match")
+        raise S3Error("PreconditionFailed", "the object's ETag does not match", Condition="If-Match")
     return present
 
 

@@ -115,7 +115,9 @@ class Payload:
         form = headers.get("x-amz-content-sha256", UNSIGNED)  # a hash of the body, or a word for how it is sent
         trailer = headers.get("x-amz-trailer", "").lower()
         if form != UNSIGNED and form not in STREAMS and not _SHA256.fullmatch(form):
-            raise S3Error("InvalidArgument", f"x-amz-content-sha256: {form[:70]!r} is not known here")
+            raise S3Error(
+                "InvalidArgument", f"x-amz-content-sha256: {form[:70]!r} is not a SHA-256 hash or a supported keyword"
+            )
         if trailer and trailer not in CHECKSUMS:
             raise S3Error("NotImplemented", f"the trailer {trailer} is not supported", Header=trailer)
         if "content-md5" in headers and not _MD5.fullmatch(headers["content-md5"]):
@@ -156,13 +158,13 @@ class Payload:
         """Compare the size and all hashes with the announced values. Return the ETag and the checksums, by header."""
         trailers = {} if self._decoder is None else self._decoder.trailers()
         if self.size not in (None, self._received):
-            raise S3Error("IncompleteBody", f"the body has {self._received} bytes, and {self.size} were announced")
+            raise S3Error("IncompleteBody", f"the body has {self._received} bytes, but {self.size} were announced")
         for given, hasher in self._signed_hashers.items():
             if hasher.hexdigest() != given:
                 sums = {"ClientComputedContentSHA256": given, "S3ComputedContentSHA256": hasher.hexdigest()}
-                raise S3Error("XAmzContentSHA256Mismatch", "the body is not the one that was signed", **sums)
+                raise S3Error("XAmzContentSHA256Mismatch", "the body does not match x-amz-content-sha256", **sums)
         if unchecked := [name for name in trailers if name.startswith(CHECKSUM) and name not in self._announced]:
-            raise S3Error("MalformedTrailerError", f"the trailer {unchecked[0][:50]} is not named by x-amz-trailer")
+            raise S3Error("MalformedTrailerError", f"the trailer {unchecked[0][:50]} is not listed in x-amz-trailer")
         found = {name: text_of(hasher) for name, hasher in self._hashers.items()}
         for name in self._announced:
             # A trailer that was announced and has not come is compared as "", and fails.

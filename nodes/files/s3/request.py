@@ -141,7 +141,7 @@ class S3Request:
     async def refuse_body(self) -> None:
         """Raise `S3Error` if the request has a body. Calls that would ignore a body use this, so no data is lost."""
         if self._exchange.has_body and await self.whole():
-            raise S3Error("InvalidRequest", "this call takes no body, and would not store it")
+            raise S3Error("InvalidRequest", "this request must not have a body")
 
     # --- the answer
     def _header_lines(self, headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:

@@ -85,7 +85,9 @@ def verify(head: RequestHead, secrets: Secrets, now_s: float) -> tuple[str, Sign
     if header:  # Version 4 in a header
         matched = _HEADER.fullmatch(header)
         if matched is None or "x-amz-content-sha256" not in head.headers:
-            raise S3Error("AuthorizationHeaderMalformed", f"expected a signature of {V4}, and x-amz-content-sha256")
+            raise S3Error(
+                "AuthorizationHeaderMalformed", f"expected an {V4} signature and the header x-amz-content-sha256"
+            )
         timestamp = head.headers.get("x-amz-date", "")
         _check_clock(_parse_time(timestamp), now_s)
         return _check_v4(head, secrets, timestamp, *matched.groups())
@@ -103,7 +105,7 @@ def verify(head: RequestHead, secrets: Secrets, now_s: float) -> tuple[str, Sign
         _check_not_expired(number_of(query.get("Expires", ""), "Expires"), now_s)
         _check_v2(head, secrets(query["AWSAccessKeyId"]), query["Expires"], query.get("Signature", ""))
         return query["AWSAccessKeyId"], None
-    raise S3Error("AccessDenied", "this gateway has keys, and the request is not signed")
+    raise S3Error("AccessDenied", "the request is not signed; this gateway requires an access key")
 
 
 def presigned_headers(head: RequestHead) -> dict[str, str]:
@@ -188,7 +190,7 @@ def _check_clock(signed_s: float | None, now_s: float) -> None:
     if abs(signed_s - now_s) > SKEW_S:
         raise S3Error(
             "RequestTimeTooSkewed",
-            f"the client's clock is {abs(signed_s - now_s) / 60:.0f} minutes off; set it",
+            f"the client's clock is {abs(signed_s - now_s) / 60:.0f} minutes off; set it to the correct time",
             RequestTime=_format_time(signed_s),
             ServerTime=_format_time(now_s),
             MaxAllowedSkewMilliseconds=SKEW_S * 1000,

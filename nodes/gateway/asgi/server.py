@@ -283,7 +283,7 @@ class AppServer:
         rights = self._admission.rights_of(key)
         if rights is not None and rights.may_read:
             because = f"the token {rights.name} is read-only, but a request to an app could change a store or files"
-            raise GatewayError(403, "Forbidden", f"{because}; make a token with another right")
+            raise GatewayError(403, "Forbidden", f"{because}; use a token that is not read-only")
 
     def _begin(self, scope: Any, call: _Call) -> None:
         scope["state"] = self.state | {"zactor_rights": self._admission.rights_of(call.key) if call.key else None}

@@ -84,7 +84,7 @@ async def serve_feed(service: GatewayService, request: WebRequest, address: str,
 def _last_id(request: WebRequest, query: Query) -> str:
     """Return the id after which the caller reads, or "". The header wins: a browser repeats its first address."""
     for name in sorted(query.keys() - {"after", "access_token"}):
-        raise invalid(FEED, (name[:100],), "unknown parameter; a feed has only `after`")
+        raise invalid(FEED, (name[:100],), "unknown parameter; a feed accepts only `after`")
     written = {
         "Last-Event-ID": request.headers.get(b"last-event-id", b"").decode("latin-1").strip(),
         "after": ",".join(query.get("after", ())),

@@ -170,7 +170,9 @@ class WebGateway:
         address, name = _address_and_name(request.scope)
         node = address.partition(":")[0]
         if not path.startswith("/v1/") or not node:
-            raise GatewayError(404, "NotFound", "this gateway serves /v1/NODE/Message, /openapi.json and /ready")
+            raise GatewayError(
+                404, "NotFound", "unknown path; this gateway serves /v1/NODE/Message, /openapi.json and /ready"
+            )
         catalog = self._service.catalog
         if name == FEED and (node, name) not in catalog.routes and (node, name) not in catalog.topics:
             self._service.check_feed(address, rights)
@@ -206,7 +208,7 @@ class WebGateway:
         body = await request.body()
         if body and headers.get(b"content-encoding", b"").lower() not in (b"", b"identity"):
             request.lines += b"accept-encoding: identity\r\n"  # RFC 9110 12.5.3
-            raise GatewayError(415, "UnsupportedMediaType", "this gateway takes no compressed body")
+            raise GatewayError(415, "UnsupportedMediaType", "this gateway does not accept compressed bodies")
         if body and not is_json(headers):
             hint = "send the header Content-Type: application/json, as `curl --json` does"
             raise GatewayError(415, "UnsupportedMediaType", f"the body of a request must be JSON: {hint}")
@@ -298,7 +300,7 @@ class WebGateway:
                 "a subscription takes only one `key` pattern; open a subscription for each pattern",
             )
         for name in query.keys() - {"key", "access_token"}:
-            raise invalid(route.name, (name[:100],), "unknown parameter; a subscription has only `key`")
+            raise invalid(route.name, (name[:100],), "unknown parameter; a subscription accepts only `key`")
         if len(key) > PATTERN_LENGTH_MAX:
             raise invalid(route.name, ("key",), f"a pattern of keys may have at most {PATTERN_LENGTH_MAX} characters")
         if key != "*" and not route.contract.has_key:
@@ -422,7 +424,9 @@ def _merged_headers(lines: list[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         elif name not in _SINGLE_HEADERS:
             headers[name] += b"," + value
         elif value != headers[name]:
-            raise GatewayError(400, "BadRequest", f"the header {name.decode().title()} comes twice, with two values")
+            raise GatewayError(
+                400, "BadRequest", f"the header {name.decode().title()} was sent twice with different values"
+            )
     return headers
 
 
@@ -442,7 +446,7 @@ def _missed_event(told: SubscriptionLosses, losses: SubscriptionLosses) -> bytes
 def _check_method(request: WebRequest, allowed: Sequence[str]) -> None:
     if request.scope["method"] not in allowed:
         request.lines += b"allow: %b\r\n" % ", ".join(allowed).encode()
-        raise GatewayError(405, "MethodNotAllowed", f"this path takes {' and '.join(allowed)}")
+        raise GatewayError(405, "MethodNotAllowed", f"this path accepts only {' and '.join(allowed)}")
 
 
 def _idempotency_key(header: bytes, route: MessageRoute, service: GatewayService) -> str | None:

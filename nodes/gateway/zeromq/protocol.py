@@ -46,7 +46,7 @@ def parse(body: bytes) -> ZeroMQRequest | None:
         raise malformed(_FORM)
     node, name, fields, options = [*value, None, None][:4]
     if node.__class__ is not str or name.__class__ is not str:
-        raise malformed(f"the node and the name of the message must be texts (str, and not bin); {_FORM}")
+        raise malformed(f"the node and the name of the message must be strings (msgpack str, not bin); {_FORM}")
     if fields.__class__ is not dict:
         if fields not in (None, []):  # PHP and Lua write an empty map as an empty list
             raise malformed(f"the fields must be a map from names to values; {_FORM}")
@@ -73,7 +73,7 @@ def _key_in(options: Any) -> str | None:
         raise malformed("the option wait must be true or false")
     key = options.get("idempotency_key")
     if key is not None and key.__class__ is not str:
-        raise malformed("an idempotency_key must be a text")
+        raise malformed("an idempotency_key must be a string")
     return key
 
 

@@ -192,7 +192,7 @@ class ZeroMQServer:
                 self._begin(work, request, route, self._service.message_here(route, request.fields, "plain"))
                 return
             if self._checked_bytes + len(body) > CHECKED_BYTES_MAX:
-                raise _overloaded("too many bytes of requests wait for their nodes")
+                raise _overloaded("the gateway's buffer for pending requests is full")
             self._checked_bytes += len(body)
             self._in_task(work, self._check(work, request, rights))
             work.awaited.add_done_callback(partial(self._checked, len(body)))  # also runs if the task never began
@@ -217,10 +217,10 @@ class ZeroMQServer:
         if self._is_stopping:
             raise unavailable("the gateway is stopping")
         if len(client.work) > IN_FLIGHT_MAX:  # `work` includes this request; a cancellation has passed above
-            raise _overloaded(f"a connection may have at most {IN_FLIGHT_MAX} requests in flight")
+            raise _overloaded(f"too many requests: a connection may have at most {IN_FLIGHT_MAX} requests in flight")
         is_behind = client.backlog_bytes > BACKLOG_BYTES_MAX
         if is_behind and self._router is not None and not self._router.pauses_clients:
-            raise _overloaded(f"this connection has more than {BACKLOG_BYTES_MAX >> 20} MiB of replies to read")
+            raise _overloaded(f"this connection has more than {BACKLOG_BYTES_MAX >> 20} MiB of unread replies")
         return request
 
     def _cancel(self, cancel: _Work) -> None:
@@ -250,7 +250,7 @@ class ZeroMQServer:
         service.client.set_independent(len(work.client.work) == 1)  # a client's asks in flight must keep their order
         if not request.waits and route.contract.output is not None:
             if not service.catalog.starts_run(route):
-                raise malformed(f"{route.name} starts no workflow, so it takes no option wait")
+                raise malformed(f"{route.name} does not start a workflow, so the option `wait` is not allowed")
             work.id, started = service.tell(route, message)
             self._in_task(work, self._acknowledge(work, started))
         elif not message.is_stream:
@@ -258,9 +258,9 @@ class ZeroMQServer:
             work.id, work.awaited = service.ask(route, message, key, work.owner, fingerprint)
             work.awaited.add_done_callback(partial(self._on_answer, work, route))
         elif work.client.is_req:
-            raise malformed(f"{route.name} is a stream, and a REQ socket reads one reply: use a DEALER")
+            raise malformed(f"{route.name} is a stream, but a REQ socket can read only one reply: use a DEALER")
         elif key is not None and not message.is_idempotent:
-            raise malformed(f"{route.name} is a stream, so it takes no idempotency_key")
+            raise malformed(f"{route.name} is a stream, so idempotency_key is not allowed")
         else:
             self._in_task(work, self._stream(work, route, message))
 

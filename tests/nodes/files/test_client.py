@@ -696,7 +696,7 @@ def test_when_all_copies_are_wrong_it_is_corrupt_and_the_sink_has_only_what_is_r
         damage(cluster, server, content.chunks[-1].chunk)
     sink = BytesIO()
 
-    with pytest.raises(Corrupt, match="that the namespace has"):
+    with pytest.raises(Corrupt, match="does not match the file's metadata"):
         run(cluster, lambda files: files.get("/a", sink))
 
     assert content_of(size).startswith(sink.getvalue())

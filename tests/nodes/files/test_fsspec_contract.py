@@ -221,7 +221,7 @@ def test_who_writes_may_seek(fs: ZactorFileSystem) -> None:
     with fs.open("/stream", "wb") as file:
         file.write(LARGE)
         assert file.seek(file.tell()) == file.seek(0, 2) == len(LARGE)
-        with pytest.raises(OSError, match="seek works only"):
+        with pytest.raises(OSError, match="cannot seek after"):
             file.seek(0)
         file.write(b"end")
     with fs.open("/a.zip", "wb") as file, zipfile.ZipFile(file, "w") as archive:

@@ -151,12 +151,12 @@ async def test_a_server_that_has_failed_is_avoided_until_it_has_answered_again()
 @pytest.mark.parametrize(
     ("content", "size", "words"),
     [
-        (BYTES[:BLOCK_SIZE], CHUNK, f"{BLOCK_SIZE} bytes at 0; expected {CHUNK}"),
-        (OTHERS[0], CHUNK, "its checksum is not the one that the namespace has"),
-        (OTHERS[-1], CHUNK, "its checksum is not the one that the namespace has"),
-        (OTHERS[0], 1, "its checksum is not the one that the namespace has"),
-        (OTHERS[-1], 1, "its checksum is not the one that the namespace has"),
-        (BYTES[:BLOCK_SIZE], 1, "its checksum is not the one that the namespace has"),
+        (BYTES[:BLOCK_SIZE], CHUNK, f"{BLOCK_SIZE} bytes at offset 0; expected {CHUNK}"),
+        (OTHERS[0], CHUNK, "its checksum does not match the file's metadata"),
+        (OTHERS[-1], CHUNK, "its checksum does not match the file's metadata"),
+        (OTHERS[0], 1, "its checksum does not match the file's metadata"),
+        (OTHERS[-1], 1, "its checksum does not match the file's metadata"),
+        (BYTES[:BLOCK_SIZE], 1, "its checksum does not match the file's metadata"),
     ],
     ids=["cut", "lower, whole", "higher, whole", "lower, part", "higher, part", "too few checksums"],
 )
@@ -180,7 +180,7 @@ async def test_a_copy_that_is_longer_than_its_chunk_is_reported_with_its_size():
     for server in cluster.servers.values():
         server.read = lambda _message: Piece(BYTES[: CHUNK + 1], ())
 
-    with pytest.raises(Corrupt, match=f"{CHUNK + 1} bytes at 0; expected {CHUNK}"):
+    with pytest.raises(Corrupt, match=f"{CHUNK + 1} bytes at offset 0; expected {CHUNK}"):
         await fetch(cluster, chunks, [(1, 0, CHUNK)])
 
 

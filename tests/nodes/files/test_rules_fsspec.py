@@ -331,7 +331,7 @@ def test_a_large_file_is_sent_while_it_is_written_and_its_close_reports_a_refusa
             files.fill({"/n": b"other"} if is_taken else {})
             file.write(b"0123456789")
             assert (file.seekable(), file.seek(0, io.SEEK_END)) == (False, 10)
-            with pytest.raises(OSError, match="data that was sent cannot be changed"):
+            with pytest.raises(OSError, match="uploaded data cannot be changed"):
                 file.seek(9)
 
     assert effect_of(write, files.tree) == effect

@@ -302,6 +302,6 @@ def test_a_copy_asks_for_a_window_of_pieces_runs_only_once_and_replaces_a_partia
     stage.virtual.resume(A)
 
     stage.virtual.result(first)
-    with pytest.raises(MissingChunk, match="being copied already"):
+    with pytest.raises(MissingChunk, match="already being copied"):
         stage.virtual.result(second)
     assert (stage.read_all(A, len(content)), stage.survey(A).partials, stage.files(A, ".tmp")) == (content, (), [])

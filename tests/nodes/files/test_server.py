@@ -322,7 +322,7 @@ def test_what_a_power_failure_took_cannot_be_reopened(stage: Stage) -> None:
     stage.lose_power(A)
     stage.restart(A)
 
-    with pytest.raises(MissingChunk, match=f"has 0 bytes, not {len(CONTENT)}"):
+    with pytest.raises(MissingChunk, match=f"has only 0 bytes; expected at least {len(CONTENT)}"):
         stage.reopen(A, 3, len(CONTENT))
 
 

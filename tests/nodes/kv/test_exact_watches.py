@@ -188,7 +188,7 @@ SHOWN = [5, [[5, "a", "1"]]]
     ("calls", "said"),
     [
         ([("list", (), [4, []]), PUT, ("watch", (5, GOES_ON), SHOWN), ("changed", (5,), True)], ""),
-        ([PUT, ("watch", (5, GOES_ON), SHOWN)], "a revision that this store has never given"),
+        ([PUT, ("watch", (5, GOES_ON), SHOWN)], "a revision that this store never returned"),
         ([PUT, ("watch_now", (), SHOWN)], "acknowledged before the watch began"),
         ([PUT, ("changed", (3,), False)], "has missed"),
     ],

@@ -75,10 +75,10 @@ REFUSED_SWAP = Line(10, "cas", ("x", "v0", "v6"), [6, False])
     ("lines", "said"),
     [
         ([put(10, 7), read(20, "session", 7)], ""),
-        ([put(10, 6), read(20, "session", 5)], "a read saw revision 5, but had to see at least 6"),
+        ([put(10, 6), read(20, "session", 5)], "a read saw revision 5, but should have seen at least 6"),
         ([put(10, 7, end=25), read(20, "session", 6)], ""),
         ([read(10, "eventual", 3)], ""),
-        ([read(10, "eventual", 3), read(20, "session", 4)], "revision 4, but had to see at least 5"),
+        ([read(10, "eventual", 3), read(20, "session", 4)], "revision 4, but should have seen at least 5"),
         ([put(10, LOST), Line(20, "get_session", ("x",), LOST)], ""),
     ],
 )
@@ -90,8 +90,11 @@ def test_a_session_read_has_the_highest_revision_that_was_answered_to_its_client
     ("lines", "said"),
     [
         ([read(1005, "bounded", 4)], ""),
-        ([read(1006, "bounded", 4)], "revision 4, but had to see at least 5"),
-        ([put(10, 7), read(20, "eventual", 3), read(2000, "bounded", 6)], "revision 6, but had to see at least 7"),
+        ([read(1006, "bounded", 4)], "revision 4, but should have seen at least 5"),
+        (
+            [put(10, 7), read(20, "eventual", 3), read(2000, "bounded", 6)],
+            "revision 6, but should have seen at least 7",
+        ),
         ([put(10, LOST), read(2000, "bounded", 5), Line(2010, "get_bounded", ("x", 1000), LOST)], ""),
     ],
 )
@@ -148,7 +151,7 @@ def watch_now(revision: int) -> Line:
         ([watch(1, 5)], "the change of x at revision 5 is missing"),
         ([watch(1, 9, key="other")], ""),
         ([txn(10, 7, None), watch(6, 9)], ""),
-        ([Line(20, "changed", (5,), False)], "missed the client's change at 5"),
+        ([Line(20, "changed", (5,), False)], "missed the client's change at revision 5"),
         ([Line(20, "changed", (6,), False), REFUSED_SWAP], ""),
         ([Line(4, "changed", (5,), False)], ""),
         ([Line(20, "changed", (5,), False, client="b")], ""),

@@ -145,7 +145,7 @@ def test_what_is_saved_is_read_and_put_again() -> None:
     [
         (b"", "saved:1: this line is not"),
         (b"text\n", "saved:1: this line is not"),
-        (b'{"zactor_kv":9,"revision":1,"keys":0}\n', "saved:1: it has format 9"),
+        (b'{"zactor_kv":9,"revision":1,"keys":0}\n', "saved:1: the file has format 9"),
         (b'{"zactor_kv":9,"revision":1,"keys":0,"zactor":"99.0"}\n', "use the zactor that wrote it: 99.0"),
         (b'{"zactor_kv":1,"revision":1,"keys":2}\n{"key":"YQ==","value":""}\n', "it has only 1 of 2 keys"),
         (b'{"zactor_kv":1,"revision":1,"keys":1}\n{"key":"","value":""}\n', "saved:2: this line is not"),

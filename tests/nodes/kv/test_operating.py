@@ -67,7 +67,7 @@ def test_after_a_recovery_and_a_restore_no_revision_is_given_again(store: Launch
     revisions.append(put())
 
     assert revisions[0] + 10**15 < revisions[1] < revisions[2] - 1000 < 1 << 53
-    assert "read what is there" in run(store, "kv", "watch", "key", "--start", str(revisions[1]), code=1)
+    assert "read the current values" in run(store, "kv", "watch", "key", "--start", str(revisions[1]), code=1)
     assert "--yes" in run(store, "kv", "delete", "--prefix", "", code=2)
     assert "1 deleted" in run(store, "kv", "delete", "--prefix", "", "--yes")
     eventually(lambda: any((store.home.state / "kv/1").glob("given-up.*")))

@@ -305,9 +305,9 @@ def test_the_oldest_and_the_newest_key_of_a_range_are_found(monkeypatch: pytest.
 
 
 def test_a_question_that_makes_no_sense_is_refused() -> None:
-    with pytest.raises(Refused, match="no question"):
+    with pytest.raises(Refused, match="cannot decode this query"):
         Machine().store.query(encode(op.Put(b"a", b"")))
-    with pytest.raises(Refused, match="no watch"):
+    with pytest.raises(Refused, match="cannot decode this watch"):
         Machine().store.watch(1, encode(op.Get(b"a")))
 
 

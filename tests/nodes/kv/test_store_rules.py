@@ -207,7 +207,10 @@ def test_a_watch_from_far_back_is_told_of_the_restore(start: int, why: str) -> N
         machine.watch(1, b"a", start=start)
 
     known = f"changes are known from revision {first} on, not from {start}{why}"
-    assert (str(raised.value), raised.value.detail) == (f"{known}: read what is there, and go on", first)
+    assert (str(raised.value), raised.value.detail) == (
+        f"{known}: read the current values, then watch from their revision",
+        first,
+    )
 
 
 def test_a_watch_that_has_ended_leaves_nothing_in_memory() -> None:

@@ -29,8 +29,12 @@ def _little_patience(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("script", "nodes", "words"),
     [
-        ({"claims": {"arrived": 0}}, ("kv/2",), "kv/2 has not caught up yet: it has slots up to 0"),
-        ({"before_answer": [Full()]}, ("kv/2",), "kv/2 can accept nothing, since its disk is full"),
+        (
+            {"claims": {"arrived": 0}},
+            ("kv/2",),
+            "kv/2 has not caught up yet: it has received the log only up to slot 0",
+        ),
+        ({"before_answer": [Full()]}, ("kv/2",), "kv/2 cannot be an acceptor, since its disk is full"),
         ({"known": PeerIdentity(7, {}, (1,))}, ("kv/2",), "kv/2 is not in this group yet"),
         ({"known": None}, ("kv/2",), "kv/2 did not report its identity: .*it is busy"),
         ({"before_answer": [DEPOSED]}, ("kv/2",), "kv/0 does not lead"),
@@ -63,7 +67,7 @@ def test_an_acceptor_is_proposed_under_the_identity_of_its_folder_and_no_success
     leader.regrouping.look = lambda: None  # the leader would replace the identity by itself
     choose(virtual, leader, BEHIND_MAX)
 
-    with pytest.raises(Unavailable, match="have not promised anything yet"):
+    with pytest.raises(Unavailable, match="still waiting for their promises"):
         virtual.ask(MEMBER, TWO)
 
     assert leader.core.quorums.acceptors == (leader.core.identity, new_identity(named, 7))
@@ -74,7 +78,7 @@ def test_a_change_is_neither_answered_nor_followed_by_another_before_it_is_chose
     for peer in peers:
         peer.ignores = (AcceptSlots,)
 
-    with pytest.raises(Unavailable, match="have not promised anything yet"):
+    with pytest.raises(Unavailable, match="still waiting for their promises"):
         virtual.ask(MEMBER, TWO)
     with pytest.raises(Refused, match=r"cannot be changed now: .*others are about to follow already"):
         virtual.ask(MEMBER, Reconfigure(acceptors=(MEMBER,)))
@@ -86,7 +90,7 @@ def test_a_change_is_answered_when_all_live_replicas_have_saved_it_and_is_made_o
     leader, left_out, _ = leading(virtual)
     left_out.claims = {"kept": ALPHA - 1}
 
-    with pytest.raises(Unavailable, match="the acceptors are changed, and kv/1 still needs the former ones"):
+    with pytest.raises(Unavailable, match="the acceptors were changed, but kv/1 still needs the old acceptors"):
         virtual.ask(MEMBER, TWO)
     left_out.claims = {}
 

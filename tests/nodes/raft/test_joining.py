@@ -109,7 +109,7 @@ def test_a_voter_is_not_removed_or_replaced_while_the_rest_has_no_live_majority(
             with pytest.raises(Refused, match=refusal):
                 group.ask(request)
     for request in (AddPeer(node=E), RemovePeer(node=E)):
-        with pytest.raises(Refused, match=f"{E} is no peer here"):
+        with pytest.raises(Refused, match=f"{E} is not a peer of this group"):
             group.ask(request)
 
     assert group.status.last_index == 1
