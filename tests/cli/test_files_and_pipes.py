@@ -80,7 +80,7 @@ def test_standard_input_serves_one_value(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_file_without_an_end_is_refused_before_it_is_read_whole() -> None:
-    with pytest.raises(UserError, match="a message has at most 8MiB, and /dev/zero has more"):
+    with pytest.raises(UserError, match="/dev/zero is too large: a message can be at most 8MiB"):
         put("content=@/dev/zero")
 
 

@@ -144,7 +144,8 @@ def test_a_command_that_destroys_asks_which_topology_is_meant(
 
     assert done.code == 2
     assert done.err.replace(str(place.base.resolve()), "") == (
-        "zactor: nothing was done: this folder has topology.yaml, but books of /books/topology.yaml is running; "
+        "zactor: nothing was done: this folder has topology.yaml, "
+        "but the running topology is books, from /books/topology.yaml; "
         "say which you mean: -t topology.yaml, or -t /books/topology.yaml\n"
     )
 

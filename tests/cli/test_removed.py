@@ -124,7 +124,7 @@ def test_a_launcher_that_does_not_write_its_files_again_is_named(
 
         done = alone.command("zactor ps")
 
-    assert (done.code, "has not written it again" in done.err) == (1, True)
+    assert (done.code, "has not recreated it" in done.err) == (1, True)
 
 
 @pytest.mark.parametrize("line", ["ask greeter Greet name=world", "kv get key", "state get counter"])

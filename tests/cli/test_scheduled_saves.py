@@ -58,7 +58,7 @@ def test_both_schedulers_get_the_same_times(every: str, cron: str, calendar: str
             for each in ("7m", "90m", "5h", "2d", "61s", "0s")
         ),
         ("-", "1d", "expected a folder"),
-        ("sftp://me:hunter2@host/saves", "1d", r"sftp://me:\*\*\*@host/saves has a secret"),
+        ("sftp://me:hunter2@host/saves", "1d", r"sftp://me:\*\*\*@host/saves contains a secret"),
     ],
 )
 def test_a_schedule_that_would_not_work_is_refused(target: str, every: str, text: str) -> None:

@@ -229,7 +229,7 @@ def test_topology_environment_and_a_node_that_does_not_start(place: Place) -> No
 
     watching.edit("../outside/signs", ".", "!")
     assert said_by(place) == "one!m"
-    assert "the file names other" in watching.edit("../outside/base.yaml", "watched", "other", is_loaded=False)
+    assert "file is now other" in watching.edit("../outside/base.yaml", "watched", "other", is_loaded=False)
     watching.edit("../outside/base.yaml", "other", "watched")
     watching.edit("topology.yaml", "Teller}", "Teller, settings: {more: x}}", is_loaded=False)
     watching.edit("teller.py", "    mark:", "    more: str\n    mark:", '"one"', "self.more")

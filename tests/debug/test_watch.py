@@ -177,7 +177,7 @@ def test_one_message_is_shown_with_all_its_parts(till, replay):
     found = rows(replay(till, "--changes", "--message", till.fetch, "--json"))
 
     assert found == [("message", "rate: None -> 0"), ("result", "rate: 0 -> 7")]
-    assert "no message 9.9.9 is among the" in replay(till, "--changes", "--message", "9.9.9", code=2).err
+    assert "message 9.9.9 is not among the" in replay(till, "--changes", "--message", "9.9.9", code=2).err
 
 
 def test_a_message_has_its_answer_though_the_handler_gave_it_after_an_await(till, replay):
@@ -393,7 +393,7 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
         (["--stop-when", "self.now_ns()"], 1, "the expression raised each time"),
         (["--stop-when", "self.a ="], 2, "invalid syntax at column 8"),
         (["--stop-when", "await self.a"], 2, "'await' outside function at column 1"),
-        (["--changes", "log[1:3]"], 2, "takes no slice"),
+        (["--changes", "log[1:3]"], 2, "does not support slices"),
         (["payments"], 2, "add --changes"),
         (["--changes", "--from", "Pay"], 2, "cannot be used with --from"),
     ],

@@ -108,7 +108,7 @@ def test_the_files_get_their_state_back_after_two_returns(history: History, caps
     history.has_states("a")
 
     assert formers(history.forward(of(words))) == expected
-    assert ("c starts empty: a rename has given its state to a" in capsys.readouterr().err) == (words == "a c")
+    assert ("c starts empty: its state was moved to a" in capsys.readouterr().err) == (words == "a c")
 
 
 @pytest.mark.parametrize(("kind", "expected"), [("hello.greeter", "a<b"), ("other", "a")])

@@ -171,7 +171,7 @@ def test_any_damage_of_an_archive_is_named() -> None:
     for place in dice.sample(range(len(archive)), 100):
         flipped = archive[:place] + bytes([archive[place] ^ 1 << dice.randrange(8)]) + archive[place + 1 :]
         for damaged in (flipped, archive[:place]):
-            with pytest.raises(DamagedCode, match="the kept code f is damaged"):
+            with pytest.raises(DamagedCode, match="copy of the code, f, is damaged"):
                 KeptCode(damaged, "/p", "f")
 
 

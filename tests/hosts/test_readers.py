@@ -168,7 +168,7 @@ def test_a_zeromq_gateway_serves_a_reader_only_reads(stores: Path) -> None:
 def test_after_a_rotation_the_old_key_and_its_key_files_open_nothing_and_tokens_and_state_stay(stores: Path) -> None:
     with Client("stores") as client:
         leaked = client.book.curve
-    assert "stores runs; stop it" in tried("key", "rotate", "--yes", folder=stores).stderr
+    assert "stores is still running; stop it" in tried("key", "rotate", "--yes", folder=stores).stderr
     shutil.copytree(
         stores / ".zactor", stores / "elsewhere", ignore=shutil.ignore_patterns("runs", "sockets", "hand", "*lock")
     )

@@ -341,7 +341,7 @@ async def test_received_files_appear_together_after_their_sync(tmp_path: Path) -
     home = home_in(tmp_path)
     job = StateJob("receive", note=note_for("docs", KIND, CLUSTER))
     synced = []
-    with pytest.raises(UserError, match="leads out of the state"):
+    with pytest.raises(UserError, match="points outside the state"):
         StateFiles(home).do(job, iter([("half/file", [b"x"]), ("../other/file", [b"x"])]))
     assert states_in(home.state).plain == {}
 

@@ -188,7 +188,7 @@ def test_a_tar_that_leads_outside_is_refused(members: list, tmp_path: Path) -> N
     ]
     Path("bad.tar").write_bytes(tar_of(*members))
 
-    with pytest.raises(UserError, match=r"leads? out of the backup"):
+    with pytest.raises(UserError, match=r"points? outside the backup"):
         restore("bad.tar")
 
     assert not list(tmp_path.rglob("outside"))

@@ -167,7 +167,7 @@ def test_no_file_of_a_save_leads_out_of_the_state(tmp_path: Path, path: str) -> 
         writer._files += 1
         writer.finish()
 
-    with pytest.raises(UserError, match="leads out of the backup"):
+    with pytest.raises(UserError, match="points outside the backup"):
         read_save(tmp_path / "saved")
 
 

@@ -161,7 +161,7 @@ def test_a_hand_keeps_files_private_and_starts_a_process_among_them(tmp_path: Pa
     assert [(tmp_path / "code/c" / name).stat().st_mode & 0o777 for name in ("app/keys", "tool")] == [0o600, 0o700]
 
 
-@pytest.mark.parametrize(("there", "says"), [(None, b"has no /"), (b"old", b"has another /"), (b"new", b"enough")])
+@pytest.mark.parametrize(("there", "says"), [(None, b"has no /"), (b"old", b"version of /"), (b"new", b"enough")])
 def test_a_kind_with_an_absolute_path_must_be_the_same_there(tmp_path: Path, there: bytes | None, says: bytes) -> None:
     with contextlib.suppress(TypeError):
         (tmp_path / "bot.py").write_bytes(there)

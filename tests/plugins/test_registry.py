@@ -358,7 +358,7 @@ def test_a_message_is_taken_however_its_file_was_imported(tmp_path: Path) -> Non
 def test_a_file_whose_stem_is_no_name_must_be_renamed(tmp_path: Path) -> None:
     (tmp_path / "my.baker.py").write_text(KIND.format(name="Baker"))
 
-    with pytest.raises(UserError, match="rename the file to letters, digits, _ and -"):
+    with pytest.raises(UserError, match="use a file name with only letters, digits, _ and -"):
         registry.find("./my.baker.py:Baker", tmp_path)
 
 

@@ -99,7 +99,10 @@ def test_each_mistake_has_its_place_and_shows_no_value(folder: Path) -> None:
     )
 
     assert found == [
-        f"2: env_file[0]: there is no file {folder}/missing.env; create it, or correct its path from the topology",
+        (
+            f"2: env_file[0]: there is no file {folder}/missing.env; "
+            "create it, or correct its path, which is relative to the topology file"
+        ),
         f"2: env_file[1]: {folder}/open.env:4: expected NAME=value, with each quote closed; a comment begins with #",
         f"2: env_file[2]: {folder}: cannot be read: Is a directory",
         '3: env.A: expected a text, found nothing; write "" for an empty one',

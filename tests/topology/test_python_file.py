@@ -156,7 +156,7 @@ def test_a_gateway_serves_the_public_messages_of_all_nodes_on_loopback() -> None
         "Add",
         "x",
     ]
-    with pytest.raises(UserError, match="--http is for a Python file"):
+    with pytest.raises(UserError, match="--http works only with a Python file"):
         GivenTopology.of(Path("till.yaml"), (), 8123)
 
 

@@ -133,7 +133,7 @@ def test_a_path_is_relative_to_the_file_in_which_it_stands(folder: Path) -> None
         ("{env: NOBODY_HAS_THIS}", "the environment variable NOBODY_HAS_THIS is not set; export it"),
         ("{file: missing}", "missing: cannot be read: No such file or directory"),
         ("{file: /dev/null}", "/dev/null is empty; expected the secret"),
-        ("{environment: PW}", "expected a secret: {env: NAME}, {file: PATH}, or a text"),
+        ("{environment: PW}", "expected a secret: {env: NAME}, {file: PATH}, or a string"),
     ],
 )
 def test_a_secret_that_cannot_be_read_is_one_mistake_with_its_line(reference: str, text: str) -> None:

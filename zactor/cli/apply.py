@@ -84,9 +84,13 @@ def ask_launcher_of(
     running = home.topology_of(lock)
     hint = f"bring it down first: {command_name()} down -t {home.name}"
     if isinstance(request, Apply) and running is not None and is_inline(running):
-        raise Unreachable(f"{home.name} runs inline (pid {lock.pid}), which cannot be changed while it runs; {hint}")
+        raise Unreachable(
+            f"{home.name} runs inline (pid {lock.pid}), and an inline topology cannot be changed while it runs; {hint}"
+        )
     if isinstance(request, Apply) and is_inline(request.topology):
-        raise Unreachable(f"{home.name} runs (pid {lock.pid}), and cannot become inline while it runs; {hint}")
+        raise Unreachable(
+            f"{home.name} is already running (pid {lock.pid}), so it cannot be switched to inline mode; {hint}"
+        )
     if isinstance(request, Apply) and request.only_show:
         if_late("nothing was changed, since the launcher or the checks took too long; give a longer --timeout")
     else:

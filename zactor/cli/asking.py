@@ -139,8 +139,8 @@ class NodeAsker:
         except AskTimeout:
             limit = format_duration(int(self._timeout_s * 1e9))
             raise AskTimeout(
-                f"the process of {self._node} did not take the message within {limit}: it is busy, paused or away; "
-                "the message may still arrive"
+                f"the process of {self._node} did not take the message within {limit}: "
+                "it is busy, paused or unreachable; the message may still arrive"
             ) from None
 
     async def built(self, name: str, fields: Sequence[str], body: str | None) -> Message[Any]:
@@ -207,7 +207,7 @@ class NodeAsker:
             if fitting and instances is self._own:
                 break
         if len(fitting) > 1:
-            raise UserError(f"{self._node} has several messages {name}; write {' or '.join(fitting)}")
+            raise UserError(f"{self._node} has several messages named {name}; write {' or '.join(fitting)}")
         if not fitting:
             raise not_handled(seen[0].name, name, {each for kind in seen for each in kind.messages})
         return next(iter(fitting.values()))

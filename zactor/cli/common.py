@@ -168,7 +168,7 @@ def _check_meant(home: Home, lock: LockFile, name: str | None, folder: Path | No
         return
     word = other if Path(lock.file).is_file() else home.name
     raise UserError(
-        f"nothing was done: this folder has {listed}, but {home.name} of {other} is running; "
+        f"nothing was done: this folder has {listed}, but the running topology is {home.name}, from {other}; "
         f"say which you mean: -t {own}, or -t {word}"
     )
 
@@ -205,7 +205,7 @@ def given_file(file: Path, overrides: Sequence[str] = (), http_port: int | None 
         raise UserError(f"there is no {DEFAULT_FILE} in this folder; name a topology file")
     if file.parts[:1] == ("configs",) and not Path("configs").exists():
         fix = f"write zactor's examples into it with: {command_name()} new configs --examples"
-        raise UserError(f"{file}: there is no folder configs here; {fix}")
+        raise UserError(f"{file}: there is no `configs` folder here; {fix}")
     present = present_path(file)
     if present != file:
         say(notice_of_move(file))

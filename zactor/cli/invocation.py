@@ -261,8 +261,8 @@ def _refuse_urls(command: Any, path: str, given: dict[str, GivenValues]) -> None
         values = given[name].values if name in given else (os.environ.get(parameter.envvar or "", ""),)
         url = next(filter(is_url, values), None)
         if url is not None and _is_local_path(parameter, f"{path} {name}"):
-            hint = "a local path of that name begins with ./"
-            raise UserError(f"nothing was done: {masked(url)} is a URL, and `{path}` takes a local path there; {hint}")
+            hint = "if you mean a local path, begin it with ./"
+            raise UserError(f"nothing was done: {masked(url)} is a URL, but `{path}` expects a local path; {hint}")
 
 
 def _is_local_path(parameter: Any, full_name: str) -> bool:

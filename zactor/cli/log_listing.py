@@ -234,7 +234,7 @@ async def _list_of_topology(algorithm: LogAlgorithm, query: LogQuery) -> int:
     for peer in query.peers:
         own = [name for name in group if peer in (name, name.rpartition("/")[0])]
         if not own:
-            raise UserError(f"{peer} is not a peer of this group; there are {', '.join(group)}")
+            raise UserError(f"{peer} is not a peer of this group; the peers are {', '.join(group)}")
         named += own
     query = query._replace(peers=named)
     if lock is None:

@@ -170,7 +170,9 @@ def zactor(
     """Run topologies of actors, send them messages, and find out what they did."""
     if version:
         if context.invoked_subcommand is not None:
-            raise UserError(f"--version runs no command; leave it out, or leave out {context.invoked_subcommand!r}")
+            raise UserError(
+                f"--version cannot be used with a command; leave it out, or leave out {context.invoked_subcommand!r}"
+            )
         typer.echo(f"zactor {VERSION}")
         raise typer.Exit
     if context.invoked_subcommand is None:

@@ -164,5 +164,5 @@ def _content(name: str, where: str) -> bytes:
         fix = "; for a value that begins with @, write @@, or use --body" if is_field else ""
         raise UserError(f"{where}: {problem.strerror}: {name}{fix}") from None
     if len(content) > FILE_SIZE_MAX:
-        raise UserError(f"{where}: a message has at most {format_size(MESSAGE_SIZE_MAX)}, and {name} has more")
+        raise UserError(f"{where}: {name} is too large: a message can be at most {format_size(MESSAGE_SIZE_MAX)}")
     return content

@@ -48,7 +48,9 @@ def _script_with(name: str, folders: list[Path]) -> Path:
         if len(files) == 1:
             return files[0]
         if files:
-            raise UserError(f"{' and '.join(map(str, files))} have a class {name}; choose the script with -t FILE")
+            raise UserError(
+                f"{' and '.join(map(str, files))} each define a class {name}; choose the script with -t FILE"
+            )
     raise UserError(
         f"{name} was defined in a script or a notebook; name a Python file that has this class with -t FILE"
     )
@@ -122,7 +124,8 @@ class Project:
             return
         if not name and registry.is_by_class(instance.kind):
             raise UserError(
-                f"no code was kept for {recording.name}: it ran inline, simulated, in a pod, or by an older zactor"
+                f"no code was kept for {recording.name}: "
+                "it ran inline, in a simulation, in a pod, or under an older zactor"
             )
         if name and (kept_code.imported is None or kept_code.imported.id != name):
             self._use_code(self._kept(name, folder))

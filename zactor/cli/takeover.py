@@ -32,7 +32,10 @@ class OrphanedRun(NamedTuple):
 def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> OrphanedRun | None:
     """Find the run of a topology on its hosts. If there is none, return None with `may_start`, or raise `UserError`."""
     if not wanted.hosts:
-        raise UserError(f"{wanted.name} has no hosts, so it ended with its launcher; start it with {command_name()} up")
+        raise UserError(
+            f"there is nothing to take over: {wanted.name} has no hosts, so it cannot outlive its launcher; "
+            f"start it with {command_name()} up"
+        )
     found = asyncio.run(survey(wanted, home.folder.parent))
     for problem in found.away.values():
         say(problem)

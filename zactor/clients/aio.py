@@ -321,7 +321,10 @@ class AsyncClient(AsyncRunCalls):
         """
         connection, target, routed = self._resolve(node, message, "ask")
         if routed:
-            raise UserError(f"{node_of(target.name)} is durable, so it has no streams: ask for one page after another")
+            raise UserError(
+                f"{node_of(target.name)} is durable, so it has no streams: "
+                "use `ask` to fetch the results one page at a time"
+            )
         assert self._loop is not None, "it is entered"
         caller = connection.caller
         inflow = caller.in_trace(caller_trace(), caller.stream, target, message, to_ns(timeout_s))
@@ -572,7 +575,7 @@ class AsyncClient(AsyncRunCalls):
         check_keyed(self.book, node)
         for name, text in (("prefix", prefix), ("after", after)):
             if not isinstance(text, str):
-                raise UserError(f"`{name}` must be a text, not a {type(text).__name__}: write str({name})")
+                raise UserError(f"`{name}` must be a string, not a {type(text).__name__}: write str({name})")
         return self._platform("A list of keys").key_batches(node, prefix, after, timeout_s)
 
     def sleep(self, seconds: TimeSpan) -> Awaitable[None]:

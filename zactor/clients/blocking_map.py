@@ -55,8 +55,9 @@ def blocking_map(
 
 def _advise_a_thread() -> None:
     logging.getLogger("zactor.client").warning(
-        "the input of map blocks the caller's thread while answers are ready; write input_in_thread=True to get them "
-        "meanwhile, or input_in_thread=False if the input needs that thread"
+        "the iterable passed to map is blocking, which delays answers that are ready; "
+        "pass input_in_thread=True to read it in a background thread, "
+        "or input_in_thread=False if it must be read in the calling thread"
     )
 
 

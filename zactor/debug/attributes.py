@@ -91,7 +91,7 @@ def parse_path(text: str) -> ValuePath:
         if isinstance(node, ast.Attribute):
             steps.append(Field(node.attr))
         elif isinstance(node.slice, ast.Slice) and not isinstance(node.slice.lower, ast.Name):
-            raise UserError(f"--changes takes no slice as in {text}: name one item, or the whole list")
+            raise UserError(f"--changes does not support slices such as {text}: name one item, or the whole list")
         else:
             try:
                 steps.append(ast.literal_eval(node.slice))

@@ -164,7 +164,9 @@ class Replay(IdleTap):
     def _given(self, given: Any) -> dict[str, Any]:
         if isinstance(given, LostValue):
             name = self._story.name
-            raise UserError(f"{name} was given {given.because}, which no recording can hold; replay its parent instead")
+            raise UserError(
+                f"{name} was spawned with a value that cannot be recorded ({given.because}); replay its parent instead"
+            )
         try:
             values: dict[str, Any] = thaw(given)
         except NotRecordable as problem:

@@ -45,7 +45,7 @@ def read(home: Home) -> Programs:
     except FileNotFoundError:
         return {}
     except msgspec.MsgspecError as problem:
-        raise UserError(f"{path}: {problem}; without this file no client has a key") from None
+        raise UserError(f"{path}: {problem}; repair this file, or remove it to revoke all client keys") from None
 
 
 def write(home: Home, programs: Programs) -> None:

@@ -113,9 +113,9 @@ def require_files(home: Home, lock: LockFile) -> None:
     # Nobody listens before the first book is written, so the topology is being started then.
     if knock(home.sockets, are_there, REWRITE_S) and not are_there():
         raise Unreachable(
-            f"{run} was removed while {home.name} runs, and its launcher (pid {lock.pid}) has not written it again: "
-            f"the launcher is paused or runs an older zactor, or the disk is full; end it by: {command_name()} down "
-            f"-t {home.name}"
+            f"{run} was removed while {home.name} was running, and the launcher (pid {lock.pid}) has not recreated it: "
+            "the launcher is paused or runs an older zactor, or the disk is full; stop the topology with: "
+            f"{command_name()} down -t {home.name}"
         )
 
 

@@ -571,7 +571,7 @@ def make_folder(path: Path) -> None:
     try:
         make_folders(path)
     except OSError as error:
-        raise UserError(f"{path}: {error.strerror}; name another folder with --dir, or by ZACTOR_DIR") from None
+        raise UserError(f"{path}: {error.strerror}; name another folder with --dir or ZACTOR_DIR") from None
     for folder in (path, *path.parents[:2]):
         if folder.name == ".zactor":
             hide_from_git(folder)

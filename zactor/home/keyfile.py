@@ -64,7 +64,10 @@ class KeyHome(Home):
         except msgspec.MsgspecError as problem:
             raise UserError(f"{path}: this is not a key file: {problem}") from None
         if not self._key.addresses:
-            raise UserError(f"{path}: {self._key.topology} has no hosts, so this key is only for plain ZeroMQ")
+            raise UserError(
+                f"{path}: {self._key.topology} has no hosts, so this key works only with plain ZeroMQ sockets, "
+                "not with zactor's clients"
+            )
         self.name = self._key.topology
         self._book: Book | None = None
 

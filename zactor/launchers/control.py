@@ -523,7 +523,7 @@ def _connected(home: Home) -> socket.socket:
     lock = home.running()
     if lock is not None and lock.is_hand:
         hint = f"run this command there, or take over from that launcher with: {command_name()} up --take"
-        raise Unreachable(f"the launcher of {home.name} is {lock.launcher}; {hint}")
+        raise Unreachable(f"{home.name} is controlled by another launcher, {lock.launcher}; {hint}")
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     connection.settimeout(BACKLOG_S)
     deadline_s = time.monotonic() + BACKLOG_S

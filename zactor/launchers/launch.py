@@ -91,7 +91,7 @@ def launch(
     """
     require_linux_or_macos()
     if isinstance(overrides, str):
-        raise UserError(f"overrides must be a list of texts, such as overrides=[{overrides!r}]")
+        raise UserError(f"overrides must be a list of strings, such as overrides=[{overrides!r}]")
     main_file.check_not_importing()
     with _reading:
         path = import_path.of_program()

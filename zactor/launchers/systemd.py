@@ -245,7 +245,7 @@ def _pattern(path: str) -> str:
 
 def _escaped(text: str) -> str:
     if not text.isprintable():
-        raise UserError(f"{text!r} has control characters, which a unit cannot hold")
+        raise UserError(f"{text!r} has control characters, which are not allowed in a systemd unit")
     return text.replace("%", "%%")  # systemd expands specifiers such as %h
 
 

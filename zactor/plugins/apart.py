@@ -232,7 +232,7 @@ def _in_a_child(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
             os.close(handle)
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         if isinstance(problem, OSError):
-            raise UserError(f"no process can be started to import the kinds: {problem.strerror}") from None
+            raise UserError(f"cannot start a process to import the actor classes: {problem.strerror}") from None
         raise
     for handle in (outcome, printed, alive) if pid == 0 else (outcome_end, printed_end, alive_end):
         os.close(handle)

@@ -61,7 +61,7 @@ class KeptCode:
         self.folder = os.path.abspath(folder)
         self.id = _digest(archive[:-ID_LENGTH])
         if archive[-ID_LENGTH:] != self.id.encode():
-            raise DamagedCode(f"the kept code {origin} is damaged")
+            raise DamagedCode(f"the release's copy of the code, {origin}, is damaged")
         self._zip = zipfile.ZipFile(io.BytesIO(archive))
         layout = msgspec.json.decode(self._zip.read(_LAYOUT), type=_Layout)
         root = os.path.join(self.folder, *(".." for _ in Path(layout.within).parts))
@@ -91,7 +91,7 @@ class KeptCode:
         try:
             return cls(Path(file).read_bytes(), folder, file)
         except OSError as problem:
-            raise DamagedCode(f"the kept code {file} cannot be read: {problem.strerror}") from None
+            raise DamagedCode(f"the release's copy of the code, {file}, cannot be read: {problem.strerror}") from None
 
     def content_of(self, path: AnyPath) -> bytes | None:
         """Return the content of a kept file, or None."""

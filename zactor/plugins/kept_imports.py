@@ -151,7 +151,7 @@ def _is_served(code: KeptCode, folder: str) -> bool:
 def _finder_for(folder: str) -> _KeptFinder:
     code = kept_code.imported
     if code is None or not _is_served(code, folder):
-        raise ImportError("this folder is not part of the kept code")
+        raise ImportError("this folder is not part of the code stored with the release")
     return _KeptFinder(folder, *_LOADERS)
 
 
@@ -187,7 +187,7 @@ def _path_stats(loader: SourceFileLoader, path: str) -> Any:
     with open(path, "rb") as file:
         about = os.fstat(file.fileno())
         if about.st_size != len(content) or file.read() != content:
-            raise OSError("the file differs from the kept file")
+            raise OSError("the file differs from the copy stored with the release")
     bytecode = importlib.util.cache_from_source(path)
     with contextlib.suppress(FileNotFoundError):
         # Python would miss a change of the same size in the same second.

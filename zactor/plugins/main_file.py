@@ -49,7 +49,10 @@ def python_name_of(path: Path) -> Path:
     if path.suffix == ".py" or str(path) != getattr(sys.modules.get(MAIN), "__file__", None):
         return path
     if path.resolve().suffix != ".py":  # it is no link, such as bin/shop to shop.py
-        raise UserError(f"{path}: each process imports this script, so save it in a file whose name ends with .py")
+        raise UserError(
+            f"{path}: this script cannot be imported by the actors' processes; "
+            "save it in a file whose name ends with .py"
+        )
     return path.resolve()
 
 

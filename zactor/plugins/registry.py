@@ -525,7 +525,7 @@ def check_file(file: Path) -> None:
     if not kept_code.is_file(path):
         raise UserError(missing_file(path))
     if not (path.stem.isidentifier() or _MODULE_NAME.fullmatch(path.stem)):
-        raise UserError(f"{str(path)!r} cannot be a module: rename the file to letters, digits, _ and -")
+        raise UserError(f"{str(path)!r} cannot be a module: use a file name with only letters, digits, _ and -")
 
 
 def _load(path: Path, project: Path | None) -> ModuleType:

@@ -149,7 +149,7 @@ class RecordingScan:
         try:
             self.head = msgspec.msgpack.decode(self.body(head), type=SegmentHead)
         except UNDECODABLE as problem:
-            raise UserError(f"{path}: does not say which nodes it has recorded: {problem}") from None
+            raise UserError(f"{path}: cannot read the list of recorded nodes: {problem}") from None
         self.about = self.head.about or RecordingFacts()
 
     def body(self, place: int) -> bytes:

@@ -322,7 +322,7 @@ def extension(code: int, content: Any) -> Any:
     if code in (PIECE, LONG_PIECE):
         length, checksum = PIECE_FORMAT.unpack_from(content)
         if length > PIECE_BYTES_MAX:
-            raise ValueError(f"a piece of {length} bytes")
+            raise ValueError(f"a recorded value has an invalid length: {length} bytes")
         if code == LONG_PIECE:
             return ElidedPiece(length, checksum)
         beginning = bytes(content[PIECE_FORMAT.size :])

@@ -291,7 +291,7 @@ def read_text(path: Path) -> str:
         reason = error.strerror if isinstance(error, OSError) else str(error)
         raise UserError(f"{path}: cannot be read: {reason}") from error
     if len(content) > FILE_SIZE_MAX:
-        raise UserError(f"{path}: a topology may have at most {format_size(FILE_SIZE_MAX)}, this file has more")
+        raise UserError(f"{path}: the file is too large: a topology may have at most {format_size(FILE_SIZE_MAX)}")
     try:
         return text_of(content)
     except UnicodeDecodeError as error:

@@ -65,7 +65,9 @@ class EnvReader:
         if not place or not function.isidentifier():
             self._report.add(tree.at, "setup", f"expected a function such as ./telemetry.py:setup, found {word(name)}")
         elif place.endswith(".py") and not os.path.isfile(self.environments.path_of(place)):
-            self._report.add(tree.at, "setup", f"there is no file {place}; correct its path from the topology")
+            self._report.add(
+                tree.at, "setup", f"there is no file {place}; correct its path, which is relative to the topology file"
+            )
         return Env(env.values | {SETUP: name}, env.files)
 
     def _variables(self, tree: SourceTree, path: str) -> dict[str, str]:
@@ -159,7 +161,9 @@ def _parse(path: Path) -> list[_Binding]:
     from dotenv.parser import parse_stream  # only topologies with such a file pay for this import
 
     if not os.path.exists(path):
-        raise UserError(f"there is no file {path}; create it, or correct its path from the topology")
+        raise UserError(
+            f"there is no file {path}; create it, or correct its path, which is relative to the topology file"
+        )
     variables = []
     for binding in parse_stream(io.StringIO(read_text(path, FILE_SIZE_MAX))):
         written = binding.original.string

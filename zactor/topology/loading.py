@@ -48,7 +48,9 @@ class GivenTopology(msgspec.Struct, frozen=True):
         overrides = overrides_from(words)
         path, chosen = file_and_class(path)
         if http_port is not None and path.suffix != ".py":
-            raise UserError("--http is for a Python file; give this topology a node of the kind gateway.http")
+            raise UserError(
+                "--http works only with a Python file; in a topology file, add a node of the kind gateway.http"
+            )
         if path != Path("-"):
             piped = decode_text(sys.stdin.buffer.read(SIZE_MAX)) if wants_piped(overrides) else ""
             text = f'name: "{topology_name(path)}"' if path.suffix == ".py" else read_text(path)
@@ -99,7 +101,7 @@ def _piped_text(stream: Any) -> str:
     """Read a topology from standard input. The text is cached, since a command may need it twice."""
     content = stream.buffer.read(FILE_SIZE_MAX + 1)
     if len(content) > FILE_SIZE_MAX:
-        raise UserError(f"standard input: a topology may have at most {format_size(FILE_SIZE_MAX)}, this one has more")
+        raise UserError(f"standard input: too much data: a topology may have at most {format_size(FILE_SIZE_MAX)}")
     return decode_text(content)
 
 

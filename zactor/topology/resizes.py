@@ -91,8 +91,11 @@ def resizes(before: Topology, after: Topology, leaving: Collection[str] = ()) ->
         going = tuple(each for each in olds[former] if renames.get(each, each) not in news[name])
         coming = tuple(each for each in news[name] if each not in kept)
         if going and name != former:
-            hint = "make one change after the other, each with an `up`"
-            raise UserError(f"nothing was changed: {former} becomes {name}, and would lose {', '.join(going)}; {hint}")
+            hint = "apply each change with a separate `up`"
+            raise UserError(
+                f"nothing was changed: cannot rename {former} to {name} and remove {', '.join(going)} "
+                f"at the same time; {hint}"
+            )
         if going or coming:
             found[name] = Resize(going, coming)
     return found

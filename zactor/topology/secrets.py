@@ -110,7 +110,7 @@ class SecretReader:
             return None
         way, named = next(iter(tree.value.items()), ("", tree))
         if len(tree.value) != 1 or way not in ("env", "file") or not isinstance(named.value, str) or not named.value:
-            raise UserError("expected a secret: {env: NAME}, {file: PATH}, or a text")
+            raise UserError("expected a secret: {env: NAME}, {file: PATH}, or a string")
         if way == "env":
             return SecretSource(steps, variable=named.value)
         if named.at.file:  # an included file or an override: the topology's own file has no name here

@@ -34,7 +34,7 @@ def check_losses(head: SaveHead, saved: StateSurvey, wanted: Topology, home: Hom
     if is_foreign and kept:
         consent = shlex.join(word for name in kept for word in ("--discard-state", name))
         raise UserError(
-            f"nothing was restored: the backup has no state of {listing(kept)}, so their present state would be lost; "
+            f"nothing was restored: the backup has no state of {listing(kept)}, so their current state would be lost; "
             f"name a backup of this topology, or discard that state with: {consent}"
         )
     if lost:

@@ -356,7 +356,7 @@ def systemd(
             )
         check_packages(schedule.url)
     if file == STANDARD:
-        raise UserError("a systemd unit reads its topology at each start, so name a topology file")
+        raise UserError("a systemd unit cannot read its topology from standard input; name a topology file")
     given = given_file(file, set_ or ())
     if given.chosen:
         raise UserError(

@@ -120,7 +120,9 @@ def _for(span: str | None) -> float:
         return 0.0
     found = seconds(span)
     if not found:
-        raise UserError("--for 0s would end the fault at once; without --for it lasts until: zactor fault heal")
+        raise UserError(
+            "--for 0s would end the fault at once; leave out --for to keep the fault until you run: zactor fault heal"
+        )
     return found
 
 

@@ -104,12 +104,12 @@ def new(
         raise UserError(f"the permission `work` is only for a balancer with the setting `listen`; {there}")
     if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
         hint = "for an HTTP gateway make a token, with --token"
-        lacks = "neither hosts nor a gateway.zeromq nor a balancer that listens"
-        raise UserError(f"{place.home.name} has {lacks}, so no client needs a key; {hint}")
+        lacks = "no hosts, no gateway.zeromq, and no balancer with `listen`"
+        raise UserError(f"clients of {place.home.name} need no key, because the topology has {lacks}; {hint}")
     at = client_keys.addresses_of(place.topology, place.book) if place.topology.hosts else ()
     if place.topology.hosts and not at:
         raise UserError(
-            f"{place.home.name} does not run, and its hosts have no fixed ports: "
+            f"{place.home.name} is not running, and its hosts have no fixed ports: "
             "start it first, or give its hosts ports, such as ports: 5000..5099"
         )
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
@@ -139,7 +139,7 @@ def _new_token(place: _KeyStore, rights: Rights, file: Path | None) -> None:
             "no gateway runs SQL, so a token cannot have the permission `query`; leave it out, or make a key file"
         )
     if rights.may_work:
-        raise UserError("workers connect by ZeroMQ, so a token cannot have the permission `work`; make a key file")
+        raise UserError("workers connect over ZeroMQ, so a token cannot have the permission `work`; make a key file")
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     token = new_token()
     request = Admit(hash_of_token(token.encode()), rights)
@@ -209,9 +209,13 @@ def rotate(
     place = _find(*flags)
     home = place.home
     if place.topology.has_pods:
-        raise UserError(f"the key of {home.name} is in its Secret; `zactor help security` says how to replace it")
+        raise UserError(
+            f"the key of {home.name} is in its Secret on Kubernetes; `zactor help security` says how to replace it"
+        )
     if place.book is not None:
-        raise UserError(f"{home.name} runs; stop it with `{command_name()} down`, and name its file with -t")
+        raise UserError(
+            f"{home.name} is still running; stop it with `{command_name()} down`, then repeat this command with -t FILE"
+        )
     if not home.has_curve():
         raise UserError(
             f"{shown(home.folder)} has no key of {home.name}; run this command in the folder where `up` was called"
@@ -330,7 +334,9 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
     for pattern in patterns:
         node, colon, _ = pattern.partition(":")
         if colon and node in topology.nodes:
-            raise UserError(f"a permission applies to a whole node with all its entities: write --node {node}")
+            raise UserError(
+                f"a permission cannot be limited to one entity; to grant it for the whole node, write --node {node}"
+            )
         chosen([pattern], names)
     return tuple(patterns)
 

@@ -98,7 +98,7 @@ def restart(
     if is_changed and nodes:
         raise UserError("name nodes, or give --changed, but not both")
     if not is_changed and not nodes:
-        raise UserError("name the nodes to restart, or give --changed for all whose code has changed")
+        raise UserError("name the nodes to restart, or give --changed to restart all nodes whose code has changed")
     _operate("restart", nodes or [], timeout, *flags, is_dry=is_dry, yes=yes)
 
 
@@ -134,8 +134,8 @@ def refuse_entities(words: list[str], verb: str) -> None:
     """Raise `UserError` for the address of an entity where a command takes nodes."""
     for word in words:
         if (node := node_of(word)) != word:
-            hint = f"name {node}, or one of its processes; `zactor why {one_line(word)}` shows which one has it"
-            raise UserError(f"{verb} is for nodes, and an entity has no process of its own: {hint}")
+            hint = f"name {node}, or one of its processes; `zactor why {one_line(word)}` shows where the entity runs"
+            raise UserError(f"{verb} works only on nodes, because an entity has no process of its own: {hint}")
 
 
 def _check_and_ask(

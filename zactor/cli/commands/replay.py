@@ -132,10 +132,11 @@ def replay(
     if log is not None and log not in LEVELS:
         raise UserError(f"--log takes {', '.join(LEVELS)}, not {log!r}")
     if set_ and from_ is None:
-        raise UserError("--set changes one message: name it with --from MESSAGE, by its id or its type")
+        raise UserError("--set needs a message to change: give its id or its type with --from MESSAGE")
     if (attributes or message is not None) and not changes:
         raise UserError(
-            f"{attributes[0] if attributes else '--message'} selects which changes are listed: add --changes"
+            f"{attributes[0] if attributes else '--message'} can only be used to filter the list of changes: "
+            "add --changes"
         )
     if from_ is not None and (changes or stop_when is not None):
         raise UserError(
@@ -317,8 +318,10 @@ def _is_entity(where: Path, address: str) -> bool:
     if node != found.node or (found.keyed and not colon):
         if found.keyed:
             hint = f"write {found.node}:KEY; `zactor state list {found.node}` shows the keys"
-            raise UserError(f"{found.node} is keyed, and each of its entities is replayed alone: {hint}")
-        raise UserError(f"{node} is a copy, and only the leader runs the actor: write {found.node}")
+            raise UserError(f"{found.node} is keyed, so you must choose one of its entities to replay: {hint}")
+        raise UserError(
+            f"{node} is one copy of a replicated actor, and cannot be replayed separately: write {found.node}"
+        )
     if colon:
         check_key(node, key)
     return True

@@ -64,7 +64,7 @@ def save(
             raise
         home = home_for(stopped, home_folder)
         if not (stopped.hosts or has_state(home)):
-            raise UserError(f"{home.name} does not run, and has no state") from None
+            raise UserError(f"{home.name} is not running, and has no state to save") from None
         lock = None
     about = stopped if lock is None else home.read_run(lock.run)
     assert about is not None, "the topology runs, or has a file"
@@ -209,7 +209,10 @@ def _place(given: str | os.PathLike[str]) -> str:
         raise UserError("the path of the backup is empty; name a folder, a URL or -")
     if is_misspelled_url(place):
         protocol, _, _ = place.partition(":")
-        raise UserError(f"write {protocol}:// to begin a URL, or ./{protocol}: for a folder of that name")
+        raise UserError(
+            f"the path looks like a mistyped URL; "
+            f"write {protocol}:// to begin a URL, or ./{protocol}: for a folder of that name"
+        )
     return place
 
 

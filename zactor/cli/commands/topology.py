@@ -180,9 +180,12 @@ def up(
     consent = Consent(tuple(discard_state or ()), tuple(adopt_state or ()))
     is_piped = file == STANDARD or any("=@-" in word for word in (*(set_ or ()), os.environ.get("ZACTOR_SET", "")))
     if watch and (detach or inline or dry_run):
-        raise UserError("--watch stays in this terminal and restarts processes; leave out -d, --inline and --dry-run")
+        raise UserError(
+            "--watch cannot be used with -d, --inline or --dry-run, "
+            "because it stays in this terminal and restarts processes"
+        )
     if watch and is_piped:
-        raise UserError("--watch reads the topology and its secrets after each save; name files instead of -")
+        raise UserError("--watch cannot reread the topology or a secret from standard input; name files instead of -")
     dropped = tuple(drop_field or ())
     starting.check_flags(
         code=code, watch=watch, back=back, accepted=accepted, inline=inline, take=take, dropped=dropped
@@ -282,7 +285,7 @@ def _change(wanted: WantedRelease, home: Home, lock: LockFile, flags: UpFlags, w
     if flags.hold:
         _begin_hold(topology, home, lock, is_dry=flags.is_dry)
     if topology.metrics is not None and not flags.is_dry:
-        raise UserError(f"--metrics works only at a start, and {topology.name} is running already; bring it down first")
+        raise UserError(f"--metrics works only at startup, but {topology.name} is running already; bring it down first")
     timeout_s = flags.startup_s
     if flags.limit_s is None and (before := home.topology_of(lock)) is not None:
         timeout_s = with_stops(timeout_s, before)
@@ -298,7 +301,7 @@ def _begin_hold(topology: Topology, home: Home, lock: LockFile | None, *, is_dry
     from zactor.launchers.backup.hold import can_be_held, is_held, note_hold
 
     if lock is not None and not is_held(home):
-        raise UserError(f"--hold works only at a start, and {topology.name} is running already; bring it down first")
+        raise UserError(f"--hold works only at startup, but {topology.name} is running already; bring it down first")
     if not can_be_held(topology):
         raise UserError(f"--hold starts only durable nodes and zactor's own services; {topology.name} has neither")
     if lock is None and not is_dry:

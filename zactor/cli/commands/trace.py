@@ -84,10 +84,10 @@ def trace(
     """
     conditions = [WhereCondition(each) for each in fields or ()]
     if conditions and ":" in message:
-        raise UserError(f"--where selects among the messages of a type, but {word(message)} is an entity")
+        raise UserError(f"--where works only with a message type, but {word(message)} is an entity")
     trace_id = trace_id_in(message)
     if conditions and (trace_id or message[:1].isdigit()):
-        raise UserError(f"--where selects among the messages of a type, but {message} is an id; leave one of them out")
+        raise UserError(f"--where works only with a message type, but {message} is an id; leave one of them out")
     home, where = home_and_run(topology, folder, run)
     note = note_of(where)
     is_running = running_home(home, where) is not None

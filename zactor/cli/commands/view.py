@@ -60,7 +60,8 @@ def view(
     """
     if replay and html is not None:
         raise UserError(
-            "--replay needs the page's server, so it cannot be used with --html; a saved page shows the command"
+            "--replay needs the page's server, so it cannot be used with --html; "
+            "a saved page shows the `zactor replay` command to run instead"
         )
     need_numpy()
     shown = _ViewedRun(*place_of(what, *flags), since, until, can_replay=replay)

@@ -64,9 +64,9 @@ def check_flags(
     if len(chosen) > 1 and (back or accepted):
         raise UserError(f"{' and '.join(chosen)} select different versions of the code; give only one of them")
     if inline and (back or accepted):
-        raise UserError(f"--inline runs the present files; leave out {chosen[0]}")
+        raise UserError(f"--inline can only run the current files, not a stored release; leave out {chosen[0]}")
     if take and (back or code):
-        raise UserError(f"--take keeps the running code; call `up {chosen[0]}` afterwards")
+        raise UserError(f"--take cannot change the running code; take over first, and call `up {chosen[0]}` afterwards")
     if dropped and (watch or inline or take) and not (accepted or code):
         raise UserError("--drop-field is only for a rollback; give it without --watch, --inline and --take")
     check_field_names(dropped)

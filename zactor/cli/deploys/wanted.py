@@ -161,7 +161,7 @@ def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> Wanted
     if restores is not None:
         if not codes and restores.lacks_code:
             too_large = f"the project was too large in release {restores.number}"
-            raise Refused(f"nothing was changed: {too_large}, so its code was not kept")
+            raise Refused(f"nothing was changed: {too_large}, so its code was not kept and cannot be restored")
         _check_only_secrets(kept, overrides)
         later = [each for each in store.releases() if each.number > restores.number]
         # A consent of that time may have ended since. Those that still hold come with the state.

@@ -82,8 +82,11 @@ class _Reload:
             raise Refused("nothing was changed") from None
         topology = wanted.topology = recorded(wanted.topology, order.record)
         if topology.name != order.name:
-            hint = "for another topology, end this command and call it again"
-            raise UserError(f"nothing was changed: {order.name} runs, and the file names {topology.name}; {hint}")
+            hint = "to use the new name, stop this command and run it again"
+            raise UserError(
+                f"nothing was changed: the topology's name in the file is now {topology.name}, "
+                f"but it was started as {order.name}; {hint}"
+            )
         check_file_on_hosts(topology)
         timeout_s = seconds(order.timeout or DEFAULT_TIMEOUT)
         if not order.timeout:

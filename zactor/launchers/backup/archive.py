@@ -241,7 +241,7 @@ def read_save(folder: Path) -> tuple[SaveHead, list[SavedFile]]:
     files = [msgspec.convert(json.loads(line), SavedFile) for line in lines]
     for file in files:
         if leads_outside(file.path):
-            raise UserError(f"{path}: {file.path!r} leads out of the backup")
+            raise UserError(f"{path}: {file.path!r} points outside the backup")
     return head, files
 
 
@@ -255,7 +255,9 @@ def _read_head(line: bytes, path: Path) -> SaveHead:
         about = json.loads(line)
         if isinstance(about, dict) and isinstance(about.get("format"), int) and about["format"] > FORMAT:
             wrote = f"zactor {about.get('zactor')} wrote it in format {about['format']}"
-            raise UserError(f"{path}: {wrote}, and this version reads {FORMAT}; restore it with that version")
+            raise UserError(
+                f"{path}: this zactor only reads formats up to {FORMAT}, but {wrote}; restore it with that version"
+            )
         return msgspec.convert(about, SaveHead)
     except (ValueError, msgspec.ValidationError):
         raise UserError(f"{path} is damaged: its first line is not a valid header") from None

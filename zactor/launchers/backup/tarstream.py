@@ -135,12 +135,12 @@ def unpack(source: IO[bytes], name: str, folder: Path) -> Path:
 
 def _unpack_member(member: tarfile.TarInfo, pieces: Iterator[bytes], name: str, folder: Path) -> None:
     if leads_outside(member.name):
-        raise UserError(f"{name} is refused: its path {member.name!r} leads out of the backup")
+        raise UserError(f"{name} is refused: its path {member.name!r} points outside the backup")
     if member.isdir():
         return
     if not member.isfile() or member.issparse():
         raise UserError(
-            f"{name} is refused: {member.name!r} is not a regular file, and a link may lead out of the backup"
+            f"{name} is refused: {member.name!r} is not a regular file, and a link could point outside the backup"
         )
     try:
         write_new(folder / member.name, pieces)

@@ -60,7 +60,7 @@ def renamed_again(
                 free.remove(holder)
                 nodes[name] = replace(node, was=holder)
             elif holder:
-                warn(f"{name} starts empty: a rename has given its state to {holder}")
+                warn(f"{name} starts empty: its state was moved to {holder} when the node was renamed")
     return replace(topology, nodes=nodes)
 
 

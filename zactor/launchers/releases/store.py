@@ -121,7 +121,7 @@ class ReleaseStore:
         project = process.instances[0].folder if process.instances else self._folder
         code = KeptCode.read_from(file, project)
         if code.id != process.code:
-            raise DamagedCode(f"the kept code {file} is damaged")
+            raise DamagedCode(f"the release's copy of the code, {file}, is damaged")
         return code
 
     def keep(self, code: KeptCode) -> None:

@@ -386,7 +386,7 @@ class Agent:
         for name, content in order.files.items():
             path = (folder / name).resolve()
             if not path.is_relative_to(folder.resolve()):
-                raise UserError(f"{name} leads out of the folder of the sources")
+                raise UserError(f"{name} points outside the source folder")
             make_folders(path.parent)
             write_whole(path, content, durable=False, mode=0o700 if name in order.programs else 0o600)
         code = {name: content for name, content in order.files.items() if name.endswith(".py")}
@@ -409,7 +409,8 @@ def _check_fixed(fixed: Mapping[str, str]) -> None:
     """Raise `UserError` unless this host has these files with these checksums."""
     for name, wanted in fixed.items():
         if not os.path.isfile(name) or checksum(Path(name).read_bytes()) != wanted:
-            found = "another" if os.path.isfile(name) else "no"
+            found = "a different version of" if os.path.isfile(name) else "no"
             raise UserError(
-                f"its host has {found} {name}; name it by a path relative to the topology, to have it shipped"
+                f"its host has {found} {name}; use a path relative to the topology file, "
+                "so that zactor copies the file to the host"
             )

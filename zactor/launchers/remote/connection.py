@@ -236,7 +236,10 @@ class Stream:
                 now_ns = int(loop.time() * 1e9)
                 progress = progress or ReaderProgress(now_ns)
                 if progress.is_too_slow(now_ns, searched):
-                    raise NoAnswer(f"its answer arrives at less than {RATE_MIN >> 10} KiB/s", None)
+                    raise NoAnswer(
+                        f"the connection is too slow: the host's answer arrives at less than {RATE_MIN >> 10} KiB/s",
+                        None,
+                    )
             async with asyncio.timeout(silent_s):
                 unread += await self._in.read(READ_BYTES)
             if len(unread) == searched:  # the connection has ended

@@ -160,7 +160,7 @@ class StateFiles:
             case StateJob(do="receive", note=StateNote() as note) if files is not None:
                 return StateJobResult(written=self.receive(note, files))
             case _:
-                raise UserError(f"the request {job.do} for the state files is unknown or incomplete")
+                raise UserError(f"unknown or incomplete operation on state files: {job.do}")
         return StateJobResult()
 
     def survey(self) -> StateSurvey:
@@ -263,7 +263,7 @@ class StateFiles:
                 durable = b"".join(pieces)
                 continue
             if not (part / path).resolve().is_relative_to(part.resolve()):
-                raise UserError(f"{path!r} leads out of the state of {note.node}")
+                raise UserError(f"{path!r} points outside the state folder of {note.node}")
             (part / path).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             with open(part / path, "wb", opener=partial(os.open, mode=0o600)) as file:
                 file.writelines(pieces)
