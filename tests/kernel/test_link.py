@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import msgspec
 import pytest
 
@@ -9,6 +11,7 @@ from tests.kernel.raw import WELCOME
 from zactor.errors import TooLarge
 from zactor.kernel.connections.lane import LETTERS_FIRST, OUTBOX_BYTES, OUTBOX_MESSAGES, OWED_MAX, WINDOW_BYTES
 from zactor.kernel.connections.link import GAP, REPEATED, LocalIdentity, PeerLink, SessionLost
+from zactor.kernel.connections.loans import SharedPieces
 from zactor.kernel.connections.window import WINDOW_FRAMES
 from zactor.kernel.formats.layouts import signed
 from zactor.kernel.formats.wire import (
@@ -596,3 +599,18 @@ def test_an_ask_on_the_short_way_is_known_to_have_left_and_to_have_arrived(targe
     take(link, acknowledged=(0, 1, 0))
 
     assert link.counted_lanes()[MAIL].arrived == 3
+
+
+def test_renewing_an_outbox_lets_no_message_in_shared_memory_overtake() -> None:
+    link, wire, shared = greeted(), Wire(), SharedPieces([b"array"])
+    shared.block, shared.checksums = SimpleNamespace(id=b"block"), [0]
+    lane = link.lanes[BULK]
+    for number, blobs in enumerate([(b"small",), shared, (b"small",)], 1):
+        link.post(lane, "k", "t", "s", (number, 0, 0, 0), b"", (100, ()), blobs)
+
+    lane.renew(lambda _number: 50)
+    lane.post_empty_block(shared.block)
+    link.flush(wire.send)
+
+    assert [frame.names[0] for frame in wire.frames] == ["k", "$shared", "k", "$shared"]
+    assert [sent.last_ask for sent in lane.unacknowledged] == [1, 2, 3, 3]

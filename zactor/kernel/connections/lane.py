@@ -576,7 +576,9 @@ class Lane:
         self._closed_bytes = 0
         self.last_ask = self.asked  # else an ask would count as sent with the first frame
         for closed in frames:
-            if closed.departure is not None and closed.departure.has_begun:  # its letter has left
+            if closed.departure is not None and closed.departure.has_begun:  # its letter has left, or its block is lent
+                if self.batch.letters:  # these letters were posted earlier
+                    self.close()
                 self.last_ask = closed.last_ask
                 self.keep(closed, is_last=True)
                 continue

@@ -1,8 +1,8 @@
 """The letters by which a message travels in a block of shared memory, and what a kernel needs of that memory. Pure.
 
     $shared    on the bulk lane, with the block's descriptor beside its frame: the block's id, the sizes and checksums
-    of the pieces in the block, and the frame that the message would have without these pieces $release   on the control
-    lane: nothing at the receiver can see that message any more
+               of the pieces in the block, and the frame that the message would have without these pieces
+    $release   on the control lane: nothing at the receiver can see that message any more
 
 A `$shared` without a message is returned at once. The first one of a session tries whether the receiver can read
 blocks.
