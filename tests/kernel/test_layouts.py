@@ -5,13 +5,15 @@ from __future__ import annotations
 import dataclasses
 import random
 import types
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 import pytest
 
-from zactor.kernel.formats.layouts import Layout, LayoutMismatch, answer_layout, layout_of, reading, signed
-from zactor.message import Bulk, Message, Ref, decoder, encode, field
+from zactor.kernel.formats.layouts import Layout, LayoutMismatch, answer_layout, layout_of, misfit, reading, signed
+from zactor.kernel.versions import read_body
+from zactor.message import Bulk, Message, Opaque, Ref, encode, field
+from zactor.values.bulk import split
 
 
 def version(_name: str = "Count", /, **fields: Any) -> Any:
@@ -24,9 +26,8 @@ def version(_name: str = "Count", /, **fields: Any) -> Any:
 
 def read(message: Any, kind: Any) -> Any:
     """Read a message as a process with another version of its class does."""
-    how = reading(kind, layout_of(message.__class__).text)
-    body = msgspec.msgpack.decode(encode(message))
-    return decoder(kind)(encode(body if how.map is None else how.map(body)))
+    body = msgspec.Raw(encode(split(message)[0]))
+    return read_body(kind, Opaque(name=kind.wire, body=body, layout=layout_of(message.__class__)))
 
 
 def test_fields_that_changed_places_keep_their_values() -> None:
@@ -80,6 +81,29 @@ class Place:
     street: str
 
 
+class Address(msgspec.Struct, frozen=True, omit_defaults=True):
+    floor: int = 0
+    street: str = ""
+
+
+class Tree(msgspec.Struct, frozen=True, array_like=True):
+    low: int
+    high: int
+    left: Tree | None = None
+    more: tuple[Tree, ...] = ()
+
+
+class Mirrored(msgspec.Struct, frozen=True, array_like=True):
+    high: int
+    low: int
+    left: Mirrored | None = None
+    more: tuple[Mirrored, ...] = ()
+
+
+Floor = msgspec.defstruct("Floor", [("floor", int, 0)], frozen=True)
+MONEY, COINS = Money("CHF", 3), Coins(3, "CHF")
+
+
 @pytest.mark.parametrize(
     ("before", "after", "value", "expected"),
     [
@@ -90,6 +114,23 @@ class Place:
         (tuple[int, Money], tuple[int, Coins], (1, Money("CHF", 3)), (1, Coins(3, "CHF"))),
         (frozenset[Money], frozenset[Coins], frozenset([Money("CHF", 3)]), frozenset([Coins(3, "CHF")])),
         (Money, Coins | None, Money("CHF", 3), Coins(3, "CHF")),
+        (Money | None, Annotated[Coins, "a note"], MONEY, COINS),
+        (Money, Money | None, MONEY, MONEY),
+        (Money, Any, MONEY, ["CHF", 3]),
+        (Money | int, int | None, 1, 1),
+        (int | None, Money | int, 1, 1),
+        (Money | Place, Money | Place | None, MONEY, MONEY),
+        (Money | dict[str, int], Coins | dict[str, int], {"units": 1}, {"units": 1}),
+        (Place | list[str], Address | list[str], ["Main"], ["Main"]),
+        (Place | list[str], Address | list[str], Place("Main"), Address(0, "Main")),
+        (Address, Floor, Address(0, "Main"), Floor(0)),
+        (dict[str, Money], dict[str, Coins] | None, {"a": MONEY}, {"a": COINS}),
+        (dict[Money, int], dict[Coins, int], {MONEY: 1}, {COINS: 1}),
+        (dict[str, int], dict[str, float], {"a": 1}, {"a": 1.0}),
+        (tuple[Money, Money], tuple[Coins, ...], (MONEY, MONEY), (COINS, COINS)),
+        (list[int], list[float], [1], [1.0]),
+        (tuple[list[int], dict[str, int]], tuple[Any, Any], ([1], {"a": 1}), ([1], {"a": 1})),
+        (Tree, Mirrored, Tree(1, 2, Tree(3, 4), (Tree(5, 6),)), Mirrored(2, 1, Mirrored(4, 3), (Mirrored(6, 5),))),
         (int, float, 1, 1.0),
         (Place, Place, Place("Main"), Place("Main")),
         (Ref[Any], Ref[Any], Ref("a"), Ref("a")),
@@ -98,12 +139,32 @@ class Place:
 def test_values_within_values_are_mapped_too(before: Any, after: Any, value: Any, expected: Any) -> None:
     old, new = version(place=int, value=before), version(value=after, place=int)
     assert read(old(place=1, value=value), new) == new(place=1, value=expected)
+    assert misfit(layout_of(old), layout_of(new)) == ""
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "text"),
+    [
+        (Money | Place, Coins | None, "which one was sent cannot be known"),
+        (Money, Coins | Place, "which one was sent cannot be known"),
+        (Money, Place, "Money was written as an array"),
+        (Address, msgspec.defstruct("Tagged", [("floor", int)], tag=True), "Address has a tag"),
+    ],
+)
+def test_a_change_that_names_cannot_resolve_is_refused(before: Any, after: Any, text: str) -> None:
+    with pytest.raises(LayoutMismatch, match=text):
+        reading(after, layout_of(before).text)
+
+
+def test_a_misfit_is_found_deep_within_a_message() -> None:
+    old, new = (layout_of(version(value=dict[str, tuple[int, each | None]])) for each in (Floor, Place))
+    assert misfit(old, new).startswith("Floor(floor) was sent, and Place(street) is known here")
 
 
 def test_answers_are_mapped_as_well() -> None:
     how = reading(tuple[Coins, ...], layout_of(tuple[Money, ...]).text)
     assert how.map is not None
-    assert how.map([["CHF", 3]]) == [[3, "CHF"]]
+    assert how.map([["CHF", 3]]) == ((3, "CHF"),)
     assert answer_layout(version(x=int)) is None
 
 
@@ -114,14 +175,7 @@ def test_bulk_goes_to_the_field_of_its_name() -> None:
 
 
 def test_a_struct_within_itself_has_a_layout() -> None:
-    class Tree(msgspec.Struct, array_like=True, frozen=True):
-        left: Tree | None = None
-
-    globals()["Tree"] = Tree
-    try:
-        assert str(layout_of(Tree)) == "Tree(left)"
-    finally:
-        del globals()["Tree"]
+    assert [str(layout_of(kind)) for kind in (Tree, int)] == ["Tree(low, high, left, more)", "int"]
 
 
 def test_former_names_and_names_of_classes_make_no_difference_to_the_fingerprint() -> None:

@@ -51,6 +51,9 @@ The last column has structs, by their encoding. Each field is a `_Field` as a li
 
 Mapper: TypeAlias = Callable[[Any], Any]
 
+_Enclosing: TypeAlias = dict[tuple[str, object], Mapper]
+"""The mappers of the structs around a value, by the writer's name of the class and the reader's class."""
+
 _STRUCTS = ("array", "object")
 _REPEATED_AT_END = encode(_REPEATED)  # each other layout of a message ends with a truth value or an empty list
 
@@ -217,7 +220,10 @@ def _check(writer: Node, reader: Node) -> None:
             if place is not None:
                 _check(written[place].type, field.type)
     elif _sort(writer) == _sort(reader):
-        for each, other in zip(_parts(writer), _parts(reader), strict=False):
+        sides = [_parts(writer), _parts(reader)]
+        if _sort(writer) == "union":  # a new arm such as None must not shift the others
+            sides = [list(filter(_has_fields, arms)) for arms in sides]
+        for each, other in zip(*sides, strict=False):
             _check(each, other)
 
 
@@ -229,7 +235,7 @@ def reading(kind: Any, layout: bytes) -> Reading:
         if _sort(writer) == _UNREADABLE:
             _, because = writer
             raise LayoutMismatch(because)
-        return Reading(_plan(writer, kind, ()), _blobs(writer, kind))
+        return Reading(_plan(writer, kind, {}), _blobs(writer, kind))
     except LayoutMismatch:
         raise
     except Exception as problem:
@@ -285,11 +291,12 @@ def _matched(writer: Node, reader: Node) -> list[int | None]:
     return places
 
 
-def _plan(writer: Node, kind: Any, within: tuple[object, ...]) -> Mapper | None:
+def _plan(writer: Node, kind: Any, within: _Enclosing) -> Mapper | None:
     """Return a function that rearranges a decoded value of the writer's type for `kind`; None if none is needed."""
     while typing.get_origin(kind) is typing.Annotated:
         kind = typing.get_args(kind)[0]
-    if kind in within or _bare(writer) == _bare(_node(kind, ())):
+    reader = _node(kind, ())
+    if _bare(writer) == _bare(reader):
         return None
     origin = typing.get_origin(kind)
     arguments = typing.get_args(kind)
@@ -297,31 +304,47 @@ def _plan(writer: Node, kind: Any, within: tuple[object, ...]) -> Mapper | None:
     if origin in (typing.Union, types.UnionType) or sort == "union":
         return _plan_union(writer, arguments if origin in (typing.Union, types.UnionType) else (kind,), within)
     own = origin or kind
+    if sort is None:  # a struct within itself is only named
+        return within.get((writer, own))
     if sort in _STRUCTS:
-        return _plan_struct(writer, own, (*within, kind)) if is_struct(own) else None
-    if sort == "tuple" and origin is tuple and len(_parts(writer)) == len(arguments):
+        return _plan_struct(writer, own, within) if is_struct(own) else None
+    if sort == "tuple" and _sort(reader) == "many":
+        arguments = arguments[:1] * len(_parts(writer))
+    if sort == "tuple" and len(_parts(writer)) == len(arguments):
         plans = [_plan(each, type_, within) for each, type_ in zip(_parts(writer), arguments, strict=True)]
         return _each(plans) if any(plans) else None
-    if sort in ("many", "dict") and arguments:
-        of_dict = sort == "dict"
-        plan = _plan(writer[-1], arguments[1 if of_dict else 0], within)
-        if plan is None:
-            return None
-        if of_dict:
-            return lambda value: value if isinstance(value, Ext) else {key: plan(each) for key, each in value.items()}
-        return lambda value: value if isinstance(value, Ext) else [plan(each) for each in value]
+    if sort == "dict" and arguments:
+        return _plan_dict(writer, arguments, within)
+    if sort == "many" and arguments and (plan := _plan(writer[-1], arguments[0], within)):
+        return lambda value: value if isinstance(value, Ext) else tuple(map(plan, value))
     return None
 
 
 def _each(plans: list[Mapper | None]) -> Mapper:
-    return lambda value: [each if plan is None else plan(each) for plan, each in zip(plans, value, strict=False)]
+    def mapped(value: Any) -> Any:
+        if isinstance(value, Ext):
+            return value
+        return tuple(each if plan is None else plan(each) for plan, each in zip(plans, value, strict=False))
+
+    return mapped
 
 
-def _plan_union(writer: Node, kinds: tuple[object, ...], within: tuple[object, ...]) -> Mapper | None:
+def _plan_dict(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> Mapper | None:
+    """Plan the keys and the values of a dict. Mappers return arrays as tuples, so that these can be keys."""
+    plans = [_plan(each, kind, within) for each, kind in zip(_parts(writer), kinds, strict=False)]
+    if not any(plans):
+        return None
+    map_item = _each([*plans, None])  # a `Counter` names only the type of its keys
+    return lambda value: value if isinstance(value, Ext) else dict(map(map_item, value.items()))
+
+
+def _plan_union(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> Mapper | None:
     """Plan a union. A value does not name its arm, so at most one arm of a changed union may contain structs."""
     arms = _parts(writer) if _sort(writer) == "union" else [writer]
     theirs = [arm for arm in arms if _has_fields(arm)]
     ours = [kind for kind in kinds if _has_fields(_node(kind, ()))]
+    if not theirs and len(ours) == 1:  # an arm may name an enclosing struct
+        theirs = [arm for arm in arms if _plan(arm, ours[0], within)]
     if not theirs or not ours:
         return None
     if len(theirs) > 1 or len(ours) > 1:
@@ -331,10 +354,12 @@ def _plan_union(writer: Node, kinds: tuple[object, ...], within: tuple[object, .
     plan = _plan(theirs[0], ours[0], within)
     if plan is None:
         return None
-    return lambda value: plan(value) if isinstance(value, list | dict) else value
+    # A value of another form belongs to another arm, as a list does in `Address | list[str]`.
+    form = dict if _sort(_node(ours[0], ())) in ("object", "dict") else (list, tuple)
+    return lambda value: plan(value) if isinstance(value, form) else value
 
 
-def _plan_struct(writer: Node, kind: Any, within: tuple[object, ...]) -> Mapper:
+def _plan_struct(writer: Node, kind: Any, within: _Enclosing) -> Mapper:
     is_array = _sort(writer) == "array"
     if is_array != _is_array(kind):
         raise LayoutMismatch(f"{_class_name(writer)} was written as an {_sort(writer)}, and is none here")
@@ -344,9 +369,7 @@ def _plan_struct(writer: Node, kind: Any, within: tuple[object, ...]) -> Mapper:
     places = _matched(writer, _node(kind, ()))
     fields = fields_of(kind)
     defaults = _defaults(kind)
-    plans = []
-    for place, (_, type_, _) in zip(places, fields, strict=True):
-        plans.append(None if place is None else _plan(written[place].type, type_, within))
+    plans: list[Mapper | None] = []  # filled below, since the plan of a field may need `mapped` itself
     names = [field.name for field in written]
 
     def mapped(value: Any) -> Any:
@@ -354,13 +377,16 @@ def _plan_struct(writer: Node, kind: Any, within: tuple[object, ...]) -> Mapper:
             return value
         found = []
         for place, plan, (name, _, _) in zip(places, plans, fields, strict=True):
-            if place is None or (place >= len(value) if isinstance(value, list) else names[place] not in value):
+            if place is None or (names[place] not in value if isinstance(value, dict) else place >= len(value)):
                 found.append(defaults[name]())
             else:
-                each = value[place if isinstance(value, list) else names[place]]
+                each = value[names[place] if isinstance(value, dict) else place]
                 found.append(each if plan is None else plan(each))
-        return found if is_array else dict(zip((name for name, _, _ in fields), found, strict=True))
+        return tuple(found) if is_array else dict(zip((name for name, _, _ in fields), found, strict=True))
 
+    within = within | {(_class_name(writer), kind): mapped}
+    for place, (_, type_, _) in zip(places, fields, strict=True):
+        plans.append(None if place is None else _plan(written[place].type, type_, within))
     return mapped
 
 
