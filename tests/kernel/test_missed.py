@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.kernel.test_topics import Emit, Reading, Sensor
+from tests.kernel.test_topics import Emit, Picture, Reading, Sensor
 from zactor.clients.subscriptions import _holder_of
-from zactor.kernel.topics.missed import MissedCount, PublishedSoFar
+from zactor.kernel.formats.wire import FRAME_BYTES
+from zactor.kernel.topics.missed import MissedCount, PublishedSoFar, count_matching
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest, Keep
 
@@ -129,3 +130,64 @@ def test_a_publisher_that_the_client_never_met_leaves_a_gap():
     missed.begin_session(PublishedSoFar(life=9, count=4, is_exact=True), incarnation=3)
 
     assert (missed.count, missed.uncounted_gaps, missed.is_exact) == (4, 1, False)
+
+
+@pytest.mark.parametrize("is_stopping", [False, True])
+def test_a_client_learns_of_messages_that_were_dropped_for_their_bytes(monkeypatch, is_stopping):
+    monkeypatch.setattr("zactor.kernel.topics.publishing.OUTBOX_BYTES", 3 * FRAME_BYTES)  # one waiting frame fills it
+    listening = Listening("*")
+    listening.publisher.world.send = lambda *_frame: False
+    listening.emit(7, ("k" * (FRAME_BYTES // 2),))
+    listening.virtual.run(1)
+
+    del listening.publisher.world.send
+    if is_stopping:
+        listening.publisher.peers.leave()
+    for process in ("@client", "@gone"):
+        listening.publisher.peers.writable(process)
+
+    assert (listening.counts(), listening.publisher.dead) == ((2, 5, True), {"full": 5})
+
+
+@pytest.mark.parametrize(("kind", "body"), [("$dropped", 5), ("$published", (0, 5, True)), ("$subscribed", "no")])
+@pytest.mark.parametrize("case", ["it has unsubscribed", "it is no client", "its publisher has moved"])
+def test_a_subscriber_ignores_a_notice_that_does_not_concern_it(kind, body, case):
+    listening = Listening()
+    feed, publisher = listening.feed, listening.publisher
+    if case == "it has unsubscribed":
+        listening.client.subscribing.unsubscribe(listening.cell, "sensor")
+    feed.news = None if case == "it is no client" else feed.news
+    feed.process = "q" if case == "its publisher has moved" else "p"
+
+    publisher.mailroom.control("@client/1", kind, "sensor", body)
+
+    assert (listening.counts(), feed.refusal) == ((0, 0, True), "")
+
+
+@pytest.mark.parametrize(("limit", "came"), [("HELD_BYTES", 2), ("MAILBOX_BYTES", 1)])
+def test_beyond_its_bytes_only_an_empty_mailbox_takes_messages(monkeypatch, limit, came):
+    monkeypatch.setattr(f"zactor.kernel.topics.subscribing.{limit}", 0)
+    listening = Listening()
+
+    listening.emit(2, ("a",))
+    listening.emit(3, ("a",))
+
+    assert (listening.counts(), listening.feed.refusal) == ((came, 5 - came, True), "")
+
+
+def test_a_client_is_told_of_a_message_that_does_not_fit_its_class():
+    listening = Listening()
+    listening.client.subscribing.subscribe(listening.cell, "sensor", (Interest("pictures"),))
+    listening.virtual.run(1)
+
+    listening.outside.say("sensor", Picture(content=b"x"))
+
+    assert (listening.counts(), listening.client.dead) == ((0, 1, True), {"unhandled": 1})
+    assert listening.feed.refusal.endswith("Picture that does not fit this program's class")
+
+
+@pytest.mark.parametrize(("topic", "counted"), [("", (5, False)), ("new", (4, True)), ("other", (0, True))])
+def test_only_the_topics_and_classes_of_a_subscription_count_for_it(topic, counted):
+    counts = {("old", Reading): {"a": 1, None: 2}, ("new", Reading): {"a": 4, "b": 8}, ("new", Emit): {None: 16}}
+
+    assert count_matching(counts, (Interest(topic, "a*", "Reading"),)) == counted

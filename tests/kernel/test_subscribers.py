@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 from msgspec import Raw
 
 from tests.kernel.raw import RawClient
-from tests.kernel.test_topics import Ear, Emit, World
+from tests.kernel.test_topics import Ear, Emit, Picture, Reading, World
+from zactor import Actor, Opaque, TooLarge, Topic
 from zactor.kernel.formats.wire import MAIL, Letter
 from zactor.message import encode
 from zactor.topics import Interest
@@ -84,3 +87,96 @@ def test_a_message_that_crosses_the_stop_of_its_subscriber_is_a_dead_letter() ->
 
     assert world.kernels["q"].dead == {"stopped": 3}
     assert [*world.kernels["p"].publishing.subscribers_of("sensor")] == []
+
+
+class Anything(Actor):
+    news: Topic[Any]
+
+
+@pytest.mark.parametrize(
+    ("publisher", "message", "refusal"),
+    [
+        ("sensor", "Reading", ""),
+        ("sensor", "Emit", "sensor publishes Picture, Reading, not Emit"),
+        ("ear", "Emit", "ear publishes nothing, not Emit"),
+        ("ear", "", ""),
+        ("anything", "Emit", ""),
+        ("elsewhere", "Emit", ""),
+        ("nobody", "", "there is no node nobody"),
+    ],
+)
+def test_a_client_cannot_subscribe_to_what_will_never_come(publisher: str, message: str, refusal: str) -> None:
+    world = World().add("ear", "p").add("elsewhere", "q")
+    world.kernels["p"].life.add("anything", Anything)
+    client = client_of(world.start(), "@ada")
+
+    client.letter("$subscribe", publisher, ((Interest(message=message),), 0), lane=MAIL)
+    world.virtual.run(seconds=0.1)
+
+    assert client.letters()[-1] == ("$subscribed", 0, refusal)
+    assert bool(world.kernels["p"].publishing.subscribers_of(publisher)) == (not refusal)
+
+
+def test_a_client_reports_only_its_own_drops_and_no_more_than_it_was_sent() -> None:
+    world = World().start()
+    kernel, ada, bob = world.kernels["p"], client_of(world, "@ada"), client_of(world, "@bob")
+    ada.letter("$subscribe", "sensor", ALL, lane=MAIL)
+    world.outside.say("sensor", Emit(count=5))
+    world.virtual.run(seconds=1)
+    report = Letter(0, 0, 0, 0, 0, 0, 0, Raw(encode((5, 5))))
+
+    for publisher, name in (("sensor", "@ada/1"), ("sensor", "@bob/1"), ("nobody", "@bob/1")):
+        kernel.publishing.controls()["$progress"](kernel.peers.links[bob.name], publisher, name, report)
+    for done, dropped, dead in ((1, 0, {}), (3, 1, {"full": 1}), (2, 1, {"full": 1}), (9, 9, {"full": 3})):
+        ada.letter("$progress", "sensor", (done, dropped))
+        assert dict(kernel.dead) == dead
+
+
+@pytest.mark.parametrize(
+    "message", [Reading(key="a", number=0), Picture(content=b"x"), Picture(content=bytes(9 << 20))]
+)
+@pytest.mark.parametrize(
+    ("event", "dead"),
+    [
+        (lambda peers: peers.links["q"].hear_bye((9, 9)), {"stopped": 2}),
+        (lambda peers: peers.links["q"].say_bye(0), {"stopped": 2}),
+        (lambda peers: peers.links["q"].close("it is gone"), {"peer lost": 2}),
+        (lambda peers: peers.mend("q", "the connection broke"), {"peer lost": 2}),
+        (lambda peers: peers.on_book({"sensor": "p"}, peers.entries), {}),
+        (lambda peers: peers.on_book({"sensor": "p"}, {"p": peers.entries["p"]}), {}),
+    ],
+)
+def test_a_message_for_an_absent_subscriber_is_a_dead_letter_until_the_book_drops_it(message, event, dead) -> None:
+    world = World().add("ear", "q").start(ear="*")
+    kernel = world.kernels["p"]
+    kernel.publishing.subscribe("sensor", "ear", "q", (Interest(),), 0)
+    event(kernel.peers)
+
+    for _ in range(2):
+        kernel.cells["sensor"].actor.publish(Topic(f"{type(message).__name__.lower()}s"), message)
+
+    kernel.ledger.flush()
+    assert (kernel.dead, kernel.peers.outbox_messages()) == (dead, 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "topic", "message", "text"),
+    [
+        ("sensor", "readings", Emit(), "publish takes a topic"),
+        ("sensor", Topic("news"), Emit(), "has no topic 'news' for Emit$"),
+        ("sensor", Topic("readings"), Emit(), "has no topic 'readings' for Emit$"),
+        ("anything", Topic("news"), 5, "has no topic 'news' for int$"),
+        ("anything", Topic("news"), Opaque(name="a", body=Raw(b"1")), "has no topic 'news' for Opaque$"),
+        ("anything", Topic("news"), Emit(then_tell="x" * (8 << 20)), "are published"),
+        ("child", Topic("news"), Emit(), "only nodes can publish"),
+    ],
+)
+def test_a_publisher_gets_the_error_for_a_bad_message_even_without_subscribers(name, topic, message, text) -> None:
+    world = World()
+    kernel = world.kernels["p"]
+    kernel.life.add("anything", Anything)
+    kernel.life.add("child", Anything).cell.linked = None
+    world.start()
+
+    with pytest.raises((TypeError, TooLarge), match=text):
+        kernel.publishing.publish(kernel.cells[name], topic, message)
