@@ -157,7 +157,8 @@ def test_a_subclass_of_several_handles_what_each_of_them_does_and_the_first_one_
 
 def test_an_answer_of_another_type_is_refused_when_the_class_is_made_with_file_and_line() -> None:
     expected = (
-        rf"{re.escape(__file__)}:{_line_of('wrong answer')}: Wrong.greet returns int, but Greet is answered by str"
+        rf"{re.escape(__file__)}:{_line_of('wrong answer')}: Wrong.greet returns int, "
+        "but the answer type of Greet is str"
     )
 
     with pytest.raises(TypeError, match=expected):
@@ -169,7 +170,7 @@ def test_an_answer_of_another_type_is_refused_when_the_class_is_made_with_file_a
 
 
 def test_a_handler_without_an_annotated_answer_is_refused() -> None:
-    with pytest.raises(TypeError, match="returns nothing that is annotated, but Greet is answered by str"):
+    with pytest.raises(TypeError, match="returns nothing that is annotated, but the answer type of Greet is str"):
 
         class Silent(Actor):
             @on
@@ -179,7 +180,7 @@ def test_a_handler_without_an_annotated_answer_is_refused() -> None:
 
 def test_a_later_of_the_right_type_is_an_answer_and_one_of_another_is_not() -> None:
     assert Postponing._handlers[Count].message is Count
-    with pytest.raises(TypeError, match="returns str, but Count is answered by int"):
+    with pytest.raises(TypeError, match="returns str, but the answer type of Count is int"):
 
         class Postponed(Actor):
             @on

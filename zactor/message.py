@@ -425,7 +425,9 @@ def is_of_method(kind: Any) -> bool:
 def name_of_ref(ref: Any) -> str:
     """Return the name of the actor behind a ref. Raises TypeError for a class, which may have a setting `name`."""
     if isinstance(ref, type):
-        raise TypeError(f'{ref.__name__} is a class, and no address; name its node, as in ask("counter", ...)')
+        raise TypeError(
+            f'{ref.__name__} is a class, not an address; pass the name of its node, as in ask("counter", ...)'
+        )
     return str(ref.name)
 
 

@@ -407,7 +407,7 @@ def test_what_is_given_in_place_of_a_message_or_a_node_gets_its_fix(virtual: Sta
 
     with pytest.raises(TypeError, match=r"call it to make a message: Clumsy.plan\(...\)"):
         virtual.ask(one, kind)
-    with pytest.raises(TypeError, match="Clumsy is a class, and no address"):
+    with pytest.raises(TypeError, match="Clumsy is a class, not an address"):
         virtual.ask(Clumsy, kind())
     with pytest.raises(ActorFailed, match=r"self.plan is the function; its message is Clumsy.plan\(...\)"):
         virtual.ask(one, kind())

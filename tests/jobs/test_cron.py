@@ -260,7 +260,7 @@ def test_the_fix_for_a_backward_range_has_the_days_that_were_meant(first):
 
 
 def test_a_due_time_of_the_user_is_not_replaced():
-    with pytest.raises(ValueError, match="would replace your value"):
+    with pytest.raises(ValueError, match="which Cron would overwrite"):
         check_due_field(Report(due=datetime(2027, 1, 1, tzinfo=UTC)), Cron("@daily"))
 
 

@@ -118,13 +118,13 @@ def test_reads_that_two_writes_explain_leave_it_open() -> None:
 
 def test_other_operations_than_reads_and_writes_are_refused() -> None:
     with pytest.raises(
-        UserError, match="the checker of sessions knows only delete, get, put, read, write; operation 0 is 'cas"
+        UserError, match="the session checker supports only delete, get, put, read, write, but operation 0 is 'cas"
     ):
         judge_sessions(drawn("a: [x cas 1 2 = yes]"), GUARANTEES)
 
 
 def test_a_write_without_its_value_is_refused() -> None:
-    with pytest.raises(UserError, match="operation 0 is 'write x -> None': expected the value as its argument"):
+    with pytest.raises(UserError, match="operation 0 is 'write x -> None', a write without a value"):
         judge_sessions(drawn("a: [x write]"), GUARANTEES)
 
 

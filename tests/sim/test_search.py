@@ -335,7 +335,7 @@ def test_the_faults_of_real_processes_keep_to_spare_and_without(trial):
 
 
 def test_a_trial_that_spares_every_node_is_refused(trial):
-    with pytest.raises(UserError, match=r"sim\.spare: no node is left for the faults"):
+    with pytest.raises(UserError, match=r"sim\.spare: no node is left to inject faults into"):
         runner.check(trial(sim="spare: [total, other]"))
 
 

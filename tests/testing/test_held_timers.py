@@ -194,7 +194,7 @@ def test_the_timers_of_a_node_with_copies_are_not_held(simulated: Simulated) -> 
     simulated.run(2.0)
 
     assert simulated.actor(reminder).fired == 1
-    with pytest.raises(ValueError, match="reminder has keys or copies"):
+    with pytest.raises(ValueError, match="reminder is keyed or replicated"):
         simulated.hold_timers(reminder)
 
 
@@ -203,7 +203,7 @@ def test_the_timers_of_a_node_with_copies_are_not_held(simulated: Simulated) -> 
     [
         (["pear"], ValueError, "there is no node 'pear'"),
         ([Timeout], TypeError, "expected a node or"),
-        (["peer", Timeout()], TypeError, "and then classes of messages"),
+        (["peer", Timeout()], TypeError, "and then message classes"),
     ],
 )
 def test_wrong_arguments_are_refused(peers: Simulated, arguments: Any, error: type[Exception], words: str) -> None:

@@ -113,9 +113,9 @@ def test_the_command_that_is_shown_runs_it_again(suite: pytest.Pytester) -> None
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        (["--zactor-seeds", "0"], "ERROR: --zactor-seeds 0: expected how many seeds, 1 or more"),
-        (["--zactor-seed", "-1"], "ERROR: --zactor-seed -1: expected a number that is not negative"),
-        (["--zactor-seed", "1", "--zactor-seeds", "2"], "ERROR: *exclude each other: leave one of them out"),
+        (["--zactor-seeds", "0"], "ERROR: --zactor-seeds 0: the number of seeds must be at least 1"),
+        (["--zactor-seed", "-1"], "ERROR: --zactor-seed -1: the seed must not be negative"),
+        (["--zactor-seed", "1", "--zactor-seeds", "2"], "ERROR: *cannot be used together"),
     ],
 )
 def test_seeds_that_cannot_be_meant_are_refused(suite: pytest.Pytester, options: list[str], text: str) -> None:

@@ -56,7 +56,7 @@ def test_an_app_gets_the_variables_that_the_test_has_not_set(tmp_path: Path, mon
     with in_virtual_time() as stage:
         stage.add_topology(tmp_path / "topology.yaml")
         assert stage.asgi("web").get("/variables").json() == ["eu", "teas", "test"]
-        with pytest.raises(ValueError, match="other needs another value of SHOP_REGION"):
+        with pytest.raises(ValueError, match=r"other and an app .* need different values for SHOP_REGION"):
             stage.asgi("other")
 
     assert "SHOP_REGION" not in os.environ

@@ -507,11 +507,11 @@ def test_a_message_that_does_not_come_is_named_beside_those_that_are_held(simula
     ("arguments", "error", "text"),
     [
         (("sender", "snk"), ValueError, "no node 'snk'. Did you mean 'sink'"),
-        (("sink", "sink"), ValueError, "stays in one process"),
-        (("sender", "sink:ada"), ValueError, "name its node, sink"),
+        (("sink", "sink"), ValueError, "sender and receiver share a process"),
+        (("sender", "sink:ada"), ValueError, "select its whole node, sink"),
         ((Red,), TypeError, "a source and a target before the class Red"),
-        (("sender", "sink", Red(number=1)), TypeError, "classes of messages; found Red"),
-        (("sender", "sink", "other"), TypeError, "classes of messages; found 'other'"),
+        (("sender", "sink", Red(number=1)), TypeError, "message classes; found Red"),
+        (("sender", "sink", "other"), TypeError, "message classes; found 'other'"),
     ],
 )
 def test_wrong_arguments_are_refused(simulated: Simulated, sender, arguments, error, text):

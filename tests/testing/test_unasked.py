@@ -198,7 +198,7 @@ def test_only_the_failures_that_fit_are_allowed(allowed, passes, is_before):
 
 
 def test_an_instance_in_place_of_a_class_is_refused(virtual):
-    with pytest.raises(TypeError, match="expected a class of exceptions"):
+    with pytest.raises(TypeError, match="expected an exception class"):
         virtual.allow_failures(KeyError("milk"))
 
 

@@ -165,7 +165,9 @@ def read_init(kind: type, names: Collection[str]) -> InitCall | None:
                 passed[each.name] = name
             elif each.default is each.empty and each.kind not in _VARIADIC and owner is owners[0]:
                 fix = f"give it a default, or declare the setting `{each.name.lstrip('_')}: TYPE` and take it by name"
-                raise TypeError(f"{_place_of_init(owner)} needs `{each.name}`, which no topology can give; {fix}")
+                raise TypeError(
+                    f"{_place_of_init(owner)} needs `{each.name}`, but that is not a setting or a link; {fix}"
+                )
         if all(each.kind is not each.VAR_KEYWORD for each in parameters):
             break
     first_init = vars(owners[0])["__init__"]

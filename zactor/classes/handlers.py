@@ -466,13 +466,15 @@ def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
     if options.wait_s is None:
         return options.concurrency or 0, options.batch or 0, 0
     if options.batch is None:
-        raise TypeError(f"{where} has wait_s, which is the time that a batch waits; add batch=, or remove wait_s")
+        raise TypeError(f"{where} has wait_s, which only applies to batches; add batch=, or remove wait_s")
     try:
         wait_ns = -1 if isinstance(options.wait_s, str) else to_ns(options.wait_s)
     except (TypeError, ValueError, OverflowError):
         wait_ns = -1
     if not 0 <= wait_ns <= WAIT_NS_MAX:
-        raise TypeError(f"{where} has wait_s={options.wait_s!r}; expected seconds from 0 to a day, or a timedelta")
+        raise TypeError(
+            f"{where} has wait_s={options.wait_s!r}; expected seconds or a timedelta, between 0 and one day"
+        )
     return options.concurrency or 0, options.batch, wait_ns
 
 
@@ -556,7 +558,9 @@ def _check_answer(where: str, kind: type[Message[Any]], returned: _ReturnType) -
     expected = type(None) if kind.answer is None else kind.answer
     given = _answered(returned.bare)
     if expected not in (given, _answered(returned.with_unit)):
-        raise TypeError(f"{where} returns {type_name(given)}, but {kind.__name__} is answered by {type_name(expected)}")
+        raise TypeError(
+            f"{where} returns {type_name(given)}, but the answer type of {kind.__name__} is {type_name(expected)}"
+        )
 
 
 def _check_answers(where: str, kind: type[Message[Any]], returned: _ReturnType) -> None:
@@ -570,7 +574,7 @@ def _check_answers(where: str, kind: type[Message[Any]], returned: _ReturnType) 
             return
     given = type_name(returned.bare)
     wanted = f"list[{type_name(expected)}] or list[{type_name(expected)} | Refused]"
-    raise TypeError(f"{where} returns {given}, but a batch of {kind.__name__} is answered by {wanted}")
+    raise TypeError(f"{where} returns {given}, but the handler for a batch of {kind.__name__} must return {wanted}")
 
 
 def _element(annotation: Any) -> Any:

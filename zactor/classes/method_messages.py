@@ -451,7 +451,9 @@ def method(
         if isinstance(handler, property):
             raise TypeError(f"{place_of(handler.fget)}: a method cannot be a property; remove one of the decorators")
         if not callable(handler) and not isinstance(handler, classmethod):
-            raise TypeError(f"@method belongs above a `def`, and got a {type(handler).__name__}; remove that decorator")
+            raise TypeError(
+                f"@method must decorate a `def`, but got a {type(handler).__name__}; remove the decorator below @method"
+            )
         options = MessageOptions(wire, idempotent, repeated)
         return MessageMethod(handler, options, interleave=interleave, concurrency=concurrency, shield=shield)
 

@@ -90,7 +90,7 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if not isinstance(self.line, str) or not isinstance(self.zone, str):
-            raise TypeError(f"Cron takes a line and the name of a zone as texts, {_EXAMPLE}")
+            raise TypeError(f"the schedule and the time zone of a Cron must be strings, {_EXAMPLE}")
         try:
             _is_for_all_hours(self.line)
             _zone(self.zone)
@@ -143,10 +143,15 @@ def check_due_field(message: Message[Any], cron: Cron) -> None:
     if DUE in getattr(kind, "__struct_fields__", ()):
         hint = next(each.type for each in msgspec.structs.fields(kind) if each.name == DUE)
         if not any(getattr(each, "__name__", "") == "datetime" for each in (hint, *typing.get_args(hint))):
-            raise TypeError(f"{kind.__name__}.{DUE} gets the time of its Cron: write `{DUE}: datetime | None = None`")
+            raise TypeError(
+                f"{kind.__name__}.{DUE} has the wrong type, since Cron sets it to the scheduled time: "
+                f"write `{DUE}: datetime | None = None`"
+            )
         if getattr(message, DUE) is not None:
             fix = f"give it {DUE}=None, and keep your own time in a field with another name"
-            raise ValueError(f"{kind.__name__}.{DUE} gets the time of its Cron, which would replace your value: {fix}")
+            raise ValueError(
+                f"{kind.__name__}.{DUE} already has a value, which Cron would overwrite with the scheduled time: {fix}"
+            )
         with_due(message, cron, 0)
 
 

@@ -88,7 +88,9 @@ def judge_order(
         if operation.call.function not in model.reads | model.writes:
             known = ", ".join(sorted(model.reads | model.writes))
             found = f"operation {operation.id} is '{operation.call}'"
-            raise UserError(f"{type(model).__name__} knows {known}; {found}: is this the model of that history?")
+            raise UserError(
+                f"{type(model).__name__} supports only {known}, but {found}; is this the right model for the history?"
+            )
     _check_results(model, operations)
     steps_max = steps_max or max(STEPS_MAX, STEPS_EACH * len(operations))
     if criterion != LINEARIZABLE and _is_linearizable(operations, model, steps_max // 4):

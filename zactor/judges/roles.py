@@ -58,7 +58,9 @@ def check_plain(function: Any, what: str) -> None:
     """Raise `UserError` for an async function or a generator function, since a plain call would not run the body."""
     for each in (function, _body_of(function)):
         if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
-            raise UserError(f"{what} is async, and nothing awaits it: {_place(each)}write `def` instead of `async def`")
+            raise UserError(
+                f"{what} is async, but would never be awaited: {_place(each)}write `def` instead of `async def`"
+            )
         if inspect.isgeneratorfunction(each):
             raise UserError(f"{what} is a generator, so its body would never run: {_place(each)}remove `yield`")
 

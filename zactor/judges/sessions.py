@@ -46,10 +46,13 @@ def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str])
         if operation.call.function not in _READS | _WRITES:
             known = ", ".join(sorted(_READS | _WRITES))
             raise UserError(
-                f"the checker of sessions knows only {known}; operation {operation.id} is '{operation.call}'"
+                f"the session checker supports only {known}, but operation {operation.id} is '{operation.call}'"
             )
         if operation.call.function in ("write", "put") and not operation.call.arguments:
-            raise UserError(f"operation {operation.id} is '{operation.call}': expected the value as its argument")
+            raise UserError(
+                f"operation {operation.id} is '{operation.call}', a write without a value; "
+                "pass the written value as its argument"
+            )
     sources: dict[int, int] = {}  # by the id of a read
     doubtful = 0
     for read in judged:

@@ -69,7 +69,7 @@ def add_cron_job(
     service = launcher["metadata"]["name"]
     name = f"{service.removesuffix(LAUNCHER)}save"
     if len(name) > NAME_LENGTH_MAX:
-        raise UserError(f"the name of a CronJob may have at most {NAME_LENGTH_MAX} characters, and {name} has more")
+        raise UserError(f"{name} is too long: the name of a CronJob may have at most {NAME_LENGTH_MAX} characters")
     pod = launcher["spec"]["template"]["spec"]
     (own,) = pod["containers"]
     own["env"].append({"name": TARGET, "value": schedule.url.replace("$", "$$")})

@@ -48,7 +48,10 @@ def constant_of(bound: str) -> tuple[ModuleType, str]:
             module = importlib.import_module(module_name)
             if type(vars(module).get(name)) is int and name in _formulas_of(module):
                 return module, name
-    raise UserError(f"zactor defines no bound {bound!r}; name a constant with the module that defines it, or remove it")
+    raise UserError(
+        f"zactor defines no bound {bound!r}; write it as MODULE.CONSTANT, with the module that defines the "
+        "constant, or remove the entry"
+    )
 
 
 @contextmanager

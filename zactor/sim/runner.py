@@ -195,8 +195,8 @@ def check(topology: Topology) -> None:
     kind = workload_kind(topology)
     links_of(kind, topology)
     if not topology.nemesis and not targets_of(topology, trial).nodes:
-        fix = "name fewer nodes, or leave kinds of faults out by `without`"
-        raise UserError(f"{topology.file}: sim.spare: no node is left for the faults; {fix}")
+        fix = "spare fewer nodes, or use `without` to exclude some kinds of faults"
+        raise UserError(f"{topology.file}: sim.spare: no node is left to inject faults into; {fix}")
     last_client_of(topology, 0)
     try:
         model_named(model_of(topology), Path(topology.folder))
@@ -523,7 +523,7 @@ class TrialRun:
         sim = self._sim
         before = sim.inputs()
         if self._adversary is not None and before > self._adversary.events_max:
-            raise TrialEnd("unknown", "the run was given up at its limit of events")
+            raise TrialEnd("unknown", "the run was stopped at its event limit")
         self._run_until(end_ns, lambda: sim.inputs() - before > INPUTS_MAX)
         if sim.inputs() - before > INPUTS_MAX:
             raise TrialEnd("stuck", f"more than {INPUTS_MAX} events in 0.1 s; busiest: {self._busiest()}", "storm")

@@ -29,7 +29,7 @@ def require_linux_or_macos() -> None:
     """Raise `UserError` unless this is Linux or macOS, the systems on which topologies run."""
     require_unix()
     if SYSTEM_NAME not in ("Linux", "macOS"):
-        raise UserError(f"topologies run on Linux and macOS, and this is {SYSTEM_NAME}: use a container: {CONTAINER}")
+        raise UserError(f"topologies run only on Linux and macOS, not on {SYSTEM_NAME}; use a container: {CONTAINER}")
 
 
 def require_linux(feature: str = "this", instead: str = "use a container") -> None:

@@ -90,11 +90,11 @@ def pytest_configure(config: pytest.Config) -> None:
     count = config.getoption("--zactor-seeds")
     seed = config.getoption("--zactor-seed")
     if count is not None and seed is not None:
-        raise pytest.UsageError("--zactor-seeds and --zactor-seed exclude each other: leave one of them out")
+        raise pytest.UsageError("--zactor-seeds and --zactor-seed cannot be used together")
     if count is not None and count < 1:
-        raise pytest.UsageError(f"--zactor-seeds {count}: expected how many seeds, 1 or more")
+        raise pytest.UsageError(f"--zactor-seeds {count}: the number of seeds must be at least 1")
     if seed is not None and seed < 0:
-        raise pytest.UsageError(f"--zactor-seed {seed}: expected a number that is not negative")
+        raise pytest.UsageError(f"--zactor-seed {seed}: the seed must not be negative")
     config.pluginmanager.register(Tally())
     config.add_cleanup(functools.partial(setattr, unasked, "is_strict", unasked.is_strict))  # pytest may run in pytest
     try:

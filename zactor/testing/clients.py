@@ -66,7 +66,7 @@ class StageClients:
         if differing := sorted(name for name, value in wanted.items() if self._variables.get(name, value) != value):
             hint = "a stage has one environment, so give each app a test of its own"
             raise ValueError(
-                f"{node} needs another value of {', '.join(differing)} than an app that is already running; {hint}"
+                f"{node} and an app that is already running need different values for {', '.join(differing)}; {hint}"
             )
         missing = {name: value for name, value in wanted.items() if name not in os.environ}
         self._undo.enter_context(within(missing))

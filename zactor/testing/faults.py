@@ -341,7 +341,7 @@ class Simulated(Stage):
         __tracebackhide__ = True
         holding, letter = self._next_letter(self._selection(source, target, kinds), within)
         if self._backend.is_paused(letter.lane.world.process):
-            raise ValueError(f"{letter.lane.world.process} is paused, and takes no message: resume it first")
+            raise ValueError(f"{letter.lane.world.process} is paused, so it cannot receive messages: resume it first")
         message = held_message(letter)
         holding.deliver(letter)
         self._let_react(letter.lane.world)
@@ -444,7 +444,7 @@ class Simulated(Stage):
         name = name_of(node)
         self._processes_meant(name)
         if self.is_sharded(name):
-            raise ValueError(f"{name} has keys or copies, so its timers cannot be awaited: use until(condition)")
+            raise ValueError(f"{name} is keyed or replicated, so its timers cannot be awaited: use until(condition)")
         fired: list[tuple[str, Any]] = []
         wanted = cast("type[Message[Any]] | None", kind)
 
@@ -493,22 +493,24 @@ class Simulated(Stage):
         """
         for kind in kinds:
             if not (isinstance(kind, type) and issubclass(kind, Message)):
-                raise TypeError(f"expected a source, a target, and then classes of messages; found {kind!r}")
+                raise TypeError(f"expected a source, a target, and then message classes; found {kind!r}")
         selection = MessageSelection(_names(source), _names(target), kinds)
         names = (*selection.sources, *selection.targets)
         processes = {process for name in names for process in self._processes_meant(name)}
         if len(processes) == 1 and "*" not in names:
-            raise ValueError(f"a {selection} stays in one process, and cannot be held: give each actor its own process")
+            raise ValueError(
+                f"cannot hold a {selection}, since sender and receiver share a process: give each actor its own process"
+            )
         return selection
 
     def _timer_selection(self, node: Any, kinds: tuple[Any, ...]) -> TimerSelection:
         """Check the arguments of `hold_timers`. Raises TypeError and ValueError."""
         if isinstance(node, type) or not all(isinstance(kind, type) and issubclass(kind, Message) for kind in kinds):
-            raise TypeError(f"expected a node or '*', and then classes of messages; found {(node, *kinds)!r}")
+            raise TypeError(f"expected a node or '*', and then message classes; found {(node, *kinds)!r}")
         selection = TimerSelection(_names(node), kinds)
         for name in selection.nodes:
             if self.is_sharded(name):
-                raise ValueError(f"{name} has keys or copies, so its timers cannot be held")
+                raise ValueError(f"{name} is keyed or replicated, so its timers cannot be held")
             self._processes_meant(name)
         return selection
 
@@ -524,7 +526,7 @@ class Simulated(Stage):
         homes = {each.name: process for process, instances in placed.items() for each in instances}
         homes |= {process: process for process in (*placed, *self.sim.processes)}
         if ":" in name:
-            raise ValueError(f"a script cannot single out the entity {name}: name its node, {name.partition(':')[0]}")
+            raise ValueError(f"cannot select the single entity {name}: select its whole node, {name.partition(':')[0]}")
         found = {process for actor, process in homes.items() if means(name, actor) or means(actor, name)}
         if not found:
             raise ValueError(f"there is no node {name!r}.{did_you_mean(name, homes)}")
@@ -632,5 +634,5 @@ def _names(given: Any) -> tuple[str, ...]:
 
 def _fault_kind(kind: str) -> Any:
     if kind not in FAULTS:
-        raise ValueError(f"there is no fault {kind!r}.{did_you_mean(kind, FAULTS)} There are {', '.join(FAULTS)}")
+        raise ValueError(f"there is no fault {kind!r}.{did_you_mean(kind, FAULTS)} The faults are: {', '.join(FAULTS)}")
     return FAULTS[kind]

@@ -227,7 +227,9 @@ class Probe:
     def _later(self) -> Later[Any]:
         later = self._expected().later
         if later is None:
-            raise AssertionError(f"{shown(self._expected().message)} is a notice, which cannot be answered")
+            raise AssertionError(
+                f"{shown(self._expected().message)} is a notice (a one-way message), so it cannot be answered"
+            )
         return later
 
     def _received(self) -> deque[Received]:

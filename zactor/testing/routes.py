@@ -103,7 +103,7 @@ class StageApp(httpx.BaseTransport):
     def _start(self, timeout_s: float | None) -> None:
         __tracebackhide__ = True
         if not self._clients.until(self._is_awake, timeout_s):  # live, too, a caller waits for a restart
-            raise httpx.ConnectTimeout(f"{self._node} does not run")
+            raise httpx.ConnectTimeout(f"{self._node} is not running")
         if self._actor is self._present_actor() and self._answer is not None:
             return
         self.stop()
@@ -112,9 +112,9 @@ class StageApp(httpx.BaseTransport):
         life = self._clients.loop.create_task(self._live(), context=self._context.copy())
         self._life = life
         if not self._clients.until(lambda: self._answer is not None or life.done(), TIMEOUT_S):
-            raise AssertionError(f"the lifespan of {self._node} has not started the app in {TIMEOUT_S:g} s")
+            raise AssertionError(f"the lifespan startup of {self._node} did not complete within {TIMEOUT_S:g} s")
         if life.cancelled():
-            raise httpx.ConnectError(f"{self._node} has ended while its app started")
+            raise httpx.ConnectError(f"{self._node} stopped while its app was starting")
         if life.done():
             life.result()
 
@@ -196,7 +196,7 @@ class _Exchange(httpx.SyncByteStream):
             self._sent_bytes += len(piece)
             announced = self._announced_bytes
             if announced is not None and (self._sent_bytes > announced or (is_last and self._sent_bytes < announced)):
-                raise RuntimeError(f"the answer has {self._sent_bytes} bytes, and its content-length is {announced}")
+                raise RuntimeError(f"the response has {self._sent_bytes} bytes, but its content-length is {announced}")
             self._unread += piece
         self._is_complete = is_last
 

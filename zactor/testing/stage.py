@@ -236,7 +236,9 @@ class Stage(RunCalls):
         name = name_of(subscriber)
         publisher, _, topic = name_of(source).partition(".")
         if any(each.keyed for each in self._sharded.get(name, ())):
-            raise ValueError(f"{name} is keyed, so it cannot subscribe; let a plain actor subscribe, and tell it")
+            raise ValueError(
+                f"{name} is keyed, so it cannot subscribe; let a plain actor subscribe and forward the messages"
+            )
         for own in self._instances_of(name):
             wanted = self._subscriptions.setdefault(own, {})
             for each in self._instances_of(publisher):
@@ -255,7 +257,9 @@ class Stage(RunCalls):
         if instance.name in placed:
             raise ValueError(f"an actor named {instance.name!r} already exists")
         if process in (each.name for each in self._processes):
-            raise ValueError(f"process {process!r} runs already: add its actors before time passes")
+            raise ValueError(
+                f"process {process!r} is already running: add all its actors before the test advances time"
+            )
         self._waiting.setdefault(process, []).append(instance)
         if instance.sharding:
             self._sharded.setdefault(instance.node, []).append(instance)
@@ -655,7 +659,7 @@ class Stage(RunCalls):
         self.begin()
         name = name_of(entity)
         if not self._is_entity(name):
-            raise ValueError(f"{name!r} is neither an entity nor a node with copies; an entity is written NODE:KEY")
+            raise ValueError(f"{name!r} is neither an entity nor a replicated node; an entity is written NODE:KEY")
         return self._leader(name).name
 
     def _is_entity(self, name: str) -> bool:

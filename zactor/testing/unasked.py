@@ -55,7 +55,7 @@ class UnaskedFailures:
         classes = kind if isinstance(kind, tuple) else (kind,)
         are_classes = all(isinstance(each, type) and issubclass(each, BaseException) for each in classes)
         if not are_classes and not isinstance(kind, str):
-            raise TypeError(f"expected a class of exceptions such as KeyError, or a text; found {kind!r}")
+            raise TypeError(f"expected an exception class such as KeyError, or a string; found {kind!r}")
         self._allowed.append((kind, node))
         self._allowed_failures += [each for each in self._failures if each.fits(kind, node)]
         self._failures = [each for each in self._failures if not each.fits(kind, node)]

@@ -43,7 +43,7 @@ class Secret:
 
     def __init__(self, text: str) -> None:
         if not isinstance(text, str):
-            raise TypeError(f"a Secret holds a text, not a {type(text).__name__}")
+            raise TypeError(f"the value of a Secret must be a string, not a {type(text).__name__}")
         content = text.encode("utf-8", "surrogatepass")
         padded = content + b"\xff" * (STEP_BYTES - len(content) % STEP_BYTES)  # UTF-8 has no such byte
         self._marked = text if _MARKED.fullmatch(text) else f"{MARK}{padded.hex()}."

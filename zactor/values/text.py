@@ -48,7 +48,7 @@ def read_text(path: str | Path, size_max: int = 16 << 20) -> str:
     except (OSError, ValueError) as error:  # ValueError: a name with a zero byte
         raise UserError(f"{path}: cannot be read: {getattr(error, 'strerror', error)}") from error
     if len(content) > size_max:
-        raise UserError(f"{path}: has more than {size_max} bytes, which is the limit")
+        raise UserError(f"{path}: the file is too large: it has more than {size_max} bytes")
     return decode_text(content, path)
 
 

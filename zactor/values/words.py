@@ -98,7 +98,7 @@ def _from_stored_form(digits: Any, annotation: Any) -> Any:
     try:
         value = reader_of(annotation).of_stored(bytes.fromhex(digits))
     except (ValueError, TypeError) as problem:
-        raise WrongValueError((), f"the value that the Python code gave cannot be read: {problem}") from None
+        raise WrongValueError((), f"cannot read the value that was set in Python code: {problem}") from None
     if not fits(annotation, value):
         raise WrongValueError((), f"expected {type_name(annotation)}, found a {type(value).__name__}")
     return value

@@ -114,7 +114,7 @@ def test_commands_print_a_feed_and_a_key_needs_the_right_watch(place, monkeypatc
     full = place.shell(f"{sys.executable} -P -m zactor.cli.main workflow follow runs:1 > /dev/full")
     assert (full.code, full.err.count("\n"), "No space left" in full.err) == (1, 1, True), full.err
     assert "has no offset 7" in zactor(place, "workflow follow runs:1 --after 7", 1)
-    assert "no item of counter" in zactor(place, "state follow counter --timeout 100ms", 124)
+    assert "no item arrived from counter" in zactor(place, "state follow counter --timeout 100ms", 124)
     zactor(place, "key new reader --may watch -o reader.key")
     zactor(place, "key new writer --may ask,tell -o writer.key")
     with Client(place.folder / "reader.key") as reader, Client(place.folder / "writer.key") as writer:

@@ -69,7 +69,7 @@ def transactions_in(operations: Sequence[Operation]) -> list[ListTransaction]:
             for value in values:
                 if (key, value) in appended:
                     problem = f"appends {value_text(value)} to {value_text(key)} a second time"
-                    raise WrongOperation(operation, f"{problem}; give each append to a key a value of its own")
+                    raise WrongOperation(operation, f"{problem}; the values appended to one key must be unique")
                 appended.add((key, value))
         transactions.append(transaction)
     return transactions

@@ -92,7 +92,7 @@ class LightRun(TrialRun):
     def _step(self, end_ns: int) -> None:
         self._run_until(end_ns)
         if self._sim.wakings >= self._sim.wakings_max:
-            raise TrialEnd("unknown", "the run was given up at its limit of events")
+            raise TrialEnd("unknown", "the run was stopped at its event limit")
 
 
 class UnhealedRun(LightRun):

@@ -126,7 +126,7 @@ def _copy_folder(files: Iterable[tuple[str, Iterable[bytes]]], place: StatePlace
     for path, pieces in files:
         target = folder / path
         if not target.resolve().is_relative_to(folder.resolve()):
-            raise UserError(f"{place} has sent a file outside of its state: {path!r}")
+            raise UserError(f"{place} sent a file whose path is outside of the state folder: {path!r}")
         target.parent.mkdir(parents=True, exist_ok=True)
         with target.open("wb") as file:
             file.writelines(pieces)

@@ -108,7 +108,7 @@ class FeedCursor:
         except TimeoutError:
             if not timeout.expired():
                 raise
-        raise AskTimeout(f"no item of {self._place.address} has come in {self._timeout_s:g} s{self._trouble}")
+        raise AskTimeout(f"no item arrived from {self._place.address} within {self._timeout_s:g} s{self._trouble}")
 
     async def _read(self) -> FeedPage:
         client = self._client

@@ -78,5 +78,5 @@ def _format_of(form: str | None, file: Path | None, *, as_json: bool) -> str:
     if form is None:
         raise UserError(f"the format of {file} is unknown; end the name with .csv, .jsonl or .sqlite, or add --format")
     if form == "sqlite" and is_stream:
-        raise UserError("a database needs a file; add -o FILE.sqlite")
+        raise UserError("the sqlite format needs an output file; add -o FILE.sqlite")
     return form

@@ -52,7 +52,10 @@ class QueryEngine:
 
     def __init__(self, source: StateSource, timeout_s: float, progress: ShowProgress | None = None) -> None:
         if sqlite3.sqlite_version_info < SQLITE_MIN:
-            raise UserError(f"queries need SQLite 3.38, and this Python has {sqlite3.sqlite_version}; use a newer one")
+            raise UserError(
+                f"queries need SQLite 3.38 or later, but this Python has {sqlite3.sqlite_version}; "
+                "use a Python with a newer SQLite"
+            )
         self._source = source
         self._nodes = source.nodes()
         self._deadline_s = time.monotonic() + timeout_s

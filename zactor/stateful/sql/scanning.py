@@ -113,7 +113,7 @@ class RunningState:
                 await asyncio.sleep(RETRY_S * attempt)
             if len(content) == size == size_now:
                 return read_page(content)
-        raise Refused(f"{title} cannot be read: it restarts, or serves too many large queries; try again")
+        raise Refused(f"{title} cannot be read: it is restarting, or is busy with too many large queries; try again")
 
     async def _ask(self, address: str, title: str, message: Message[A]) -> A:
         until_s = min(self._deadline_s, self._now_s() + PATIENCE_S)
