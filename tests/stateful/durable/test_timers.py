@@ -211,3 +211,32 @@ def test_after_a_restore_a_new_timer_has_a_number_that_neither_state_has_used(co
         new.ask(piece)
 
     assert new.ask("self.after(1, see(1))") > 3
+
+
+class Muted(Ticking):
+    def on_start(self) -> None:
+        super().on_start()
+        self.cancel(self.after(1, see("once")))
+        for timer in self.timers[:-1]:
+            self.cancel(timer)
+
+
+@pytest.mark.parametrize("last", ["x", "y"])
+@only_in(JOURNAL, KEYED)  # one shape for each store
+def test_a_stored_timer_that_on_start_declares_and_cancels_neither_goes_on_nor_doubles(last):
+    ground = Ground(p={"a": Muted})
+    for ticks in ([(2, "x")], [(2, "x"), (2, last)], [(2, "x"), (2, last)]):
+        change(ground, *ticks)
+        ground.ask("self.limit += 1;")
+    ground.run(2.5)
+    assert ground.ask("self.seen") == [last]
+
+
+@pytest.mark.parametrize(("changed", "seen"), [((2, "x"), []), ((3, "y"), ["y"])])
+@only_in(JOURNAL)  # all shapes share the declarations
+def test_a_cancelled_timer_begins_again_only_with_another_message(changed, seen):
+    ground = ticking((3, "x"))
+    ground.ask("self.cancel(1)")
+    change(ground, changed)
+    ground.run(4)
+    assert ground.ask("self.seen") == seen

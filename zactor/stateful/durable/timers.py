@@ -131,6 +131,7 @@ class _Declaration(NamedTuple):
 
     timer: Timer
     message: Message[Any] | None
+    is_repeated: bool = False  # `every` has found it among the stored timers
 
     def is_same_as(self, other: _Declaration) -> bool:
         own = self.timer
@@ -188,15 +189,18 @@ class Timers:
         number = next((number for number, old in self._stored.items() if old.is_same_as(declaration)), 0)
         if number:
             timer = self._stored.pop(number).timer._replace(kept=timer.kept)
+            declaration = _Declaration(timer, message, is_repeated=True)
         else:
             number = self._entries.next_number(TIMER)
-        self._declared[number] = _Declaration(timer, message)
+        self._declared[number] = declaration
         return number
 
     def cancel(self, number: int) -> bool:
         """Cancel a timer. Return False if the timer has fired, or was cancelled before."""
         if self._declared is not None and number in self._declared:
-            del self._declared[number]
+            declaration = self._declared.pop(number)
+            if declaration.is_repeated:  # `declare` has to remove its entry, unless `on_start` declares it once more
+                self._stored[number] = declaration
             return True
         entry = self.changes.get(number, self.source.values.get(f"{TIMER}{number}"))
         if entry is None or sort_of(entry) == CANCELLED:
