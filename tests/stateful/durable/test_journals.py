@@ -16,6 +16,7 @@ from zactor.stateful.durable import homefiles
 from zactor.stateful.durable.entries import NODE, Entries
 from zactor.stateful.durable.export import attributes_of
 from zactor.stateful.durable.journals import Batch, States, journals_in, parts_of, read_journals, read_parts, whole
+from zactor.stateful.durable.stored_states import STATES
 from zactor.storage.journal import OURS, LostEnd, origin_of, record
 from zactor.storage.length import LENGTH, JournalLength, length_in
 from zactor.world import Sync, Truncate, Write
@@ -237,3 +238,16 @@ def test_a_new_home_outranks_all_others_whatever_the_clock_says(tmp_path: Path) 
     assert found == {"a": 2, "b": None, "c": 1, "d": None}
     assert [name for name, home in homes.items() if home.has_left] == ["b"]
     assert homes["d"].generation > future + 7
+
+
+def test_a_rename_reaches_each_message_of_the_peers_and_puts_a_replaced_state_aside(tmp_path: Path) -> None:
+    def of_peer(name: str) -> dict[str, Any]:
+        waiting = {f"o1 {name}": ["Do", b""], f"o2 {name}": ["Do", b"", name, b"trace"], "o1 c#3": ["Do", b"", "c:k"]}
+        return waiting | {f"h{name}": ["$1", 4], f"no{name}": 2, "x1": [["Do", b""], 0, name, name, "why"], "a": b""}
+
+    homefiles.write_home(tmp_path, {"a": {"e": "own"}, "b": {"e": "replaced"}, "peer": of_peer("a")})
+    STATES.rename(tmp_path, {"a": "b"}, ["a", "peer"], lambda name: tmp_path / name)
+
+    after, aside = (homefiles.read_states(each, homefiles.listed(each)) for each in (tmp_path, tmp_path / "b"))
+    assert (after, aside) == ({"a": {NODE: True}, "b": {"e": "own"}, "peer": of_peer("b")}, {"b": {"e": "replaced"}})
+    assert [STATES.is_listed(tmp_path, FOLDER, name) for name in "bc"] == [True, False]

@@ -145,7 +145,8 @@ def renamed(entries: dict[str, Any], names: Mapping[str, str]) -> dict[str, Any]
         if key[0] == OUTGOING:
             start = key.partition(" ")[0] + " "
         if start and key[len(start) :] in names:
-            changed[start + names[key[len(start) :]]] = value
+            name = names[key[len(start) :]]
+            changed[start + name] = _readdressed(value, name) if key[0] == OUTGOING else value
         elif key[0] == PARKED:
             parked = ParkedEntry(*value)
             sender = names.get(parked.sender, parked.sender)
@@ -153,6 +154,12 @@ def renamed(entries: dict[str, Any], names: Mapping[str, str]) -> dict[str, Any]
         else:
             changed.setdefault(key, value)
     return changed
+
+
+def _readdressed(outgoing: list[Any], name: str) -> list[Any]:
+    """Return an `OUTGOING` entry for a renamed receiver. An entry with a trace context has the address, too."""
+    kind, body, *optional = outgoing
+    return [kind, body, name, *optional[1:]] if optional else outgoing
 
 
 def _remove_unused(state: Path) -> None:
