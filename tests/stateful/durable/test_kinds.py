@@ -55,7 +55,11 @@ def make(body: str, words: str = "") -> None:
         ("def f(self): return lambda: self.in_thread(print)", "use self.step"),
         ("def f(self): self.later()", "answer at once"),
         ("__slots__ = ('x',)", "__slots__"),
-        ("def on_stop(self): pass", "has on_stop"),
+        ("pass\n def on_stop(self): pass", ":3: Kind has on_stop"),
+        ("rng = 5", "has rng"),
+        ("@on\n def upgrade(self, message: Do) -> Any: pass", "upgrade is a handler"),
+        ("pass\nclass Keyed(Kind, keyed=True): erase = 5", "Keyed has erase"),
+        ("pass\nclass Keyed(Kind, keyed=True): pass\nclass Child(Keyed, keyed=False): pass", "base class is keyed"),
         ("def upgrade(self, version): pass", "never be called.*version=2"),
         ("@on\n def f(self, message: Big) -> None: pass", "Big.content is Bulk"),
         ("store: Ref[Big]", "Big.content is Bulk"),
@@ -69,8 +73,10 @@ def test_what_cannot_be_kept_is_refused_when_the_class_is_made(body: str, text: 
 
 def test_names_of_its_own_are_not_refused_and_built_in_messages_are_not_shown() -> None:
     make("def f(self, other):\n  self.ask = other.disk\n  return self.ask, self.send()\n def send(self): pass")
-    with pytest.raises(TypeError, match="version='2'"):
-        make("pass", "version='2'")
+    make("@on\n def cancel(self, message: Do) -> Any: pass", "feed_items=1")
+    for words in ("version='2'", "version=0", f"version={1 << 63}", "feed_items=0", "feed_items=1.0", "keyed=1"):
+        with pytest.raises(TypeError, match=words):
+            make("pass", words)
 
     assert (list(describe(Doer).messages), list(describe(Doer).settings)) == (["Do"], ["limit", "names"])
 

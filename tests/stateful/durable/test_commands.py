@@ -1,0 +1,206 @@
+"""The commands of `zactor state` on a stage, and those for parked messages. `*` in an expected text is any text."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import io
+import re
+import sys
+from types import SimpleNamespace
+
+import pytest
+import typer
+
+from tests.stateful.durable.test_stored_timers import Arm, Bell, Bells, Ring
+from zactor import ActorFailed, AskTimeout, Cron, UserError, Workflow
+from zactor.errors import ZactorError
+from zactor.stateful.durable import cli, cli_parked
+from zactor.stateful.durable.messages import GiveBack, ListAside
+from zactor.stateful.durable.parked import ParkedMessage
+from zactor.stateful.entities.client import key_batches
+from zactor.stateful.erasing.outcomes import Erasure
+
+pytestmark = pytest.mark.costly
+
+
+class Job(Workflow):
+    async def run(self, ring: Ring) -> None:
+        for _ in range(21 if ring.by == "long" else 0):
+            await self.sleep(0.001)
+
+
+class Clock(Bell):
+    def on_start(self) -> None:
+        self.hands = (1, 2)
+        self.every(Cron("0 9 * * *", "UTC"), Ring(by="cron"))
+
+
+class StagedClient:
+    def __init__(self, stage):
+        self.stage = stage
+        sharded = {"bells": True, "jobs": True, "copied": False}
+        durable = ["bell", "clock", "off", "tills/0"]
+        self.book = SimpleNamespace(sharded=sharded, durable=durable, nodes=durable, stopped=["off", "copied/0"])
+        self.topology = SimpleNamespace(nodes={"jobs": SimpleNamespace(is_workflow=True)})
+
+    def ref(self, name):
+        if name in ("nobody", "tills"):
+            raise UserError(f"no instance {name}")
+
+    def names(self, node):
+        return [f"{node}/0"]
+
+    def _key_batches(self, node, prefix, after, _timeout_s):
+        return key_batches(self.ask, node, prefix, after)
+
+    async def ask(self, address, message, timeout_s=5):
+        return self.stage.ask(address, message)
+
+    async def erase(self, *entities, purge, timeout_s):
+        return Erasure(self.stage.erase(*entities).erased, ("a backup",) if purge else ())
+
+    async def purge_former_values(self, *entities, timeout_s):
+        return Erasure(())
+
+
+@pytest.fixture
+def state(virtual, monkeypatch, capsysbinary, tmp_path):
+    """Runs a command, compares its output or its error with a text, and returns the output."""
+    for name, kind in {"bell": Bell, "clock": Clock, "bells": Bells, "jobs": Job}.items():
+        virtual.add(name, kind, **({"shards": 1} if name.endswith("s") else {}))
+    monkeypatch.setattr(cli, "run", lambda work, *_flags: asyncio.run(work(StagedClient(virtual))))
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    monkeypatch.chdir(tmp_path)
+    command = typer.main.get_command(cli.app)
+
+    def run(line: str, expected: str) -> bytes:
+        try:
+            command.main(line.split(), standalone_mode=False)
+        except ZactorError as error:
+            print(error)
+        out, err = capsysbinary.readouterr()
+        said = " ".join((err + out).decode(errors="replace").split())
+        assert re.fullmatch(re.escape(expected).replace(r"\*", ".*"), said), said
+        return out
+
+    return run
+
+
+def test_runs_are_counted_unless_a_flag_asks_for_keys_and_a_long_history_is_shortened(virtual, state):
+    for key in ("a", "ab", "ac", "long"):
+        virtual.ask(f"jobs:{key}", Ring(by=key))
+    virtual.result("jobs:long")
+    state("list jobs:", "RUNS STATUS LINE WAITS FOR EXAMPLE 4 done - - a")
+    state("list jobs --status all", "a ab ac long")
+    state("list jobs --after ab", "ac long")
+    state("list jobs --limit 1 --json", '{"node":"jobs","key":"a"}')
+    state("list jobs --status done --prefix a --after a", "ab ac")
+    state("list jobs --status parked", "")
+    state("list jobs --status odd", "--status is 'odd'; *")
+    state("list bells", "")
+    state("get jobs:long --exact", 'zactor: --exact has no effect *"left_out"*')
+    assert b"left_out" not in state("get jobs:long --all", '{ "*') + state("get jobs:long --json", '{"*')
+    state("timers jobs", "the timers of jobs belong to its runs*")
+
+
+def test_timers_are_shown_with_their_schedules(virtual, state):
+    state("timers bells", "zactor: no timer is stored")
+    state("timers bells --remove Ring --yes", "zactor: bells has no timer with Ring. bells: 0 timers removed")
+    virtual.ask("bells:a", Arm())
+    state("timers bells:a", "ADDRESS MESSAGE DUE EVERY bells:a Ring *+00:00 10s *RingAgain *+00:00 -")
+    state("timers clock", "ADDRESS MESSAGE DUE EVERY clock Ring *T09:00:00+00:00 0 9 *")
+    state("timers clock --remove Rin --yes", "zactor: clock has no timer with Rin. Did you mean *")
+    state("timers clock --remove X --yes", "* Its timers have: Ring. clock: 0 timers removed")
+    state("timers bells --remove RingAgain --yes", "bells: 1 timer removed")
+    assert b"RingAgain" not in state("get bells:a --json", '{"rung":[],*"$timers":*')
+    state("get clock --json", '{"hands":[1,2],"$timers":[{"message":"Ring","due":*"zone":"UTC"}]}')
+    state("get clock --json --exact", '{"hands":{"$tuple":[1,2]},*')
+
+
+def test_an_erasure_needs_consent_and_says_what_became_of_each_entity(virtual, state):
+    virtual.ask("bells:a", Arm())
+    state("erase bells:a", "this erases bells:a; add --yes to confirm")
+    state("erase bells:a bells:b --purge", "this erases 2 entities, and all recordings of the node; *")
+    state("purge-former-values bells:a", "this erases the former values of bells:a, *")
+    state("purge-former-values bells:a bells:b", "this erases the former values of 2 entities, *")
+    state("purge-former-values bells:a bells:b --yes", "*a: former values purged bells:b: nothing is stored; purged")
+    state("erase bells:a bells:b --yes", "bells:a: erased bells:b: nothing is stored")
+    state("erase bells:a --purge --yes", "bells:a: nothing is stored; purged a purge does not reach: a backup")
+
+
+def test_an_export_goes_through_files_and_pipes_but_not_through_a_terminal(virtual, state, monkeypatch):
+    monkeypatch.setattr("zactor.stateful.durable.export.PIECE_SIZE", 100)
+    virtual.ask("bells:ä/", Arm())
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(state("save bell -", "the state of a durable *"))))
+    state("restore bell - --yes", "bell: restored from standard input")
+    state("save bell", "bell: saved * in bell.state")
+    state("restore bell", "this replaces the state of bell; add --yes to confirm")
+    for stream in (sys.stdin, sys.stdout):
+        monkeypatch.setattr(stream, "isatty", lambda: True)
+    state("save bell -", "the state is binary; *")
+    state("restore bell -", "standard input is a terminal; *")
+    state("save bells:ä/", "bells:ä/: saved * in bells.ä%2F.state")
+    state("restore bell --yes", "bell: restored from bell.state")
+    state(f"restore bells:{'x' * 188}", "*.state: cannot be read: *")
+    state(f"restore bells:{'x' * 189}", "this key is too long for the name of a file; give a FILE")
+
+
+def test_a_command_for_the_wrong_sort_of_node_says_what_to_write(state):
+    state("get bells", "bells is keyed: *")
+    state("get bells#0", "bells#0 is only a part of bells: write bells:KEY")
+    state("get copied/0", "copied/0 is only a part of copied: write copied")
+    state("get copied", "copied is stopped; *")
+    state("get off", "off is stopped; *")
+    state("get plain", "plain is not durable, * are: bells, jobs, copied, bell, clock, off, tills/0")
+    state("erase bell --yes", "bell is not an entity; *")
+    state("recover bell", "bell has no shards; * are: bells, jobs, copied")
+    state("recover copied", "copied is stopped; *")
+    state("adopt bells:a", "bells has shards, *")
+    state("adopt bell", "bell: goes on with the state that it has")
+
+
+PARKED = {"bell:1": "bells:a", "bell:2": "clock", "bell:3": "bells:a:b", "bells#4": "bells:a", "tills/0:5": "bell"}
+"""The targets of parked messages, by id."""
+
+
+@pytest.mark.parametrize(
+    ("address", "troubles", "given_back", "error"),
+    [
+        ("bells", (), "bells#4 bell:1 bell:3", ""),
+        ("bells:a", (), "bells#4 bell:1", ""),
+        ("tills", (), "tills/0:5", ""),
+        ("jobs", (), "", ""),
+        ("bell", (2,), "bell:1 bell:3 tills/0:5", "bell:2 stays parked: no"),
+        ("bell", (2, 3), "bell:1 tills/0:5", "bell:2 stays parked: no; in all 2 stay parked"),
+        ("clock", ("jobs#0",), "bell:2", "messages that jobs has parked may be left, since it does not answer: late"),
+        ("off", (), "", "off is stopped; start it first: zactor start off"),
+        ("nobody", (), "", "no instance nobody"),
+    ],
+)
+def test_a_retry_of_all_takes_the_messages_of_and_for_a_node(monkeypatch, capsys, address, troubles, given_back, error):
+    def ask(place, message):
+        if place in ("off", "plain", "bells", *troubles):
+            raise AskTimeout("late")
+        if isinstance(message, GiveBack) and message.number in troubles:
+            raise ActorFailed("no")
+        own = [name for name in PARKED if name[:-2] == place.removesuffix("#0")]
+        listed = [ParkedMessage(name, 0, "Ring", "", PARKED[name], "") for name in own]
+        return listed if isinstance(message, ListAside) else SimpleNamespace(shards=1)
+
+    async def states(_client):
+        rows = [{"node": name, "state": "ready", "set_aside": 1} for name in ("bell", "tills/0", "plain")]
+        return [*rows, {"node": "jobs/0", "state": "hung"}, {"node": "off", "state": "stopped"}], None
+
+    monkeypatch.setattr(cli_parked, "states", states)
+    with pytest.raises(ZactorError, match=f"^{error}$") if error else contextlib.nullcontext():
+        asyncio.run(cli_parked.retry_all(StagedClient(SimpleNamespace(ask=ask)), address, 1))
+    out = capsys.readouterr().out
+    assert (re.findall("(.*): given back", out), "nothing is parked" in out) == (given_back.split(), address == "jobs")
+
+
+def test_a_wrong_id_of_a_parked_message_is_refused_before_any_ask():
+    wrong = dict.fromkeys((":1", "bell:x", "bell:٣", f"bell:{10**18}"), "is not the id")
+    for name, text in (wrong | {"bell#1": "such as bell:1$", "bells:1": "such as bells#1", "off:1": "stopped"}).items():
+        with pytest.raises(UserError, match=text):
+            asyncio.run(cli_parked.give_back(StagedClient(None), name, 1))
