@@ -157,3 +157,18 @@ def test_the_whole_error_of_a_second_failing_step_is_shown_when_the_first_has_en
     virtual.run(60)
 
     assert runs.status().last_error.endswith("first")
+
+
+def test_a_failing_step_that_is_awaited_again_is_shown_and_can_be_retried(virtual, runs):
+    async def run(self, go):
+        payment = self.step(charge, 1, retries=1, pause_s=3600)
+        await self.first(payment, self.sleep(0.1))
+        await self.receive(Approve)
+        return await payment
+
+    kinds.failures.append(OSError("down"))
+    runs.begin(run)
+    runs.tell(Approve())
+    assert (runs.status().attempt, runs.status().last_error) == (2, "OSError: down")
+    virtual.retry("runs:1")
+    assert runs.result() == "receipt-1"

@@ -490,7 +490,7 @@ class RunDriver:
         run.attributes[HISTORY][execution.turns - 1] = row
         run.values.note_turn(turn, has_failed=main.error is not None)
         execution.size += len(row)
-        if turn.event == RETRYING or FAILING in run.attributes:
+        if turn.event == RETRYING or FAILING in run.attributes or execution.resumed_turn == execution.turns:
             run.note_failing(execution, turn, None if arrived is None else arrived.arrival)
         if LOSSES in run.attributes:
             self._effects.forget_losses(execution)

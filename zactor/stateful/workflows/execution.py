@@ -158,6 +158,7 @@ class Execution:
         "outputs",
         "race",
         "receiving",
+        "resumed_turn",
         "size",
         "spans",
         "times",
@@ -185,6 +186,7 @@ class Execution:
         self.has_ended = False  # all tasks are over, too, and the run waits for the steps that nobody has awaited
         self.now_ns = 0
         self.turns = 0
+        self.resumed_turn = 0  # the last turn that has awaited a failing step again, after abandoning it
         self.numbers = 0  # the number of the next command
         self.length = 0  # entries of the history: commands and failed attempts
         self.size = 0
@@ -667,6 +669,8 @@ class Execution:
         elif promise.is_abandoned:
             self.in_flight[promise] = None
             self.outputs.append(promise)
+        if promise.is_abandoned and promise.attempt > 1:
+            self.resumed_turn = self.turns
         promise.is_abandoned = False
 
     def gives_up(self, promise: CommandPromise) -> None:
