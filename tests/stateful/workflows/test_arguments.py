@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
+import hashlib
 import io
 import itertools
+import operator
+import random
 import threading
 from dataclasses import dataclass
 from types import MappingProxyType, MethodType
@@ -12,6 +16,7 @@ from types import MappingProxyType, MethodType
 import httpx
 import pytest
 
+from tests.stateful.workflows.kinds import Stock
 from tests.stateful.workflows.test_reports import after_a_crash
 
 
@@ -173,6 +178,54 @@ def test_resources_and_objects_from_outside_of_the_run_are_passed_on(runs):
 
     runs.begin(run)
     assert (runs.result(), MAILER.sent, of_the_test.sent) == ([True, True], ["global"], ["closure"])
+
+
+class Cursor(itertools.count):
+    execute = print
+
+
+class Single:
+    def __deepcopy__(self, _copies):
+        return self
+
+
+OUTSIDE = [{}.keys(), functools.partial(print), itertools.count(), asyncio.Queue(), lambda sent=MAILER: sent]
+
+
+@pytest.mark.parametrize(
+    ("make", "is_passed_on"),
+    [
+        (lambda self: [hashlib.sha256(), random.Random(1), memoryview(bytearray(1)), io.StringIO(), self], False),
+        (lambda self: [memoryview(b"a"), memoryview(bytearray()), operator.itemgetter(1), Cursor(), Single()], True),
+        (lambda self: [self.log, io.BufferedWriter(io.BytesIO()), Cart, io, len, take_off, LockedMailer()], True),
+        (lambda self: [Stock.__new__(Stock), MAILER, MAILER.send, random.Random(1).choice], True),
+        (lambda self: [], True),
+    ],
+    ids=["data", "without a copy", "resources", "of others", "only globals"],
+)
+def test_each_attempt_gets_a_copy_of_data_and_all_else_itself(virtual, runs, make, is_passed_on):
+    def compare(given, ids):
+        totals.append([id(each) in ids for each in given])
+        raise ConnectionError
+
+    async def run(self, go):
+        made = make(self) or OUTSIDE
+        await self.step(compare, made, list(map(id, made)), retries=1, pause_s=0)
+
+    runs.begin(run)
+    assert list(map(set, totals)) == [{is_passed_on}] * 2, totals
+    assert not virtual.logged("step_shares_object")
+
+
+def test_a_generator_from_outside_serves_several_steps_until_an_attempt_may_still_read_it(runs):
+    rows = (each for each in "abc")
+
+    async def run(self, go):
+        totals[:] = await self.step(next, rows), await self.step(next, rows)
+        await self.step(asyncio.sleep, 9, result=(each for each in "a"), timeout_s=0.1, retries=1)
+
+    runs.begin(run)
+    assert (totals, "`result` (a generator) is used up" in runs.status().error) == (["a", "b"], True)
 
 
 def upload(name, rows):

@@ -12,6 +12,7 @@ import pytest
 from tests.stateful.workflows.kinds import Approve, Go, Note, Place, Release, Reserve, Scripted, calls, charge
 from zactor import NotStorable, Refused, TooLarge, start_of
 from zactor.sim.determinism import escapes_in
+from zactor.stateful.workflows.loop.driven import DrivenLoop
 
 HEAD = """
 import asyncio, os, random, time, uuid
@@ -43,6 +44,13 @@ def module_of(tmp_path, monkeypatch):
         ("@on\n    def note(self, message: Note) -> None: ...", "with await self.receive"),
         ("async def run(self, go: Go): await self.receive(Reserve)", r"declare it as a Message\[None\]"),
         ("async def run(self, go: Go): await self.receive(Late)\nclass Late(Message[None]): ...", "define it before"),
+        ("class Plain(Workflow, durable=False): ...", "always durable and keyed"),
+        ("class Single(Workflow, keyed=False): ...", "always durable and keyed"),
+        ("signals = int", "receives int, but a signal"),
+        ("signals = (1,)", "receives 1, but a signal"),
+        ("run = 1", "^Flow.run must have the form"),
+        ("checkpoint = 1", "flow.py:.*Flow has checkpoint"),
+        ("@on\n    def peek(self, message: GetStatus) -> RunStatus: ...", "already uses GetStatus"),
         ("def sleep(self): ...", "has sleep, but a workflow reserves this name"),
         ("first: int = 1", "has first, but a workflow reserves this name"),
     ],
@@ -176,6 +184,20 @@ async def forgets_a_step_that_fails(self, go):
         (lambda self, go: self.receive(Reserve), "write `signals = (Reserve,)`"),
         (lambda self, go: self.ask("stock:tea", Reserve()), "takes a Ref and a Message"),
         (lambda self, go: self.gather([]), "write self.gather(*items)"),
+        (lambda self, go: self.gather(1), "not a int: give it to self.step"),
+        (lambda self, go: self.ask(self.other, 1), "takes a Ref and a Message"),
+        (lambda self, go: self.receive(1), "1 is not known as a signal"),
+        (lambda self, go: self.step(lambda: self.emit(1)), "write attempt.emit(item)"),
+        (lambda self, go: asyncio.create_task(1), "a coroutine was expected"),
+        (lambda self, go: asyncio.current_task(), "a task cannot await itself"),
+        (lambda self, go: asyncio.Future(loop=DrivenLoop()), "a Future of another event loop"),
+        (
+            lambda self, go: asyncio.sleep(1, asyncio.get_running_loop().call_soon(sys.exit)),
+            "callback raised SystemExit",
+        ),
+        (lambda self, go: asyncio.gather(*asyncio.as_completed(iter([asyncio.sleep(1)]))), "make tasks first"),
+        (lambda self, go: OSError().code, "has only attributes that can be stored"),
+        (lambda self, go: self.sleep(int(self.patched("x" * 2**20))), "at most 1 MiB is stored"),
         (lambda self, go: self.first(), "at least one"),
         (lambda self, go: self.call(charge), "only by self.step"),
         (lambda self, go: self.after(1, Go()), "has no timers"),

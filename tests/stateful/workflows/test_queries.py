@@ -26,6 +26,7 @@ from zactor import (
     Ref,
     RunNotReplayable,
     RunParked,
+    Table,
     Workflow,
     on,
 )
@@ -342,6 +343,9 @@ IS_LARGE = greater_than(9)
         (lambda ranks: functools.partial(operator.contains, ranks), operator.call),
         (lambda ranks: ranks.get, operator.call),
         (lambda ranks: weakref.ref(*ranks), lambda held, node: held() is node),
+        (lambda ranks: Table({1: [*ranks]}), lambda held, node: held[1] == [node]),
+        (lambda ranks: (Tally, operator, fee, *ranks), lambda held, node: held == (Tally, operator, fee, node)),
+        (frozenset, operator.contains),
         (dict.keys, operator.contains),
         (MappingProxyType, operator.contains),
         (weakref.WeakSet, operator.contains),
@@ -363,3 +367,16 @@ def test_a_query_that_uses_the_event_loop_gets_advice_for_queries(runs, ask):
     runs.begin(paying)
     with pytest.raises(ActorFailed, match="a query has no event loop"):
         ask(lambda self: asyncio.get_running_loop().time())
+
+
+def test_a_query_reads_the_outcome_of_each_task_that_has_one(runs, ask):
+    async def run(self, go):
+        self.tasks = [asyncio.create_task(self.step(int, text, retries=len(text))) for text in ("1", "", "x", "y")]
+        self.tasks[-1].cancel()
+        await self.receive(Approve)
+
+    runs.begin(run)
+    assert ask(lambda self: self.tasks[0].result()) == 1
+    for index, text in enumerate(["ValueError", "has no result", "has no result"], 1):
+        with pytest.raises(ActorFailed, match=text):
+            ask(lambda self, index=index: self.tasks[index].result())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
 from types import SimpleNamespace
 
@@ -10,7 +11,9 @@ import pytest
 
 from tests.stateful.workflows.test_many_runs import StagedClient, act, broken, jobs, wanted
 from zactor import ActorFailed, AskTimeout, Message, Refused, Unhandled, UserError, Workflow
-from zactor.cli.common import FAILED, OK
+from zactor.cli.common import DIFFERS, FAILED, OK, STANDARD
+from zactor.stateful.checks import run_files, trial
+from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.stateful.checks.waiting_runs import stored_runs
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.workflows import cli
@@ -220,3 +223,60 @@ def test_a_copy_of_a_run_the_viewer_and_sql_show_the_failing_step_and_the_cancel
     ]
     assert {"attempt", "last_error", "next_attempt"} <= described(runs["fails"]).keys() - described(runs["waits"])
     assert list(stage.query("select key from jobs where is_cancelled")) == [("parked",)]
+
+
+def test_a_check_takes_its_runs_from_one_source_and_reports_their_verdict(monkeypatch, capsys, tmp_path):
+    exports = {b"file": [RunsVerdict("jobs", unread="away")], b"input": [RunsVerdict("jobs", objection="no")], b"": []}
+    monkeypatch.setattr(cli, "load_file", str)
+    monkeypatch.setattr(cli, "workflows_in", lambda _topology: {"jobs": None})
+    monkeypatch.setattr(cli, "home_for", lambda _topology, lock: SimpleNamespace(running=lambda: lock))
+    monkeypatch.setattr(run_files, "verdicts_of_file", lambda _topology, content, _name: exports[content])
+    monkeypatch.setattr(trial, "try_workflows", lambda *_: [RunsVerdict("jobs", 2, warning="old", loss="lost")])
+    monkeypatch.setattr(trial, "try_stopped_workflow", lambda *_: RunsVerdict("jobs"))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"input")))
+    (file := tmp_path / "runs").write_text("file")
+    for flags, *expected in [
+        ({}, OK, "jobs: ok, no run waits\n", ""),
+        ({"folder": "running"}, OK, "jobs: ok, 2 waiting runs replay\n", "zactor: old\nzactor: lost\n"),
+        ({"runs": file}, FAILED, "", f"zactor: {exports[b'file'][0].note}\n"),
+        ({"runs": STANDARD}, DIFFERS, "no\n", ""),
+    ]:
+        assert [cli.check(**flags), *capsys.readouterr()] == expected
+    cli.check(folder="running", as_json=True)
+    assert json.loads("".join(capsys.readouterr()))["loss"] == "lost"
+    for topology, text in ((STANDARD, "can be read only once"), (file, "standard input has no export")):
+        with pytest.raises(UserError, match=text):
+            cli.check(topology, runs=STANDARD)
+
+
+def test_an_export_goes_to_a_terminal_only_on_request(commands, monkeypatch, capsys, tmp_path):
+    cli.export(["jobs"])
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    cli.export(["jobs"], STANDARD)
+    cli.export(["jobs"], tmp_path / "runs")
+    assert capsys.readouterr().out == 2 * (tmp_path / "runs").read_text() != ""
+    with pytest.raises(UserError, match="cannot be written to a terminal"):
+        cli.export(["jobs"])
+
+
+def test_the_line_of_a_run_has_the_advice_for_its_status(commands, capsys):
+    exists = "nothing was started, since a run with this key already exists"
+    for found, line, advice in [
+        (RunStatus("running", "a:1", "x", is_cancelled=True), "running and cancelled, waits for `x` at a:1", ""),
+        (RunStatus("parked", error="x" * 1000), f"parked: {'x' * 1000}", ""),
+        (RunStatus("parked", is_cancelled=True), "parked and cancelled", "jobs:1 is cancelled, and stays parked"),
+        (RunStatus("running", is_new=False), "running", exists),
+        (RunStatus("done", ended_ns=1, is_new=False), "done", f"{exists}; --again starts a new run"),
+    ]:
+        commands.cancel = lambda *_, found=found: asyncio.sleep(0, found)
+        cli.cancel(["jobs:1"])
+        out, err = capsys.readouterr()
+        assert (out, err.removeprefix("zactor: ").partition(": ")[0].strip()) == (f"jobs:1: {line}\n", advice)
+
+
+@pytest.mark.parametrize(("is_terminal", "log_s", "shown"), [(True, 1e9, "\r\x1b[K"), (False, 0, "\n")])
+def test_progress_replaces_its_line_only_on_a_terminal(jobs, monkeypatch, capsys, is_terminal, log_s, shown):
+    monkeypatch.setattr("zactor.stateful.workflows.cli_many.takes_escapes", lambda _file: is_terminal)
+    monkeypatch.setattr("zactor.stateful.workflows.cli_many.LOG_S", log_s)
+    act(jobs, CANCEL, wanted(sql="true"))
+    assert capsys.readouterr().err.endswith(f"2 of 3 done{shown}3 of 3 done{shown}zactor: 3 cancelled\n")
