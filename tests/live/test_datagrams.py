@@ -9,12 +9,15 @@ import socket
 import subprocess
 import sys
 from typing import Any
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from tests.bench import parted
 from tests.live.running import PATIENCE_S
 from zactor.context import Datagram, datagrams
+from zactor.errors import InterfaceDown
+from zactor.live import datagrams as live_datagrams
 from zactor.live.datagrams import LiveUdpPort
 from zactor.live.ports import Ports
 from zactor.system.machine import clocks, raw_ns
@@ -192,3 +195,62 @@ def test_a_port_sends_from_the_new_address_of_ipv6_when_the_machine_has_got_one(
     assert done.returncode == 0, done.stderr
     first, second, third = done.stdout.splitlines()
     assert (second, third.split()[0]) == (first, "fd09::7")
+
+
+@pytest.mark.parametrize("has_stamps", [True, False])
+def test_a_datagram_leaves_although_its_port_is_closed_in_the_same_pass(has_stamps: bool, caplog) -> None:
+    async def exchange() -> None:
+        here, there = Ear(has_stamps=has_stamps), Ear()
+        here.port.say([[there.address.encode(), b"last"]])
+        here.port.close()
+        await asyncio.sleep(0)
+        assert not caplog.text
+        assert [each.content for each in await there.hear()] == [b"last"]
+        there.port.close()
+
+    asyncio.run(exchange())
+
+
+@pytest.fixture
+def system(monkeypatch) -> Mock:
+    """A fake of the system's sockets, its clock and its loop, so that nothing leaves this process."""
+
+    def new_socket(*_kind: int) -> Mock:
+        made = MagicMock(connect=system.connect, bind=system.bind, recvmsg=Mock(side_effect=BlockingIOError))
+        made.__enter__.return_value = made
+        made.getsockname.return_value = system.host, len(system.sent) + 1
+        system.sent.append(sent := bytearray())
+        made.send = made.sendto = lambda content, *_to: sent.extend(content)
+        return made
+
+    system = Mock(socket=new_socket, sent=[], host="old", now_ns=0, inet_aton=socket.inet_aton)
+    system.configure_mock(getaddrinfo=lambda *place, flags: [[place]], if_nameindex=lambda: [(1, "eth")])
+    for name, fake in {"socket": system, "asyncio": Mock(), "raw_ns": lambda: system.now_ns, "IS_LINUX": True}.items():
+        monkeypatch.setattr(live_datagrams, name, fake)
+    return system
+
+
+def test_a_local_port_reaches_other_machines_by_a_few_sockets_that_follow_its_address(system, monkeypatch) -> None:
+    monkeypatch.setattr(live_datagrams, "CONNECTED_MAX", 2)
+    port = LiveUdpPort("udp://127.0.0.1:1,2", print)
+    port.say([[b"127.0.0.1:9", b"a"], [b"name:2", b"b"], *([b"192.0.2.%c:1" % n, b"%c" % n] for n in b"121312")])
+    for system.now_ns, system.host in ((10**9, "old"), (2 * 10**9 - 1, "new"), (2 * 10**9, "new")):
+        port.say([[b"192.0.2.2:1", b"+"]])
+    system.connect.side_effect = OSError(errno.ENETUNREACH, "no route")
+    port.say([[b"192.0.2.4:1", b"lost"], [b"127.0.0.1:1", b"c"]])
+    assert [each for each in system.sent if each] == [b"ac", b"b", b"111", b"2", b"3", b"2++", b"+"]
+
+
+@pytest.mark.parametrize(
+    ("host", "number", "error", "text"),
+    [
+        ("224.0.1.129%eth", errno.ENETDOWN, InterfaceDown, "eth is down"),
+        ("224.0.1.129%other", errno.ENETDOWN, InterfaceDown, "there is no interface other; choose from eth"),
+        ("224.0.1.129%eth", errno.EACCES, PermissionError, "refused"),
+        ("127.0.0.1", errno.EADDRNOTAVAIL, OSError, "refused"),
+    ],
+)
+def test_only_a_missing_interface_of_a_group_is_reported_as_down(system, host, number, error, text) -> None:
+    system.bind.side_effect = OSError(number, "refused")
+    with pytest.raises(error, match=text):
+        LiveUdpPort(f"udp://{host}:319", print)
