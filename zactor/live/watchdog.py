@@ -191,9 +191,12 @@ class LoopWatchdog:
         cause = self._cause()
         busy_ns = now_ns - self._since_ns
         for process, frame in self._kernel.peers.busy.frames(cause, busy_ns, is_disk=cause == DISK).items():
-            entry = None if world.book is None else world.book.processes.get(process)
-            if entry is not None and entry.endpoint is not None and not world.is_cut_off_from(process):
-                sockets.connect(process, entry.incarnation, entry.endpoint)
+            book = world.book
+            if book is None or process not in book.processes or world.is_cut_off_from(process):
+                continue
+            entry = book.processes[process]
+            if (endpoint := book.endpoint_of(entry)) is not None:
+                sockets.connect(process, entry.incarnation, endpoint)
                 sockets.send(process, CONTROL, frame, [])
         if self._looks >= WARNED_LOOKS and now_ns >= self._warned_ns.get(cause, 0):
             self._warned_ns = {each: due_ns for each, due_ns in self._warned_ns.items() if due_ns > now_ns}
