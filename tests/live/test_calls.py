@@ -13,7 +13,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S
 from zactor.live.calls import LibraryCalls
-from zactor.world import Call, InThread, Iterate, Iteration, Threads
+from zactor.world import Call, Given, InThread, Iterate, Iteration, Threads
 
 
 class Calls(LibraryCalls):
@@ -143,5 +143,41 @@ def test_a_close_fails_the_step_that_waits_and_a_second_close_does_not_cut_the_c
 
         assert [await calls.outcomes.get() for _ in range(3)] == [(1, "RuntimeError"), (2, None), (3, None)]
         assert cleaned
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    ("is_async", "how", "threads", "expected"),
+    [
+        (False, "called", None, ["iterate"] * 3),
+        (False, "called", Threads("a", 1), ["in_thread of a"] * 3),
+        (False, "given", None, ["MainThread", "iterate"]),
+        (True, "called", None, ["iterate", "MainThread", "MainThread"]),
+        (True, "given", None, ["MainThread"] * 2),
+        (True, "awaited", None, ["MainThread"] * 3),
+    ],
+)
+def test_a_source_is_made_read_and_closed_in_its_thread_and_a_given_one_stays_open(is_async, how, threads, expected):
+    places = []
+
+    def note(result: Any = None) -> Any:
+        places.append(threading.current_thread().name.removesuffix("_0"))
+        return result
+
+    async def rows(_cursor: object) -> AsyncIterator[int]:
+        yield note(7)
+
+    async def story(calls: Calls) -> None:
+        methods = {"__aiter__": rows} if is_async else {"__iter__": lambda _: iter([note(7)])}
+        source = type("Cursor", (), {"__init__": lambda _: note(), "close": lambda _: note(), **methods})
+        if how != "called":
+            source = Given(source() if how == "given" else asyncio.sleep(0, source()))
+        calls._iteration = Iteration(threads)
+        for token, items in ((1, [7]), (2, [])):
+            calls.step(token, source)
+            assert await calls.outcomes.get() == (token, items)
+        calls.begin(3, InThread(asyncio.sleep, (0, "usable"), threads=threads), copy_context())
+        assert (await calls.outcomes.get(), places) == ((3, "usable"), expected)
 
     run(story)

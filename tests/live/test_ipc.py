@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import socket
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import zmq
 
 from tests.live.running import eventually_in_loop
+from tests.live.test_socket_rules import in_virtual_time
 from tests.live.test_sockets import Bare
-from zactor.kernel.formats.wire import CONTROL, MAIL
-from zactor.live.net import zmtp
+from zactor.kernel.formats.wire import BULK, CONTROL, MAIL
+from zactor.live.net import ipc, transport, zmtp
 from zactor.live.net.transport import HIGH_WATER_FRAMES, PARTS_MAX
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]
@@ -198,3 +202,41 @@ def test_a_small_message_does_not_overtake_the_rest_of_a_large_one(address: str)
         assert b.got == sent
 
     run(address, story)
+
+
+@in_virtual_time
+async def test_peers_without_a_greeting_are_closed_when_they_are_too_many_too_old_or_send_too_much(
+    address, monkeypatch
+):
+    for name, value in {"UNAUTHENTICATED_MAX": 2, "LOOK_S": 1, "INTRODUCED_S": 3, "UNKNOWN_BYTES_MAX": 200}.items():
+        monkeypatch.setattr(transport, name, value)
+    endless = (zmtp.opening(zmtp.DEALER) + zmtp.header(999)).ljust(200)
+    with contextlib.closing(Side("b")) as b, contextlib.ExitStack() as peers:
+        b.bind(address)
+        for sent in (endless, endless, endless, endless + b"x", zmtp.opening(zmtp.DEALER) + b"\0\x02hi"):
+            peer = peers.enter_context(socket.socket(socket.AF_UNIX))
+            peer.connect(address.removeprefix("ipc://"))
+            peer.sendall(sent)
+        assert [len(await asyncio.sleep(1.1, b.shut)) for _ in range(5)] == [1, 2, 2, 4, 4]
+        assert b.shut == ["too much", "too many strangers", *["not introduced in time"] * 2]
+        peers.close()
+        assert await asyncio.sleep(1, b.got) == [[b"hi"], [b"ended"]]
+
+
+@in_virtual_time
+async def test_a_closed_lane_still_sends_its_queue_with_a_copy_for_a_refused_descriptor(address, monkeypatch) -> None:
+    class Blobs(list):
+        file = SimpleNamespace(fileno=int, view=PARTS[-1])
+
+    monkeypatch.setattr(ipc, "with_descriptor", Mock(side_effect=OSError(errno.ETOOMANYREFS, "too many")))
+    with contextlib.closing(Side("@a")) as a, contextlib.closing(Side("b")) as b:
+        b.take_copy = b.got.append
+        a.connect("b", 1, b.bind(address))
+        a.send("b", BULK, b"first", [])
+        await asyncio.sleep(1)
+        a.send("b", BULK, b"shared", Blobs([b"blob"]))
+        a.send("b", BULK, b"", [])
+        a.disconnect("b", linger_ms=5000)
+        b.send("@a", BULK, b"too late", [])
+        await asyncio.sleep(1)
+        assert (a.got, b.got) == ([], [[b"first"], PARTS[-1], [b"shared", b"blob"], [b""], [b"ended"]])

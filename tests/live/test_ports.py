@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 from collections.abc import Iterator
@@ -31,6 +32,7 @@ from zactor.world import (
     PORT_NOTICE,
     READER_TOO_SLOW,
     READERS_BEHIND,
+    READERS_FULL,
     Hear,
     Listen,
     ListenAs,
@@ -331,3 +333,107 @@ def test_a_port_that_closes_leaves_a_file_that_has_replaced_its_socket(runtime: 
 
     assert path.read_text() == "of somebody else"
     path.unlink()
+
+
+@pytest.fixture
+def serve(runtime: Path) -> Iterator[Any]:
+    """Runs a story with a port at a socket file, and a function that connects a program and sends its messages."""
+    address, programs = f"ipc://{runtime / 'served'}", []
+
+    def connect(name: bytes, *messages: list[bytes], keys: KeyPair | None = None) -> Any:
+        programs.append(_dealer(context, address, name, keys))
+        for message in messages:
+            programs[-1].send_multipart(message, zmq.NOBLOCK)
+        return programs[-1]
+
+    async def main(story: Any, operation: Any = Listen, is_paced: bool = False, **given: Any) -> None:
+        listener = Listener(is_paced=is_paced)
+        with contextlib.closing(listener.ports):
+            listener.ports.begin(1, operation("actor", address, **given))
+            assert await asyncio.wait_for(listener._told.get(), PATIENCE_S) == address
+            await story(listener, connect)
+
+    context = zmq.Context()
+    context.reconnect_ivl = -1
+    yield lambda *story, **given: asyncio.run(main(*story, **given))
+    context.destroy(0)
+
+
+def test_a_port_drops_only_overlong_messages_and_reports_an_end_after_the_last_one(serve, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(ports, "MESSAGES_MAX", 2)
+    longest = [b""] * (ports.PARTS_MAX - 1)
+
+    async def story(listener: Listener, connect: Any) -> None:
+        program = connect(b"w", longest, [b"first"])
+        assert await _hear_until(listener, [b"w", b"first"]) == [[b"w", *longest], [b"w", b"first"]]
+        for message in [[*longest, b""]] * 5 + [[b"last"]] * 5:
+            program.send_multipart(message, zmq.NOBLOCK)
+        program.close(int(PATIENCE_S * 1000))
+        await eventually_in_loop(lambda: not listener.ports._ports["actor"]._connections)
+        listener.ports.begin(0, Say("actor", [[b"nobody", b"lost"]]))
+        assert await _hear_until(listener, [b"w"]) == [[b"w", b"last"]] * 5 + [[b"w"]]
+
+    serve(story)
+    assert [each.args[-1] for each in caplog.records] == [1, 2, 4]
+
+
+def test_an_overfull_port_says_so_reads_no_requests_and_logs_what_it_leaves(serve, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("zactor.live.port_readers.OVERFULL_BYTES", 0)
+    monkeypatch.setattr("zactor.live.port_readers.FULL_BYTES", 1)
+    monkeypatch.setattr("zactor.live.port_readers.SHARE_BYTES", 2)
+    monkeypatch.setattr(zmq.MessageTracker, "done", False)
+    mark = Say("actor", [[b"w", bytes(ports.MARK_BYTES - ports.MESSAGE_BYTES - 1)], [b"\0gone", b"lost"]])
+
+    async def story(listener: Listener, connect: Any) -> None:
+        program = connect(b"w", [b"hello"])
+        await listener.hear()
+        listener.ports.begin(0, mark)
+        program.send(b"request", zmq.NOBLOCK)
+        await asyncio.sleep(3 * ports.COUNT_S)
+        assert await listener.hear() == [[PORT_NOTICE, READERS_FULL]]
+        zmq.MessageTracker.done = True
+        assert await _hear_until(listener, [b"w", b"request"]) == [[PORT_NOTICE, READERS_BEHIND], [b"w", b"request"]]
+        zmq.MessageTracker.done = False
+        listener.ports.begin(0, mark)
+
+    serve(story, is_paced=True)
+    assert [each.args[-1] for each in caplog.records] == [ports.MARK_BYTES]
+
+
+def test_a_port_with_keys_names_each_refusal_and_keeps_its_other_connections(serve, monkeypatch) -> None:
+    monkeypatch.setattr("zactor.live.port_keys.TURN_S", 600.0)
+    keys = {name: KeyPair.of(new_secret()) for name in ("gpu", "idle", "other", "unknown")}
+    rights = [Rights("gpu", may_work=True), Rights("idle"), Rights("other", nodes=("other",))]
+    programs = {keys[each.name].public.decode(): each for each in rights}
+
+    async def story(listener: Listener, connect: Any) -> None:
+        async def refusal() -> str:
+            ((_, kind, host, because, count),) = await listener.hear()
+            assert (kind, host.strip(b"localhost:0123456789"), count) == (CONNECTION_REFUSED, b"", b"1")
+            return because.decode()
+
+        listener.ports.use_keys(SERVER.secret.decode(), programs)
+        idle = connect(b"idle", keys=keys["idle"])
+        with idle.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED) as events:
+            await eventually_in_loop(lambda: events.poll(0))
+            idle.disable_monitor()
+        connect(b"w", [b"own"], keys=SERVER)
+        await _hear_until(listener, [b"@topology/w", b"own"])
+        worker = connect(b"w", [b"new"], keys=keys["gpu"])
+        assert (await _hear_until(listener, [b"gpu/w", b"new"]))[0] == [b"@topology/w"]
+        listener.ports.use_keys(SERVER.secret.decode(), revoked(programs, "idle"))
+        idle.send(b"late", zmq.NOBLOCK)
+        assert await refusal() == "key idle was revoked"
+        for name, because in (("unknown", "its key is not known here"), ("other", "may neither ask nor work")):
+            connect(b"x", keys=keys[name])
+            assert because in await refusal()
+        monkeypatch.setitem(globals(), "SERVER", keys["unknown"])
+        connect(b"x", keys=keys["gpu"])
+        assert "its CURVE_SERVERKEY is not" in await refusal()
+        monkeypatch.setattr(ports, "CONNECTIONS_MAX", 1)
+        connect(b"x", keys=keys["gpu"])
+        assert b"there are 1 connections already" in (await listener.hear())[0]
+        listener.ports.begin(0, Say("actor", [[b"@topology/w", b"of another key"], [b"gpu/w", b"job"]]))
+        assert worker.recv() == b"job"
+
+    serve(story, ListenWithKeys, node="actor")

@@ -10,11 +10,13 @@ from collections.abc import Callable, Coroutine
 from contextlib import ExitStack, closing
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from tests.live.running import eventually_in_loop
 from tests.live.test_liveness import Relay, _collect_late_connections  # noqa: F401 - a fixture
+from tests.live.test_socket_rules import in_virtual_time
 from zactor.live.net import tunnel as tunnels
 from zactor.live.net.curve import new_secret
 from zactor.live.net.tunnel import PIECE_BYTES, PIECES_MAX, Tunnel, TunnelCaller, TunnelExchange
@@ -156,3 +158,32 @@ def test_a_caller_with_another_key_is_not_heard() -> None:
         assert (stranger.answer, set(ends.tunnels)) == (None, {b"own", b"member"})
 
     run(story)
+
+
+@in_virtual_time
+async def test_a_goodbye_or_a_silence_ends_a_tunnel_and_its_caller_calls_again(monkeypatch) -> None:
+    monkeypatch.setattr(tunnels, "time", SimpleNamespace(monotonic=asyncio.get_running_loop().time))
+    for name in ("zmq", "Admission", "_Socket"):
+        monkeypatch.setattr(tunnels, name, Mock())
+    sockets, parted = tunnels._Socket, []
+    TunnelExchange("", new_secret(), print, parted.append, print)
+    for frames in ([b"a", tunnels.BEAT, b"", b""], [b"b", tunnels.BYE, b"", b""], [b"too short"]):
+        sockets.call_args.args[2](frames, -1)
+    TunnelCaller("", new_secret(), bytes, print)
+    sockets.call_args.args[2]([b"too short"], -1)
+    counts = [(len(await asyncio.sleep(seconds, parted)), sockets.call_count) for seconds in (3.1, 0.25)]
+    assert counts == [(1, 2), (2, 3)]
+    sent = [each.args[1] for each in sockets().send.mock_calls if each.args[0] == b"a"]
+    assert sent == [tunnels.BEAT, *[tunnels.TAKEN] * 11]
+
+
+@pytest.mark.parametrize(("count", "last", "arrived"), [(8, b"bytes", 8), (9, b"bytes", 0), (1, b"reset", 0)])
+@in_virtual_time
+async def test_a_reset_or_a_piece_without_a_credit_ends_a_stream(count: int, last: bytes, arrived: int) -> None:
+    given, kept = socket.socketpair()
+    with kept, closing(Tunnel(b"", print)) as tunnel:
+        kept.setblocking(False)
+        tunnel.attach(b"s", given)
+        for kind, content in [(b"bytes", b"x")] * count + [(last, b"")]:
+            tunnel.hear(kind, b"s", content)
+        assert await all_of(kept) == b"x" * arrived

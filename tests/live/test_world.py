@@ -11,10 +11,12 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
+from unittest.mock import Mock
 
 import pytest
 
 from tests.live.running import eventually_in_loop
+from tests.live.test_socket_rules import in_virtual_time
 from zactor.actor import Actor, on
 from zactor.errors import Refused
 from zactor.live.logs import Lines
@@ -280,3 +282,19 @@ def test_the_log_says_what_it_lost_when_it_can_be_written_again(
         {"level": "error", "hlc": 0, "event": "lines_lost", "count": 3},
         {"event": "kept"},
     ]
+
+
+@pytest.mark.parametrize(
+    ("in_flight", "kib", "slow_s", "waited_s"),
+    [(0, [1], 30, 1), (1, [3, 2, 1, 0], 30, 19), (1, [3, 2, 1, 0], 4, 4), (1, [3, 2], 30, 16)],
+)
+@in_virtual_time
+async def test_a_goodbye_waits_for_a_slow_link_while_its_bytes_move(monkeypatch, in_flight, kib, slow_s, waited_s):
+    """`kib` has the bytes in TCP at every sixth second of virtual time, which begins at 1."""
+    monkeypatch.setattr("zactor.live.world.LARGE_LOOK_S", 0.25)
+    world = LiveWorld("@a", number=1, incarnation=1, run="run")
+    link = Mock(process="b", counted_lanes=Mock(return_value=[Mock(unacknowledged=in_flight)] * 3))
+    world.kernel = Mock(run=bool, peers=Mock(links={"b": link}, left=bool))
+    world.sockets.undelivered_bytes = lambda busy: 1024 * len(busy) * kib[: int(world.loop.time() + 5) // 6][-1]
+    await world.leave(1, slow_s)
+    assert int(world.loop.time()) - 1 == waited_s

@@ -1,0 +1,77 @@
+"""Under whose name a process logs printed text, breakpoints, and failed callbacks and threads. The world is a fake."""
+
+import asyncio
+import contextlib
+import sys
+import threading
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from zactor.live import speakers, stdout
+from zactor.live.breakpoints import go_on_at_breakpoints
+from zactor.live.loop import NodeLoop
+
+
+@pytest.fixture
+def world(monkeypatch):
+    """The only world of this process. The entity `ada` has the turn, and `events` is the log."""
+    world = Mock(thread=threading.get_ident(), wall_ns=int, events=[])
+    world.lines.add = world.lines.say = lambda event, text: world.events.append(event | {"text": text})
+    world.kernel = Mock(hlc=0, process="p", cells={}, current=Mock(id=7, cause=0, trace=None))
+    world.kernel.turning = SimpleNamespace(name="carts/0", sharding=True, durable=Mock(key="ada"), recorded=True)
+    monkeypatch.setattr(speakers, "worlds", [lambda: world])
+    return world
+
+
+@pytest.mark.parametrize(
+    ("changes", "replay"),
+    [
+        ({}, "carts:ada -r --stop-at 0.0.7 --pdb"),
+        ({"kernel.turning.durable": None, "kernel.current.id": 0}, "carts -r"),
+        ({"kernel.turning.sharding": None, "lines": None}, "carts/0 -r --stop-at 0.0.7 --pdb"),
+        ({"kernel.turning.recorded": False}, ""),
+        ({"kernel.tap": None}, ""),
+        ({"thread": 0}, ""),
+    ],
+)
+def test_a_skipped_breakpoint_names_the_replay_that_gets_there(world, monkeypatch, capsys, changes, replay):
+    world.configure_mock(**changes)
+    monkeypatch.setattr(sys, "breakpointhook", sys.__breakpointhook__)
+    go_on_at_breakpoints(["-r"])
+    go_on_at_breakpoints(["the hook is taken"])
+    for debugger in ("0", ""):
+        monkeypatch.setenv("PYTHONBREAKPOINT", debugger)
+        sys.breakpointhook()
+    (text,) = filter(None, [capsys.readouterr().err, *(each["text"] for each in world.events)])
+    assert [line.partition(" replay ")[2] for line in text.splitlines()[1:-1]] == ([replay] if replay else [])
+
+
+@pytest.mark.parametrize("has_log", [True, False])
+@pytest.mark.parametrize(
+    ("module", "package", "is_fatal"),
+    [("zactor.x", "", True), ("__main__", "zactor.live", True), ("__main__", "", False), ("x", "zactor.live", False)],
+)
+def test_only_a_failed_callback_of_zactor_is_fatal_and_each_is_logged(
+    world, caplog, module, package, is_fatal, has_log
+):
+    world.kernel.turning, failures = None, []
+    if not has_log:
+        speakers.worlds.clear()
+    with contextlib.closing(NodeLoop()) as loop:
+        loop.add_failure_handler(failures.append)
+        loop.call_soon(eval("lambda: 1 / 0", {"__name__": module, "__package__": package}))
+        loop.run_until_complete(asyncio.sleep(0))
+    assert (len(failures), len(caplog.records)) == (is_fatal, is_fatal or not has_log)
+    assert [each["event"] for each in world.events] == ([] if caplog.records else ["callback_failed"])
+
+
+@pytest.mark.parametrize("is_unread", [False, True])
+@pytest.mark.parametrize("changes", [{}, {"lines": None}, {"kernel.turning": None}])
+def test_text_of_an_inline_node_is_logged_and_also_shown_unless_nobody_reads(world, monkeypatch, changes, is_unread):
+    world.configure_mock(**changes)
+    monkeypatch.setattr(stdout, "_is_unread", is_unread)
+    stdout.Beside(stream := Mock(), "info").write("hello")
+    assert [(each["key"], each["text"]) for each in world.events] == ([] if changes else [("ada", "hello")])
+    assert stream.write.called == (bool(changes) or not is_unread)
