@@ -294,3 +294,33 @@ def test_the_watches_of_a_lost_process_are_forgotten() -> None:
     virtual.run(seconds=30)
 
     assert not back.watching.watchers["target"]
+
+
+@both
+def test_a_new_child_with_the_name_of_a_stopped_one_can_be_watched_again(placement: str) -> None:
+    virtual, _, back, watcher = watching(placement)
+    for reason in ("first", "second"):
+        watcher.watch(back.cells["target"].actor.spawn(Target, "child"))
+        virtual.run(seconds=0.1)
+        back.life.stop("target/child", reason)
+        virtual.run(seconds=0.1)
+
+    assert [reason for _, reason, _ in watcher.heard] == ["first", "up", "second"]
+
+
+@pytest.mark.platform
+def test_a_watch_follows_a_node_to_copies_and_back_and_ends_with_its_last_watcher() -> None:
+    virtual, front, _, watcher = watching("remote")
+    other = front.life.spawn(Watcher, "other").cell.actor
+    other.watch(Ref("target"))
+    other.watch(Ref("watcher"))
+    virtual.pause("back")
+
+    for name, hidden_count in (("target/0", 1), ("target", 0)):
+        front.peers.on_book({name: "back", "watcher": "front"}, front.peers.entries)
+        virtual.run(seconds=0.001)
+        other.unwatch(Ref("target"))
+        virtual.run(seconds=0.001)
+        assert sum("@" in each for each in front.cells) == hidden_count
+
+    assert watcher.heard == other.heard == [("target", "target moves to other processes", False)]

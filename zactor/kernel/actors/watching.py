@@ -51,6 +51,8 @@ class Watching:
             self.watchers.setdefault(name, {})[cell.name] = None
             if name not in kernel.cells:
                 self.notice(cell.name, Down(ref=Ref(name), reason=f"{name} is not running", final=True))
+            elif kernel.cells[name].state == "ready":  # the watcher may have had a `Down` of a child with this name
+                self.notice(cell.name, Up(ref=Ref(name)))
             return
         if self._has_leader(name):
             self._watch_leader(cell, name)
