@@ -6,10 +6,13 @@ from typing import Any
 
 import pytest
 
+from tests.kernel.pools import Peek, Pool
+from tests.kernel.scripted import RunAlone, Scripted, start_script
 from zactor.actor import Actor, on
-from zactor.kernel.queries.inspection import SLOW_EVERY_NS, SLOW_NS, STATUS_LENGTH_MAX, STATUS_LINES_MAX
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.queries.inspection import SLOW_EVERY_NS, SLOW_NS, STATUS_LENGTH_MAX, STATUS_LINES_MAX, WITHOUT_SOURCE
 from zactor.kernel.scheduler import Kernel
-from zactor.message import Bulk, Message
+from zactor.message import Bulk, Message, Ref
 from zactor.sim.virtual import Virtual
 
 MS = 1_000_000
@@ -239,3 +242,38 @@ def test_bytes_are_those_of_the_frames_that_came_with_letters() -> None:
     virtual.run(seconds=1.0)
 
     assert 10_000 < there.inspect()["bytes_received"] - before < 10_500
+
+
+@pytest.mark.parametrize(
+    ("script", "awaits", "waits_for"),
+    [
+        (lambda me: me.sleep(1), "a timer", "itself"),
+        (lambda me: me.disk.commit(1) or me.sleep(1), "a timer", "itself"),
+        (lambda me: me.disk.synced(), "its disk", "itself"),
+        (lambda me: me.disk.append("log", b"x"), "its disk", "itself"),
+        (lambda me: me.in_thread(int), "a thread", "itself"),
+        (lambda me: me.call(int), "a library", "itself"),
+        (lambda me: anext(me.iterate([1])), "a library", "itself"),
+        (lambda me: anext(me.map(Ref("relay"), [Peek()])), None, "itself"),
+        (lambda me: me.ask(Ref("relay"), Peek()), None, "relay"),
+    ],
+)
+def test_a_report_says_what_a_handler_awaits_and_names_only_actors_of_a_clients_key(script, awaits, waits_for) -> None:
+    pool = Pool(kind=Scripted)
+    kernel = pool.kernel("worker")
+    kernel.world.begin = lambda _token, _operation: None  # no operation ends
+    pool.virtual.pause("relay")
+
+    start_script(pool, script, RunAlone)
+
+    assert (about(kernel)["awaits"], about(kernel)["waits_for"]) == (awaits, waits_for)
+    for node, shown in (("*", waits_for), ("worker", waits_for.replace("relay", "another"))):
+        assert [each["waits_for"] for each in kernel.inspect(Rights("k", nodes=(node,)))["actors"]] == [shown]
+
+
+@pytest.mark.parametrize(("name", "state"), [(WITHOUT_SOURCE, "degraded"), ("disk_low", "ready")])
+def test_a_lasting_warning_is_shown_but_no_loss_of_state_that_is_over(name: str, state: str) -> None:
+    _, kernel, _ = started()
+    kernel.hooks.warnings_of = lambda _node: {name: "now", "state_lost": "earlier"}
+
+    assert (about(kernel)["state"], about(kernel)["warnings"]) == (state, {name: "now"})

@@ -95,7 +95,8 @@ def inspect_for(kernel: Kernel, rights: Rights) -> ProcessInspection:
         _about(cell) for cell in kernel.cells.values() if cell.name[:1] != "@" and rights.allow("watch", cell.name)
     ]
     for about in shown:
-        if about["waits_for"] is not None and not rights.concern(about["waits_for"]):
+        waits_for = about["waits_for"]
+        if waits_for is not None and waits_for != "itself" and not rights.concern(waits_for):
             about["waits_for"] = "another"
     return {
         "version": VERSION,
@@ -167,7 +168,7 @@ def _awaited(wait: Wait) -> str | None:
         return None
     if wait.operation is not None:
         names: dict[type, str] = {InThread: "a thread", Call: "a library", Listen: "its port", Hear: "its port"}
-        return names.get(type(wait.operation), "its disk")
+        return next((name for kind, name in names.items() if isinstance(wait.operation, kind)), "its disk")
     waits = wait.cell.kernel.waits
     disk = wait.cell.disk
     if wait.cell.durable is not None:
