@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.pools import PLACES, Double, Limited, Parse, Peek, Pool, Serial, Slow, Worker
+from tests.kernel.scripted import Scripted, start_script
 from tests.support.core_alone import HAS_PLATFORM
 from zactor.actor import Actor, on
 from zactor.message import Ref
@@ -375,3 +376,25 @@ def test_a_handler_withdraws_its_own_ask_only_if_its_caller_has_withdrawn(way: s
     pool.run(5.0)
 
     assert behind.actor.begun == begun
+
+
+@pytest.mark.parametrize("is_callback", [False, True])
+def test_a_call_that_others_await_outlives_a_cancelled_handler(monkeypatch, is_callback: bool) -> None:
+    monkeypatch.setattr(virtual, "DISK_NS", 2_000_000_000)
+    pool = Pool("near", Scripted)
+    call = pool.actor().call(abs, -1)
+    asks = [start_script(pool, lambda _: call) for _ in range(2 if is_callback else 3)]
+    if is_callback:
+        pool.actor().then(call, lambda _value, _error: None)
+
+    pool.cancel(*asks[:2])
+
+    assert pool.outcomes([call, *asks]) == [1, "AskCancelled", "AskCancelled", *([] if is_callback else [1])]
+
+
+def test_the_ask_of_a_cancelled_handler_is_not_repeated() -> None:
+    pool = Pool("near", Scripted)
+    pool.cancel(start_script(pool, lambda me: me.ask(Ref("nobody"), Parse(text="1"), retry=True)))
+    pool.run(5)
+
+    assert pool.kernel("worker").dead.total() == 1

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec import Raw
 
 from tests.kernel.pools import Double, Limited, Parse, Peek, Pool, Serial, Slow, Worker
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import Refused
-from zactor.message import Message
+from zactor.message import Message, Opaque
 
 
 class Nap(Message[None]):
@@ -192,3 +193,35 @@ def test_handlers_with_deadlines_in_any_order_are_each_cancelled_at_their_own() 
     for now_s in range(4):
         assert pool.actor().cancelled == [1, 2, 3][:now_s]
         pool.run(1)
+
+
+@pytest.mark.parametrize(
+    ("message", "name"),
+    [
+        (Peek(), "Peek"),
+        (Opaque(name="unknown", body=Raw(b"\x90")), "Opaque"),
+        (Opaque(name=Double.wire, body=Raw(b"\x90")), "Opaque"),
+    ],
+)
+def test_a_message_that_no_handler_can_read_fails_alone(message: Message[Any], name: str) -> None:
+    pool = Pool("near", Picky)
+    asks = pool.start(Double(n=0), message, Double(n=0))
+
+    assert pool.outcomes(asks) == [0, "Unhandled", 0]
+    assert str(asks[1].error) == f"worker handles Double, not {name}"
+
+
+@pytest.mark.parametrize(
+    ("result", "text"), [(None, "a NoneType"), ("x", "a str"), ((1, 2), "a list of 2"), ((n for n in [1]), "<genexpr>")]
+)
+def test_a_batch_that_returns_no_list_of_answers_fails_also_for_a_timer(result: Any, text: str) -> None:
+    class Wrong(Actor):
+        @on(batch=2)
+        def double(self, messages: list[Double]) -> list[int]:
+            return result
+
+    pool = Pool("near", Wrong)
+    pool.actor().after(0, Double(n=1))
+    pool.run()
+
+    assert [text in each["error"] for each in pool.logged("handler_failed")] == [True]

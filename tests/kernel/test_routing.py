@@ -6,6 +6,7 @@ import pytest
 
 from zactor import Actor, ActorStopped, Down, Message, Ref, UserError, on
 from zactor.clients import aio, run_calls
+from zactor.kernel.addresses import parse_address
 from zactor.kernel.asking import routing
 from zactor.kernel.formats.wire import Letter
 from zactor.seams import shipped
@@ -91,3 +92,9 @@ def test_a_bundle_is_refused_without_the_platform():
     kernel.incoming._take_letter(kernel.peers.link_with("b"), ["$answers"], letter, 0, ())
 
     assert kernel.peers.rejections == {"bad letter": 1}
+
+
+@pytest.mark.parametrize("slot", ["", "-1", "\N{ARABIC-INDIC DIGIT ONE}", "1" * 20])
+def test_the_address_of_a_shard_needs_a_plain_number(slot):
+    with pytest.raises(UserError, match="is no address"):
+        parse_address(f"carts#{slot}")

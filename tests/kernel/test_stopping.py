@@ -242,3 +242,55 @@ def test_waves_have_each_name_once_and_senders_first_outside_of_rings():
         places = [(name, place) for place, wave in enumerate(waves(edges)) for name in wave]
         assert sorted(name for name, _ in places) == sorted(edges)
         assert all(dict(places)[name] < dict(places)[target] for name in edges for target in edges[name])
+
+
+@pytest.mark.parametrize(
+    ("takes_s", "closed", "reason"),
+    [(1.5, ["p/child", "p/slow", "p"], "down"), (60, ["p/child", "p"], "killed: the on_stop of p/slow was cut off")],
+)
+def test_a_parent_waits_for_its_slowest_child_however_often_it_is_stopped(takes_s, closed, reason):
+    world = World(2, p=(Parent,))
+    world.kernel.cells["p"].actor.spawn(Closing, "slow", takes_s=takes_s)
+    world.kernel.stopping.stop_nodes(["p", "nobody"], "down")
+    world.virtual.run(seconds=0.1)
+
+    for name in ("p", "p/slow", "nobody"):
+        world.kernel.life.stop(name, "again")
+    world.virtual.run(seconds=5)
+
+    assert (world.events("closing"), world.events("closed")) == (["p/child", "p/slow"], closed)
+    assert world.reasons()["p"].startswith(reason)
+
+
+@pytest.mark.parametrize(("fails", "reason"), [(False, "down"), (True, "unfinished: it was not ready, and 1 message")])
+def test_a_stop_waits_for_a_slow_first_start_but_not_for_a_slow_restart(fails, reason):
+    class Starting(Worker):
+        async def on_start(self) -> None:
+            await self.sleep(3)
+
+    world = World(w=(Starting,))
+    world.send("w", fails=fails)
+    world.send("w")
+
+    world.stop()
+
+    assert world.reasons()["w"].startswith(reason)
+
+
+@pytest.mark.parametrize(("late_s", "count"), [(0.5, 3), (5, 2)])
+def test_queued_mail_is_worked_off_and_a_handler_that_began_during_the_stop_gets_a_second(late_s, count):
+    class Limited(Actor):
+        @on(concurrency=1)
+        async def job(self, message: Job) -> int:
+            await self.sleep(message.takes_s)
+            self.log.info("done")
+            return 1
+
+    world = World(w=(Limited,))
+    world.send("w", 2, takes_s=1.5)
+    world.kernel.stopping.stop_node("w", "first")
+    world.send("w", takes_s=late_s)
+    world.kernel.stopping.stop_node("w", "second")
+    world.virtual.run(seconds=10)
+
+    assert (len(world.events("done")), world.reasons()) == (count, {"w": "first"})
