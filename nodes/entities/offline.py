@@ -182,6 +182,7 @@ class _FirstRows:
 class _StoredCopy(NamedTuple):
     folder: Path
     token: int
+    goes_on_alone: bool  # `state recover` has given up the other copies, and the log may not say so yet
     lineage: Lineage
     log: RaftLog
     table: RowTable
@@ -218,9 +219,10 @@ def _rows_of(
     others = [copy for copy in copies if copy is not best and copy.lineage == best.lineage]
     voters = best.log.members.voters
     # A commit needs no learner and no removed copy, so these do not show that `best` has all committed entries.
-    other_voters = {copy.token for copy in others}.intersection(map(token_of, voters))
-    if 2 * (1 + len(other_voters)) <= len(voters):
-        raise Corrupt("; ".join([f"shard {shard.number} has no majority of its {len(voters)} copies", *unreadable]))
+    present_voters = {copy.token for copy in (best, *others)}.intersection(map(token_of, voters))
+    if 2 * len(present_voters) <= len(voters) and not best.goes_on_alone:
+        lack = f"has no majority of its {len(voters)} copies" if voters else "has no copy"  # a new learner knows none
+        raise Corrupt("; ".join([f"shard {shard.number} {lack}", *unreadable]))
     _apply(best, best.log.last_index)
     helpers = cache(partial(_caught_up, others, best))  # only a damaged block needs them
     return _rows_in(best.folder, best.table, own_first=own_first, helpers=helpers, damage=damage, only=only)
@@ -279,7 +281,7 @@ async def _open(folder: Path, machine: str) -> _StoredCopy | None:
     if found is None or found.hard_state.owed_index:
         raise Corrupt("its journal is missing, or has lost entries")
     log = RaftLog(found.head.members, found.head.index, found.head.term, found.entries)
-    return _StoredCopy(folder, memory.token, memory.lineage, log, storage.table)
+    return _StoredCopy(folder, memory.token, memory.state == "alone", memory.lineage, log, storage.table)
 
 
 def _rows_in(

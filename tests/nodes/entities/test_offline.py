@@ -8,17 +8,19 @@ from typing import Any
 import pytest
 
 from nodes.entities.copyfolder import COPY, CopyMemory
-from nodes.entities.offline import read_rows, write_first_rows
+from nodes.entities.offline import damage_in, read_own_rows, read_rows, write_first_rows
 from nodes.entities.records import bodies_of
 from nodes.entities.reports import token_of
 from nodes.entities.storage import ShardStorage, machine_name
 from nodes.raft.core import HardState, RaftSave
 from nodes.raft.members import Members
 from tests.nodes.entities.censuses import VOTERS
+from tests.nodes.entities.test_table import Copy
 from tests.nodes.raft.disks import StepDisk, run
 from tests.nodes.raft.group import entry
 from zactor.errors import Corrupt
 from zactor.message import encode
+from zactor.stateful.entities.rows import head_of
 from zactor.storage.journal import record
 
 
@@ -57,6 +59,9 @@ def write_copy(
         ({"11": {}, "1": {"state": "new"}, "111": {"state": "given up"}}, None),
         ({"11": {}, "1": {"owes": True}}, None),
         ({"11": {}, "1": {"member": "3~d"}}, None),
+        ({"1": {}, "11": {"member": "3~d"}}, None),
+        ({"": {"voters": ()}}, None),
+        ({"1": {"state": "alone", "member": "0~ff"}}, b"1"),
     ],
     ids=[
         "index",
@@ -69,6 +74,9 @@ def write_copy(
         "no members",
         "a loss",
         "a learner",
+        "a learner is ahead",
+        "an empty learner",
+        "it goes on alone",
     ],
 )
 def test_rows_come_from_the_most_advanced_copy_of_a_majority_or_from_none(
@@ -79,7 +87,7 @@ def test_rows_come_from_the_most_advanced_copy_of_a_majority_or_from_none(
     folders = [tmp_path / terms for terms in copies]
 
     if read is None:
-        with pytest.raises(Corrupt, match="no majority"):
+        with pytest.raises(Corrupt, match="no majority" if any(copies) else "no copy"):
             read_rows(folders, 1, is_keyed=True)
     else:
         assert list(read_rows(folders, 1, is_keyed=True)) == [(b"e", read)]
@@ -91,5 +99,28 @@ def test_dealt_rows_are_read_back_before_the_founding_and_the_first_of_equal_key
 
     write_first_rows(tmp_path, rows, 2, lambda row: shards_of[row[0]])
 
-    assert list(read_rows([tmp_path], 2, is_keyed=True)) == [rows[0], rows[2], rows[3], rows[3]]
+    assert list(read_rows([tmp_path / "empty", tmp_path], 2, is_keyed=True)) == [rows[0], rows[2], rows[3], rows[3]]
     assert list(read_rows([tmp_path], 2, is_keyed=True, own_first=True)) == [rows[3], rows[2], rows[3], rows[0]]
+
+
+def test_damaged_entities_are_left_out_whole_and_only_on_request_but_no_row_of_the_shard_is(tmp_path: Path) -> None:
+    rows = {head_of(key) + rest: bytes(100) for key in "abc" for rest in (b"", b"row")} | {b"s": b""}
+    copy = Copy(StepDisk())
+    copy.keep(rows)
+    copy.merge()
+    folder, processes, damage = tmp_path / "@shards/@0", [tmp_path / "empty", tmp_path], []
+    write_copy(tmp_path, "", member=VOTERS[0])
+
+    def store_damaged(block: Any) -> None:
+        for offset in block.offsets:
+            copy.damage_at(offset)
+        for name in copy.disk.names:
+            (folder / name).write_bytes(copy.disk.content(name))
+
+    store_damaged(copy.table.blocks[3])
+    assert set(rows) - set(dict(read_rows(processes, 1, is_keyed=True, damage=damage))) == {b"eb\0\0", b"eb\0\0row"}
+    assert len(damage) == len(list(damage_in(processes, 1, is_keyed=True))) == 1
+    assert list(read_own_rows(processes, 1, is_keyed=True)) == [(b"s", b"")]
+    store_damaged(copy.table.blocks[-1])
+    with pytest.raises(Corrupt, match="rows from 's' to 's'"):
+        list(read_rows(processes, 1, is_keyed=True, damage=[]))
