@@ -212,13 +212,14 @@ class Cluster:
         return pause_ns / 1e9
 
     # --- the operator
-    def tell(self, names, message):
+    def tell(self, names, message, shard=None):
         self.until(lambda: self.launcher.members["operator"].ready)
         kernel = self.launcher.members["operator"].world.kernel
-        return [kernel.ask(kernel.cells["operator"], Ref(f"{name}/shards"), message, 5 * SECOND_NS) for name in names]
+        path = "shards" if shard is None else f"shards/{shard}"
+        return [kernel.ask(kernel.cells["operator"], Ref(f"{name}/{path}"), message, 5 * SECOND_NS) for name in names]
 
-    def ask(self, names, message):
-        waits = self.tell(names, message)
+    def ask(self, names, message, shard=None):
+        waits = self.tell(names, message, shard)
         self.until(lambda: all(wait.done for wait in waits))
         return [wait.error or wait.value for wait in waits]
 
@@ -269,6 +270,12 @@ class Cluster:
 
     def start(self, name):
         self.launcher.let(name)
+
+    def restart(self, name):
+        self.kill(name)
+        self.start(name)
+        self.until(lambda: self.placement(name))
+        self.run(0.5)
 
     def put_back(self, name, files, cause=None):
         """Replace the folder of a process that is down."""

@@ -7,14 +7,18 @@ from types import SimpleNamespace
 import pytest
 
 from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, is_frame_whole, read_index
-from nodes.entities.patches import BlockPatch
-from nodes.entities.repair import BlockDamage
+from nodes.entities.patches import BlockPatch, RowSpan
+from nodes.entities.repair import BEHIND_NS, BlockDamage, BlockRepair, RowSlice, SpanRows
 from nodes.entities.replica import BlockFetcher
 from nodes.entities.storage import READS, BlockReader, ShardStorage
 from nodes.entities.table import RowTable
+from nodes.raft.members import Members
+from tests.nodes.entities import censuses
+from tests.nodes.entities.censuses import A, B, C
 from tests.nodes.entities.test_table import MACHINE, Copy
 from tests.nodes.raft.disks import StepDisk, run
-from zactor.errors import Corrupt
+from zactor.errors import Corrupt, Refused
+from zactor.message import encode
 from zactor.replication.logfiles import TAKEN
 from zactor.stateful.entities.store import NotCached
 
@@ -198,3 +202,89 @@ def test_no_scan_goes_on_after_the_end_of_its_term():
     copy.fetch()
 
     assert (copy.done, copy.table.fetched) == ([], {})
+
+
+class Asking(Host):
+    """The copy A with a damaged block. B votes and C learns. They answer in slices, or are of an earlier version."""
+
+    def __init__(self, answers: dict) -> None:
+        super().__init__()
+        self.answers, self.time_ns = answers, 0
+        self.core = SimpleNamespace(me=A, leader=B, members=Members((A, B), (C,)))
+        self.records, self.storage.snapshot_index = SimpleNamespace(whole_index=5), 5
+        self.log.info = lambda event, **_: self.done.append(event)
+        roster = SimpleNamespace(stamped=lambda message: message, node_of=str, ref_of=str)
+        self.parts = SimpleNamespace(
+            roster=roster, snapshotter=SimpleNamespace(rewrite=lambda: self.done.append("merge"))
+        )
+        reports = [censuses.copy(name, gives_rows=name in {A, *answers}) for name in (A, B, C)]
+        self.repair = BlockRepair(self, censuses.census_with(*reports))
+        self.table.set_patch(ENTITIES, BlockPatch({}, [ENTITIES.span], is_awaited=True))
+
+    def now_ns(self) -> int:
+        return self.time_ns
+
+    async def ask(self, name: str, message, **_timeout) -> RowSlice:
+        self.meanwhile()
+        if isinstance(self.answers[name], Exception):
+            raise self.answers[name]
+        content = encode(self.answers[name])
+        return RowSlice(5, len(content), content[message.offset :][:4])
+
+
+ROWS, GAP = SpanRows({b"e1": b"repaired"}, []), SpanRows({}, [ENTITIES.span])
+
+
+@pytest.mark.parametrize(
+    ("answers", "later_ns", "done", "remedy"),
+    [
+        ({B: ROWS, C: AssertionError("it is not needed")}, 0, ["block_repaired", "merge", "merge"], ""),
+        ({C: ROWS}, 0, ["block_repaired", "merge", "merge"], ""),
+        ({B: GAP}, 0, ["merge", "merge"], "they are erased, or a backup is restored"),
+        ({}, BEHIND_NS, [], "another copy supplies their rows"),
+        ({B: Refused("it starts")}, BEHIND_NS, [], "another copy supplies their rows"),
+        ({B: Refused("it is behind")}, BEHIND_NS - 1, [], "another copy supplies their rows"),
+        ({B: Refused("it is behind")}, BEHIND_NS, ["merge"], "they are erased, or a backup is restored"),
+    ],
+)
+def test_a_repair_gives_up_rows_only_when_each_voter_has_answered_or_stays_behind(answers, later_ns, done, remedy):
+    copy = Asking(answers)
+    assert copy.repair.begin() == bool(answers)
+    with pytest.raises(NotCached):
+        copy.table.scan(b"e", b"f", 9)
+
+    run(copy.repair.run())
+    copy.time_ns = later_ns
+    run(copy.repair.run())
+
+    assert (copy.done, copy.block_damage.warning.partition(" until ")[2]) == (done, remedy)
+
+
+def test_rows_that_come_for_a_former_file_are_dropped():
+    copy = Asking({B: ROWS})
+    copy.meanwhile = lambda: setattr(copy.table, "file", "snapshot.2")
+
+    run(copy.repair.run())
+
+    assert (copy.done, copy.table.patches[ENTITIES].rows) == ([], {})
+
+
+def test_a_copy_gives_only_the_present_rows_of_a_span_and_none_of_its_own_gaps():
+    table = Host().table
+    table.apply({b"a": b"new", b"e1": b"changed", b"t1": None})
+    whole = {each: CONTENT[each.offset :][: each.size] for each in INDEX.blocks}
+
+    assert table.known_rows(RowSpan(b"a", b"z"), whole | {ENTITIES: b""}) == ({b"a": b"new"}, [ENTITIES.span])
+    assert table.known_rows(ENTITIES.span, whole | {VITAL: b""}) == ({b"e1": b"changed"}, [])
+    assert table.known_rows(RowSpan(b"b", b"c"), whole) == ({}, [])
+
+
+def test_each_scan_fails_from_the_loss_of_a_vital_block_until_its_repair():
+    table = Host().table
+    table.set_patch(VITAL, BlockPatch({}, [VITAL.span]))
+    with pytest.raises(Corrupt, match="rows from 't1'"):
+        table.scan(b"a", b"b", 9)
+
+    for patch in (BlockPatch({}, [VITAL.span], is_awaited=True), BlockPatch({b"t1": b""}, [])):
+        table.set_patch(VITAL, patch)
+        assert table.scan(b"a", b"b", 9) == []

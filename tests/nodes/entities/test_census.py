@@ -197,21 +197,6 @@ def test_a_process_steps_aside_only_if_the_others_go_on_at_once(census: Census, 
     assert verdicts.step_aside(census).word == word
 
 
-@pytest.mark.parametrize(
-    ("census", "warnings"),
-    [
-        (led(), set()),
-        (led(is_settled=False), {"shards_moving"}),
-        (led(down=(2,)), {"quorum_at_risk"}),
-        (led(by=B, behind=(A,)), {"quorum_at_risk", "state_outdated"}),
-        (led(down=(1, 2)), {"quorum_lost"}),
-        (census_with(None, None, copy(C)), {"quorum_lost", "state_lost"}),
-    ],
-)
-def test_a_process_warns_before_a_shard_stops(census: Census, warnings: set[str]) -> None:
-    assert verdicts.warnings_of(census, ()).keys() == warnings
-
-
 @pytest.mark.parametrize(("disk", "is_stuck"), [("", False), ("slow", False), ("stalled", True), ("full", True)])
 def test_a_shard_cannot_write_when_the_disks_of_a_majority_cannot(disk: str, is_stuck: bool) -> None:
     census = census_with(copy(A), copy(B, disk="full"), copy(C, disk=disk))

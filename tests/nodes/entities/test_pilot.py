@@ -202,8 +202,9 @@ B_FIRST = ((1, 0, 2),)
         (report(1, copy(B, is_unfit=True), wanted=B_FIRST), ""),
         (report(1, copy(B, disk="slow"), wanted=B_FIRST), ""),
         (report(1, copy(B), wanted=B_FIRST, version=2), ""),
+        (report(1, copy(B)), ""),
     ],
-    ids=["able", "disagrees", "restarts", "unfit", "slow", "newer code"],
+    ids=["able", "disagrees", "restarts", "unfit", "slow", "newer code", "no layout"],
 )
 def test_the_preferred_copy_takes_over_only_if_it_agrees_and_can_run_the_shard(other: Any, successor: str) -> None:
     leader = LeadingCopy(placed(copy(A), other, copy(C), wanted=B_FIRST))
@@ -225,6 +226,9 @@ def test_a_handover_waits(obstacle: str) -> None:
 
 
 def test_code_that_no_majority_runs_does_not_serve_while_older_code_can() -> None:
+    leader = LeadingCopy(placed(report(0, copy(A), version=2), report(1, copy(B), is_aside=True), None))
+    assert (leader.successor(), leader.is_serving) == ("", False)
+
     leader = LeadingCopy(placed(report(0, copy(A), version=2), copy(B), copy(C)))
     leader.runtime.may_hand_over = lambda _shard: False
     assert (leader.successor(), leader.is_serving) == ("", False)
@@ -244,6 +248,9 @@ def test_a_copy_that_cannot_run_its_shard_hands_over_or_steps_down(is_unfit: boo
         assert (leader.successor(), leader.is_serving) == (B, False)
         leader.pilot.steer()
         assert leader.core.leadership is not None  # until the handover ends
+        leader.wait(leader.election_timeout + leader.heartbeat)
+        leader.pilot.steer()
+        assert leader.core.leadership is None
 
 
 @pytest.mark.parametrize(("is_open", "has_rows"), [(False, False), (True, False), (False, True)])
@@ -256,3 +263,21 @@ def test_an_empty_copy_votes_at_once_only_in_a_group_that_has_nothing_to_lose(is
 
     assert leader.core.members.voters == ((A,) if is_open or has_rows else VOTERS)
     assert sorted(leader.core.members.all) == list(VOTERS)
+
+
+@pytest.mark.parametrize(
+    ("census", "voters", "successor"),
+    [
+        (placed(copy(A), copy(B)), (A, B), ""),
+        (placed(copy(A), copy(B), copy(C, flaw="damaged")), (A, B), ""),
+        (placed(copy(A), copy(B), copy(C, flaw="older", takes_part=False)), VOTERS, ""),
+        (placed(copy(A, flaw="damaged"), copy(B), copy(C)), VOTERS, B),
+        (placed(wanted=((1, 2),)), VOTERS, B),
+        (placed(wanted=None), VOTERS, ""),
+    ],
+)
+def test_a_damaged_or_unwanted_voter_goes_at_once_but_such_a_leader_hands_over(census, voters, successor) -> None:
+    leader = LeadingCopy(census)
+
+    assert (leader.successor(), leader.core.members.voters) == (successor, voters)
+    assert not leader.pilot.summary().is_settled

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from nodes.entities.copy import RemoveCopy
 from nodes.entities.placement import ReviewPlacement
 from tests.nodes.entities.cluster import Cluster
-from zactor.message import Ref
 
 
 @pytest.fixture
@@ -43,8 +42,7 @@ def test_a_copy_stays_while_it_is_wanted_or_a_member_or_ahead_of_the_report(clus
     hear_of_leader(cluster, members=others)
     hear_of_leader(cluster, wanted=(0, 1))
     hear_of_leader(cluster, wanted=(0, 1), members=others, committed=(term, index - 1))
-    kernel = cluster.launcher.members["operator"].world.kernel
-    kernel.ask(kernel.cells["operator"], Ref("carts/2/shards/0"), RemoveCopy(progress=(term, index - 1)), 10**9)
+    cluster.tell(["carts/2"], RemoveCopy(progress=(term, index - 1)), shard=0)
     cluster.run(0.1)
     assert (cluster.logged("copy_removed"), cluster.holders()) == ([], [{0, 1, 2}])
 

@@ -1,0 +1,124 @@
+"""What one copy hears, saves and reports in each of its conditions. Time stands still, and the condition is set."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from nodes.entities.merging import ENTRIES_MAX, SHARE
+from nodes.entities.repair import FetchRows
+from nodes.entities.replica import STALLED
+from nodes.raft.messages import HeartbeatReply, RequestVote, SnapshotChunk, TimeoutNow
+from tests.nodes.raft.disks import run
+from zactor.errors import Failure
+
+LOSS = "journal.1 has lost entries"
+VOTE, TRANSFER, REPLY = (
+    RequestVote(term=2, last_index=9, last_term=1),
+    TimeoutNow(term=1),
+    HeartbeatReply(term=1, round=1),
+)
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected", "may_stand"),
+    [
+        ({}, [VOTE, TRANSFER, REPLY], True),
+        ({"b.is_busy": True}, [VOTE, TRANSFER, REPLY], False),
+        ({"b.delays.shields_leader": lambda *_: True}, [TRANSFER, REPLY], True),
+        ({"b.candidacy.is_wary": True}, [TRANSFER, REPLY], False),
+        ({"b.saving.is_full": True}, [REPLY], False),
+        ({"b.parts.snapshotter.is_installing": True}, [], False),
+        ({"b.candidacy.is_superseded": True}, [], False),
+    ],
+)
+def test_a_copy_keeps_out_of_elections_while_its_vote_could_be_wrong_or_lost(node, put, changes, expected, may_stand):
+    heard, stamped = [], node.c.parts.roster.stamped
+    put(
+        changes
+        | {"b.group_sleep.is_asleep": False, "b.core.receive": lambda _from, message, _ns: heard.append(message)}
+    )
+
+    for message in (VOTE, TRANSFER, REPLY):
+        node.b.rpc(stamped(message), SimpleNamespace(sender=node.c.ref))
+
+    assert (heard, node.b.may_stand) == (list(map(stamped, expected)), may_stand)
+
+
+def test_no_rows_go_to_a_stranger_and_no_snapshot_comes_from_one_or_from_a_former_leader(node):
+    chunk, envelope = {"number": 1, "offset": 0, "size": 9, "data": b"x"}, SimpleNamespace(sender=node.a.ref)
+    for message in (SnapshotChunk(term=1, **chunk), node.a.parts.roster.stamped(SnapshotChunk(term=0, **chunk))):
+        with pytest.raises(Failure, match="does not lead"):
+            run(node.b.snapshot_chunk(message, envelope))
+    with pytest.raises(Failure, match="has no copy of this group"):
+        run(node.b.fetch_rows(FetchRows(first=b"a", last=b"z", index=0), envelope))
+
+
+@pytest.mark.parametrize("obstacle", ["", "b.core.leadership", "b.core.election", "b.saving.is_held"])
+def test_only_a_follower_with_an_idle_disk_saves_within_its_turn(node, put, obstacle):
+    ways = []
+    put(
+        {"b.committer.save_now": lambda _: ways.append("now") or True, "b.actions.save": lambda _: ways.append("later")}
+    )
+    put({obstacle: True} if obstacle else {})
+
+    node.b.save(SimpleNamespace(save=object()))
+
+    assert ways == ["later" if obstacle else "now"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "fields", "damage"),
+    [
+        ({}, {"flaw": "", "disk": "", "loss": ""}, None),
+        ({"b.condition.flaw": "damaged", "b.saving.is_full": True}, {"flaw": "damaged", "disk": "full"}, None),
+        ({"b.core._owed": (1, 99)}, {"flaw": "", "takes_part": True, "loss": LOSS}, f"shard 0: {LOSS}"),
+        ({"b.core._owed": (1, 99), "b.condition.lost_at_start": "cut"}, {"loss": "cut"}, "shard 0: cut"),
+        ({"b.condition.disk_trouble": "stalled"}, {"disk": "stalled"}, None),
+    ],
+)
+def test_a_copy_reports_its_flaws_to_the_others_and_its_damage_to_the_operator(node, put, changes, fields, damage):
+    put(changes)
+
+    assert {name: getattr(node.b.condition.summary(), name) for name in fields} == fields
+    assert node.b.placement.early_warnings(frozenset()).get("state_damaged") == damage
+
+
+@pytest.mark.parametrize("ended", ["a.replica.store", "a._cell.actor"])
+def test_the_store_of_a_term_that_is_over_or_of_a_failed_copy_does_nothing(node, put, ended):
+    store, waiting = node.a.replica.store, []
+    put({"a.committer.confirm": waiting.append, "a.saving.pace.trouble": lambda _ns: "stalled"})
+    store.confirm(pytest.fail)
+    assert store.trouble == STALLED
+    put({ended: None, "a.replica.fetcher.request": pytest.fail, "a.table.fetched": {"of the next term": b""}})
+
+    waiting.pop()()
+    store.confirm(pytest.fail)
+    store.fetch(None, pytest.fail)
+    store.release()
+
+    assert (store.trouble, waiting, len(node.a.table.fetched)) == ("", [], 1)
+    assert all(store.ask_to_keep(pytest.fail) for _ in range(2))
+
+
+@pytest.mark.parametrize(
+    ("grown", "changes", "merges"),
+    [
+        (512, {}, False),
+        (513, {}, True),
+        (513, {"b.storage.snapshot_number": 1}, False),
+        (513, {"b.storage.snapshot_size": 513 * SHARE}, False),
+        (513, {"b.records.joiner.first_index": 1}, False),
+        (1, {"b.records.applied_index": ENTRIES_MAX}, False),
+        (1, {"b.records.applied_index": ENTRIES_MAX + 1}, True),
+    ],
+)
+def test_a_long_journal_is_merged_between_records_and_the_first_one_earlier(node, put, grown, changes, merges):
+    timers = []
+    put({"b.runtime.sharding": SimpleNamespace(shards=4), "b.storage._journal.size": grown, "b.storage.watcher": None})
+    put(changes | {"b.parts.snapshotter._is_taking": False, "b.after": lambda *timer: timers.append(timer)})
+
+    node.b.parts.snapshotter.look()
+
+    assert bool(timers) == merges
