@@ -425,8 +425,8 @@ class Actor:
     def checkpoint(self) -> Any:
         """Return the actor's state for `from_checkpoint`. The state may contain plain values, messages and refs.
 
-        zactor records the inputs of actors, so that you can replay them. A recording may overwrite its oldest inputs.
-        If it no longer reaches back to the actor's start, the replay begins with a state that this method returned.
+        zactor records the inputs of actors, so that you can replay them. A recording may overwrite its oldest inputs,
+        so a replay cannot always begin at the actor's start. It then begins from a state that this method has returned.
         """
         slots = {name: getattr(self, name) for name in slots_of(type(self)) if hasattr(self, name)}
         return {name: value for name, value in (vars(self) | slots).items() if name != "_cell"}
@@ -519,7 +519,8 @@ class Actor:
             price = await self.ask(self.stock, Price(item="tea"), timeout_s=0.5)
 
         Args:
-            timeout_s: How long to wait. If the request that is being handled has an earlier deadline, that one applies.
+            timeout_s: How long to wait. The wait also ends at the deadline of the request that this actor is currently
+                handling.
             later: The `Later` of a deferred request on whose behalf you ask. The deadline of that request then applies,
                 instead of the deadline of the current message.
             retry: Ask again within `timeout_s` while the target restarts or moves. The message must be `idempotent`.
@@ -602,9 +603,9 @@ class Actor:
             message. The function must also keep its name, or be marked with `@renamed`. A deploy refuses code that
             breaks these rules. In a keyed node, the deploy checks only a sample of the entities.
 
-            If a handler calls `self.erase()`, its steps still get all their attempts, but their `then` is not sent. If
-            such a step fails, it is parked. The unfinished steps of earlier handlers are cancelled, with the warning
-            `steps_cancelled`.
+            An entity may start a step and call `self.erase()` in the same handler. That step still runs, with all its
+            retries, and is parked if it fails. However, the `then` message is not sent. Erasing cancels any unfinished
+            steps that earlier handlers have started, and logs the warning `steps_cancelled`.
 
             Args:
                 then: The message, or message class, that this actor gets once when the step has ended. zactor sets the
@@ -635,8 +636,8 @@ class Actor:
             Pass the result of `self.later()` as `later`, so that `done` can use it to answer the original sender. The
             forwarded request then keeps its original deadline. If `later` is None, the request times out after one day.
 
-            If the request makes the target's handler fail, the target restarts without a pause, and no restart limit
-            applies.
+            If the target's handler fails on a forwarded request, the target restarts immediately. The usual limit on
+            the number of restarts does not apply.
 
             Returns:
                 The pending request, which you can pass to `cancel` or `take_back`.

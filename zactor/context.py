@@ -95,8 +95,8 @@ class Later(Generic[A]):
         or if this actor restarts or stops first.
 
         Returns:
-            True, unless the job comes from a balancer. In that case the balancer has already accepted the job: it waits
-            for the job to finish, and reports the job if it is lost.
+            True if this actor is now responsible for the job. False if the job came from a balancer, which remains
+            responsible: the balancer waits for the job to finish, and reports it if it is lost.
 
         Raises:
             Overloaded: The node is stopping. Give that error to `fail`.
@@ -376,9 +376,9 @@ class Log:
     process:
 
     - Processors of structlog also apply to `self.log`, except in tests and simulations.
-    - If you set up a renderer, or a handler for standard output or error, its level, filters and processors apply.
-      zactor logs an event instead of the line that would be printed. If a formatter writes JSON, that JSON becomes the
-      event's fields. If it changes the message, the new message becomes the event's name.
+    - Output that a structlog renderer or a `logging` handler would print to the console becomes an event in zactor's
+      log instead. Your level, filters and processors still apply. If your formatter writes JSON, that JSON becomes the
+      event's fields. If your formatter changes the message, the new message becomes the event's name.
     - Other handlers, such as one for a file, work as in any script. They do not get the events of `self.log`.
     - A logger with `propagate=False` and no handler for the console stays out of the log.
     - The level CRITICAL becomes `error`, with `critical=true`.

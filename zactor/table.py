@@ -35,8 +35,10 @@ class Table(MutableMapping[K, V]):
     """A dictionary for large durable state. A durable actor writes only the rows that have changed.
 
     Use a table for each attribute with more than some hundred items. Keys and values may have any type that can be
-    stored. A row (a key with its value) may have at most 1 MiB, and cannot contain another table. You may change a
-    value in place, but read it from the table in the same call of the handler. Otherwise the change is not stored.
+    stored. A row (a key with its value) may have at most 1 MiB, and cannot contain another table.
+
+    You may change a value in place, as the example does. But get the value from the table each time that your handler
+    runs. If you change it through a reference that an earlier call has kept, the change is not stored.
 
     Example:
         class Shop(Actor, durable=True):
@@ -46,9 +48,9 @@ class Table(MutableMapping[K, V]):
             def add(self, message: Add) -> None:
                 self.orders.setdefault(message.customer, []).append(message.item)
 
-    The warning `large_attribute` names an attribute that should be a table, because encoding it takes 200 µs or more.
-    That is the time for about 4,000 numbers, 200 small dicts or 100 objects. Each process of the node logs the warning
-    once, after a handler has changed the state.
+    zactor logs the warning `large_attribute` if an ordinary attribute takes 200 µs or more to encode. That is the time
+    for about 4,000 numbers, 200 small dicts or 100 objects. Turn such an attribute into a table. Each process of the
+    node logs the warning once, after a handler has changed the state.
     """
 
     __slots__ = ("_before", "_last", "_open", "_rows")

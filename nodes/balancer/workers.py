@@ -117,8 +117,8 @@ class PoolWorker:
       message. `others` is the number of messages from other senders that wait at the worker.
     - `is_parallel` is true if the worker handles its requests concurrently, or in batches of `batch` requests.
       `waits_for_batch` is true if the worker waits for more requests before it starts a batch that is not full.
-    - `left` counts the slots that are taken by threads that still run although their requests have ended. `is_stuck` is
-      true if such threads take all slots.
+    - `left` is the number of the worker's threads that have kept running after their requests ended. Each such thread
+      takes the slot of one request. `is_stuck` is true if they take all slots.
     """
 
     __slots__ = (
@@ -290,7 +290,8 @@ class PoolWorker:
     def least_ns(self, request: Request, now_ns: int) -> float:
         """Estimate the shortest time in which the worker could answer `request`, including the wait in its queue.
 
-        If the request's timeout is shorter than the worker's usual service time, the estimate includes only the wait.
+        The estimate normally adds the worker's usual service time to that wait. But if the request's timeout is shorter
+        than the service time, the request is assumed to be a quick one, and nothing is added.
         """
         is_quick = request.deadline_ns - request.arrived_ns < self.execution_ns
         own_count = 0 if is_quick else 1

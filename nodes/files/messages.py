@@ -175,7 +175,10 @@ class StaleVersion(Refused):
 
 
 class MissingChunk(Refused):
-    """The file server does not have the chunk, or does not have the chunk in the state that the request needs."""
+    """A file server does not have the requested chunk (a piece of a file), or cannot use it for this request.
+
+    For example, the request writes to a chunk that is not open for writing.
+    """
 
 
 class BadFrame(Refused):

@@ -699,9 +699,10 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     `is_implied` marks a folder that was made only to hold a file, and that disappears with its last entry.
 
     `inode` identifies one version of a file: each put or append makes a new inode. `id` identifies the file itself. It
-    stays the same through puts, appends and renames, and is never reused. If two versions have the same `id` and the
-    same `origin`, the longer one was made from the shorter one by appends alone. While a metadata server is too old to
-    support ids, `id` and all fields after it have their defaults.
+    stays the same through puts, appends and renames, and is never reused. `origin` lets you detect appends: if two
+    versions have the same `id` and `origin`, the file has only been appended to in between.
+
+    If a metadata server runs a version of zactor without file ids, `id` and all later fields have their default values.
 
     `ctime_ns` is the time of the last change of any kind. `owner` and `group` are None unless a mount has set them.
     `folders` is the number of subfolders of a folder. `is_read_only` is true within a snapshot. `hole_size` counts the
@@ -709,7 +710,7 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     file have the same `Stat`, except for `name`.
 
     **`checksum` reliably reflects the content only if the file was stored by a single `put`**, or is a copy of such a
-    file. Two such files with equal bytes have equal checksums, provided that both fit in one chunk or both were stored
+    file. Among such files, equal content gives equal checksums. Files of more than one chunk must also have been stored
     with the same `chunk_size`.
 
     For other files, even small ones, the checksum also depends on how the file was made. This applies after an

@@ -102,7 +102,7 @@ class RaftPeer(ServingMember[Raft]):
     explain: bool = False
 
     takes_in_all: ClassVar[bool] = False
-    """Whether a node with an empty folder is added even if an operator has removed it."""
+    """Whether a peer that an operator has removed may rejoin the group by itself, if it has no stored state."""
 
     _storage: RaftStorage
     _identities: dict[str, str]  # by node

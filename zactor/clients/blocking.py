@@ -266,8 +266,9 @@ class Client(RunCalls):
         get an `Unhandled` error in place of the answer if a task cannot be sent. See `AsyncClient.map` for the
         arguments that are not described here.
 
-        `messages` is read either by your thread or by a separate thread. Your thread reads it only while no answer is
-        ready. A separate thread also reads while the body of your loop runs, and the same thread reads all items.
+        zactor iterates over `messages` either in your thread or in one separate thread. In your thread, it takes the
+        next request only while no answer is ready. A separate thread keeps taking requests while the body of your loop
+        runs.
 
         Unless you set `input_in_thread`, zactor chooses the thread by inspecting what `messages` refers to:
 

@@ -75,16 +75,17 @@ class RunCalls:
         With `again=True`, a new run replaces a run that has ended. The steps of the new run get new idempotency keys,
         and later calls of `result` wait for the new run.
 
-        A call of `result` that was already waiting still refers to the old run. It returns the old result, or raises
-        `NoSuchEntity` if that result has already been replaced. There is one rare exception: it may return the new
-        result if the run was started, erased and started again within one tick of the node's clock.
+        If you replace a run while a call of `result` is waiting for it, that call still returns the old result. If the
+        old result is already gone, the call raises `NoSuchEntity`. The two runs can be mistaken for each other only if
+        the node's clock did not advance while the run was started, erased and started again. The call may then return
+        the new result.
 
         Args:
             again: If True, start a new run even if an earlier run at this address has ended. The old result is
                 replaced.
             idempotency_key: If you repeat the call with the same value within 24 hours, it starts nothing and returns
-                the first answer. Always pass this argument with `again=True`. Otherwise, repeating the call starts a
-                second run if the first has ended meanwhile.
+                the first answer. Whenever you use `again=True`, pass this argument too. Otherwise, repeating the call
+                starts a second run if the first has ended meanwhile.
 
         Returns:
             The status of the run. Its `is_new` attribute says whether this call has started the run.
@@ -144,9 +145,9 @@ class RunCalls:
         Attempts that are already running are not interrupted. The pause lasts until you call `resume_limit`, and
         survives restarts, `zactor up` and failovers.
 
-        A worker needs a permit from the limit to start an attempt, so this call waits until all workers have returned
-        their unused permits. If a worker does not answer, the wait takes about 35 s. The client needs the access right
-        `ask` for the limit.
+        The processes that run steps (the workers) may already hold permits to start further attempts. This call waits
+        until they have returned those permits. If a worker does not answer, the wait takes about 35 s. The client needs
+        the access right `ask` for the limit.
 
         Raises:
             AskTimeout: The limit is paused, but a worker may still begin an attempt. Repeat the call to keep waiting.

@@ -106,8 +106,8 @@ class TopologyClient(AsyncClient):
         """Return an error message for each host that this client has tried to connect to, but cannot reach.
 
         With `has_failed=False`, this reports only the hosts that are already known to be unreachable. Pass True after a
-        request has failed. The client then also tests one port on each host where a process has not answered the
-        connection handshake.
+        request has failed. The client then also looks for processes that have not answered its attempt to connect, and
+        tests whether their hosts can be reached. It tries one port on each such host.
         """
         book = self.book
         links = self._usable_connection().kernel.peers.links if has_failed else {}

@@ -61,8 +61,8 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     The five fields of `line` are the minute, hour, day of the month, month and day of the week. To give seconds, put a
     sixth field in front. If the message has a field `due: datetime | None = None`, that field gets the scheduled time,
-    in this time zone. If several times were missed, the schedule fires only once for them. If daylight saving time
-    skips a scheduled time, the schedule fires after the gap. If it repeats a time, the schedule fires once.
+    in this time zone. If several times were missed, the schedule fires only once for them. It also fires once for a
+    time that daylight saving time skips or repeats.
 
     - The library cronsim reads the line, and names such as `@daily` work. A `Cron` can be a setting, which
       `zactor check` then checks. In the topology file, write `{line: "0 6 * * *", zone: Europe/Berlin}`.
@@ -74,10 +74,11 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
       times at 02:30. Apart from that, it gives the same times as zactor in the time zones of Berlin, New York and Lord
       Howe.
     - When somebody sets the system clock, a schedule adapts within an hour. If the clock goes back by up to three
-      hours, no time fires twice. If it goes back further, restart the durable actors that are not replicated with
-      `copies`. The time that these actors see cannot go back until their process restarts.
+      hours, no time fires twice. If it goes back further, restart your durable actors, because their time cannot go
+      back while their process runs. Actors that are replicated with `copies` need no restart.
     - An actor that is replicated with `copies` still gets one message for each scheduled time. The schedule of an
-      entity begins when the entity is first stored. The entity picks up a changed line at its next message or timer.
+      entity begins when the entity is first stored. If you change `line`, the entity switches to the new schedule when
+      it next handles a message or a timer.
 
     Raises:
         ValueError: The line or the zone is wrong, or the line never fires.

@@ -67,7 +67,7 @@ class CallFacts(NamedTuple):
     - `guards` maps a call to a function that returns whether the call may come next. The function gets the current
       state, and the ids of the calls that are already in the order.
     - `needs` maps a write to the state that must hold just before it.
-    - `makes` maps a write to the states that it can produce, limited to those that some call has observed. The search
+    - `makes` maps a write to the states that it can produce. States that no call has observed are left out. The search
       uses these states instead of the result of the model's `states` method.
     - `alike` maps a call to a substitute with the same visible effect, which the search uses instead.
     """
@@ -90,8 +90,8 @@ class SearchItem(NamedTuple):
     are the earliest and the latest time at which the call can have taken effect.
 
     If `end` is `NEVER`, the call may not have happened at all. If `only_reads` is true, the call never changes the
-    state. Each `start` and `end` is unique within a history. Only `start == -1` and `end == NEVER` can occur
-    repeatedly.
+    state. No time occurs twice among the items of a history, except for the special values -1 (for `start`) and `NEVER`
+    (for `end`).
     """
 
     id: int

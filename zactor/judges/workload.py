@@ -52,8 +52,8 @@ class Workload(Actor):
     beside_group: ClassVar[tuple[str, ...]] = ()
     """The names of the operations that do not go to the replicated group under test, but to some other node.
 
-    When the simulator runs `recover` on the group, the group may lose operations. The operations named here are not
-    undone.
+    A forced recovery (`recover`) may lose the group's recent operations, and the checkers allow for that. They still
+    expect the operations named here to keep their effects.
     """
 
     _late_answers: ClassVar[tuple[str, ...]] = ()

@@ -168,7 +168,7 @@ class LogFiles(Generic[H]):
     # --- after a start
     @contextmanager
     def advising(self) -> Iterator[None]:
-        """Return a context manager that adapts errors about damaged files for a member that has no peers.
+        """Return a context manager that corrects the advice in errors about damaged log files.
 
         Such an error normally tells the operator to remove the member's folder. But a member without peers has the only
         copy of the data. For such a member, an error in the `with` block tells the operator to restore a backup

@@ -100,8 +100,9 @@ class EndSession(Message[None]):
 class Submit(Message[tuple[bytes, ...]], repeated=True):
     """Applies the commands in `bodies` to the state machine, in order and exactly once.
 
-    `sequence` is the number of this message within its session, by which the group recognizes a retry. The client also
-    confirms that it has received the answer to each `Submit` whose `sequence` is less than `acknowledged_below`.
+    `sequence` is the number of this message within its session, by which the group recognizes a retry.
+    `acknowledged_below` tells the group which answers have arrived: the client has the answers to all messages with a
+    lower number.
 
     The answer comes when the commands are committed and applied, and has the machine's answer to each of them. Raises
     `SessionExpired`, `OutOfWindow` or `NoSpace`.

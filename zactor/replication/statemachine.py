@@ -117,9 +117,9 @@ class Timed(Protocol):
     The machine learns the time only from its entries. So it reports its next deadline in `due_ns`, and the leader adds
     an entry when that time has come.
 
-    A replica that restarts knows only the time of its last entry. If the log was idle for long before the restart, the
-    deadline is then noticed late. To avoid that, set `takes_early_entries = True` in your class. The machine then gets
-    an empty entry every second while `due_ns` is not 0, and must compare each entry's time with its deadlines.
+    After a restart, a replica's time continues from the time of its last entry. If that entry is old, deadlines are
+    noticed late. To avoid that, set `takes_early_entries = True` in your class. The machine then gets an empty entry
+    every second while `due_ns` is not 0, and must compare each entry's time with its deadlines.
     """
 
     @property
@@ -174,7 +174,7 @@ class Rewindable(Protocol):
     def rewound(self, index: int) -> None:
         """Called after the state was rolled back. Clients may still remember changes that the rollback has lost.
 
-        `index` is higher than the index of each lost change, and later entries have still higher indices. zactor calls
-        this method at every replica, at the same position in the log.
+        The indices of the lost changes are not reused. All of them are below `index`, and all future entries get
+        indices above `index`. zactor calls this method at every replica, at the same position in the log.
         """
         ...

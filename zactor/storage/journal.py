@@ -213,8 +213,8 @@ class Journal:
     `size` is the size of all valid records in bytes. `torn_size` is the size of the partly written record that the last
     recovery removed. `writer` tells which version of zactor wrote the newest record, if that is known.
 
-    If you pass `ahead`, the journal preallocates space by writing that many zero bytes after a small record. A record
-    that overwrites these zeros is synced faster, since the file keeps its length and its blocks.
+    `ahead` is the number of bytes to preallocate. When a small record makes the file grow, the journal writes that many
+    zeros after it. Later records overwrite the zeros, and are synced faster because the file need not grow.
     """
 
     __slots__ = (
@@ -364,8 +364,8 @@ class Journal:
     async def salvage(self, known_size: int = 0) -> list[bytes | Hole]:
         """Recover the journal as `recover` does, but skip damaged parts.
 
-        A damaged part can be skipped if a valid record follows it, and that record is at the offset where it was
-        written. The result then has a `Hole` in place of the damaged part. A partly written last record is removed, and
+        The result has a `Hole` in place of each skipped part. A part can be skipped only if a valid record follows it.
+        That record must still be at its original position in the file. A partly written last record is removed, and
         leaves no `Hole`. Any other damage raises `Corrupt`.
         """
         self._reset()

@@ -32,8 +32,8 @@ class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
     - `restored`: all nodes were restored from the same backup, and their notices all have the same `wall_ns`.
     - `lost`: this node's folder was missing, or was discarded on purpose. The node's peers may know more.
     - `older`: this node's folder is an earlier copy. The node's peers may know more.
-    - `new`: no peer of the group ever had a state, and only the `founders` can be reached. These peers may form the
-      group on their own.
+    - `new`: the node's group of replicas is starting for the first time, and some of its peers cannot be reached.
+      `founders` names the reachable peers, which may form the group without waiting for the others.
     """
 
     cause: Literal["restored", "lost", "older", "new"]

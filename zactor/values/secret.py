@@ -56,14 +56,13 @@ class Secret:
         masks these secrets in events, printed lines and the texts of errors, also when they are quoted for a URL. It
         does not mask secrets of fewer than 4 characters, other encodings such as Base64, or the output of subprocesses.
 
-        Recordings leave out the text of secrets, with two exceptions. If stored state is read or sent in pieces, a
-        secret may be split between two pieces, and the part in the second piece is recorded. Recordings also have
-        checksums of writes and of the arguments of calls, which an attacker could use to guess a weak password.
+        Recordings leave out the text of secrets, with two exceptions. First, stored state may be read or sent in
+        pieces. If a secret is split between two pieces, its second part is recorded. Second, recordings contain
+        checksums of written data and of call arguments. An attacker could use these checksums to guess a weak password.
 
-        A replay does not have the real text. So if an output differs after this call, the replay says that it cannot
-        check that output. Secrets are also missing from the stored bytes that a replayed actor reads from its journal
-        or gets from `zactor state restore`. So if those bytes contained a secret, their checksum does not match in the
-        replay.
+        Because a replayed actor gets `***`, its later outputs may differ from the recorded ones. The replay then
+        reports that it cannot check those outputs. Secrets are also blanked in the stored data that a replayed actor
+        reads, whether from its journal or from `zactor state restore`. Such data no longer matches its checksum.
         """
         digits = self._digits()
         if digits[0] == "*":

@@ -21,14 +21,16 @@ class Policy:
     The balancer creates an object of the class for each queue, without arguments. Keep state about a worker in
     `worker.cost`. Take time and randomness only from the arguments, so that simulations and replays are reproducible.
 
-    `credit` is the number of requests that a serial worker (one that handles one request at a time) may have in flight.
-    By default there is no limit, so requests wait at the workers. With a small credit, requests wait at the balancer,
-    and a slow worker delays only a few of them.
+    A *serial* worker handles one request at a time. The class attribute `credit` limits how many unanswered requests
+    the balancer gives to such a worker. By default there is no limit, so requests wait at the workers. With a small
+    credit, requests wait at the balancer, and a slow worker delays only a few of them.
 
-    The balancer checks the health of the workers for you. It does not pass a worker to `pick` if that worker was
-    ejected or drained, or is a serial worker that has stalled. No method is called for a worker whose weight is 0. For
-    retries and hedged requests, the balancer chooses the worker itself: it does not call `pick`, but it still calls
-    `on_sent`.
+    The balancer checks the health of the workers for you. `pick` does not get a worker that was taken out of service
+    (ejected or drained). Nor does it get a serial worker that is taking far longer than usual. No method is called for
+    a worker whose weight is 0.
+
+    The balancer may send a request again, because the first worker has failed or is slow. In that case it chooses the
+    worker itself: it does not call `pick`, but it still calls `on_sent`.
 
     The methods must not be `async`. If `pick` raises, or returns neither a worker nor None, its request fails with
     `ActorFailed`. A bug in any method is logged as `policy_failed`, and the balancer goes on.

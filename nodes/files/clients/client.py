@@ -109,8 +109,8 @@ class FilesClient:
         metadata: The metadata server, or all of its replicas.
         level: How fresh the metadata must be: `linearizable`, `bounded`, `session` or `eventual`. At `linearizable`,
             the servers keep (pin) the version of a file while you read it. At the other levels they do not, so a read
-            may raise `Replaced`. If the metadata servers have no leader, reads at `session` and `eventual` keep
-            working, and reads at `bounded` keep working for at most `bound_s`.
+            may raise `Replaced`. The levels `session` and `eventual` work even while the metadata servers have no
+            leader. `bounded` then works for at most `bound_s`.
         bound_s: How many seconds out of date the metadata may be at the level `bounded`.
 
     Raises:
@@ -463,8 +463,10 @@ class FilesClient:
         """Return one page of the paths below a folder, sorted as S3 sorts its keys.
 
         The page has at most `limit` keys, which begin with `prefix` and sort after `after`. If `page.more` is true,
-        call again with the last key as `after`. Keys that contain `delimiter` after the prefix are grouped: their
-        common part, up to that delimiter, is listed once, as a folder.
+        call again with the last key as `after`.
+
+        `delimiter` groups keys into folders. For example, with `delimiter="/"`, the keys `a/x` and `a/y` are listed as
+        a single folder. Only a delimiter that comes after `prefix` counts.
 
         A key is always valid UTF-8. Invalid bytes and control characters are replaced by private-use characters of
         Unicode, as in the S3 gateway.

@@ -92,12 +92,12 @@ class Attempt:
 
         It has 32 characters. A deploy, `renamed` and `zactor restore` do not change it.
 
-        After a restore, a workflow run repeats the steps that it made after the backup (`zactor save`). A repeated step
-        gets its former idempotency key if all of this is true:
+        When you restore a backup (made with `zactor save`), a workflow run loses its progress since the backup, and
+        repeats those steps. A repeated step gets the same idempotency key as before if all of this is true:
 
         - The run had started before the backup.
         - The step has the same function and the same arguments. Arguments that are times may differ.
-        - You have restored the run under its own key.
+        - The run still has the same key in its address, such as `17` in `checkouts:17`.
         """
         return self._key
 
@@ -121,8 +121,8 @@ class Attempt:
         committed. If this attempt fails or is lost, readers get a `Reset`, which tells them to discard its items. No
         `Reset` is sent if the workflow run was cancelled.
 
-        If 1 MiB or 2,048 items are already waiting to be committed, this call blocks. In an `async def` it does not
-        block, so write `await attempt.emit(item)` to wait in the same way.
+        If you emit faster than zactor can commit, the items queue up. In a plain `def`, this call blocks once the queue
+        holds 1 MiB or 2,048 items. In an `async def`, write `await attempt.emit(item)` to get the same effect.
 
         Cancelling a step does not stop it from emitting, because the run may still await the step's result. The same is
         true of a step that has lost the race in `Workflow.first`. To end early, call `attempt.check()` in your loop.
@@ -130,7 +130,7 @@ class Attempt:
         Raises:
             NotStorable: The item cannot be stored. One with more than 900 KiB raises `TooLarge`.
             Cancelled: The attempt is over, and another one may have replaced it. Do not catch the exception.
-            Overloaded: An `async def` does not await this call, and 128 MiB or 260,000 items wait for the disk.
+            Overloaded: The queue has grown to 128 MiB or 260,000 items, because an `async def` did not await its calls.
         """
         body = stored_item(item)
         if self._is_over:
@@ -168,10 +168,10 @@ class Attempt:
         give each ask that changes something its own `idempotency_key`. To reach a workflow, send `start_of(...)`,
         `GetStatus` or `CancelRun`.
 
-        In a test with virtual time, or in a simulation, `ask` needs a thread to wait in. zactor therefore looks for the
-        name `ask` in the step's function, and in the functions and classes that it refers to. If the name appears, the
-        step runs in a thread. That thread takes turns with the simulation, so the same seed still gives the same
-        result.
+        In a simulation or a test with virtual time, a step can call `ask` only if it runs in a thread. zactor gives the
+        step a thread if it finds the name `ask` in the step's code. It searches the step's function, and the functions
+        and classes that this function refers to. The step's thread takes turns with the simulation, so the same seed
+        still gives the same result.
 
         Raises:
             Failure: As `Actor.ask` does.

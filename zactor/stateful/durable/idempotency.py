@@ -27,8 +27,8 @@ class IdempotencyKey(NamedTuple):
     """An idempotency key for a gateway that sends the requests of many callers. Other code can use a `str`.
 
     Set `scope` to the name of the caller, so that two callers can use the same key without a conflict. `fingerprint` is
-    the request as the caller sent it. Two requests with the same key and fingerprint count as the same message, even if
-    a `default_factory` has filled in different values for them.
+    the request as the caller sent it. zactor compares fingerprints to recognize a retry with the same key. This works
+    even if the two messages differ, for example in a field that a `default_factory` fills in.
 
     These rules hold for every idempotency key, also for a `str` and for the header `Idempotency-Key`:
 
@@ -43,10 +43,11 @@ class IdempotencyKey(NamedTuple):
       Messages are compared by their class and their fields. The order within a dict does not count, and neither does a
       new field with its default.
     - If an entity is erased, its stored answers are erased some time later. A repeated ask then raises `AnswerErased`.
-    - Balancers, and nodes that are not durable, store no idempotency keys. Unless the message is `idempotent`, an `ask`
-      with a key raises `UserError`, and a gateway answers 400.
-    - Idempotency keys move with the state, and are a part of each backup (`zactor save`). They count towards the limit
-      on the size of a state that can be replayed. `zactor state restore` leaves them as they are.
+    - Balancers, and nodes that are not durable, store no idempotency keys. If you pass a key to them, `ask` raises
+      `UserError`, and a gateway answers 400. There is no error if the message is `idempotent`.
+    - Idempotency keys are stored with the node's state. So they move with it, and are included in each backup
+      (`zactor save`). They also add to the size of the state, which must stay below a limit for replays to work.
+      `zactor state restore` does not change the stored keys.
     """
 
     key: str

@@ -29,8 +29,8 @@ class WrongOffset(Refused):
 class Missed:
     """A notice that `Client.follow` yields in place of `count` items that were dropped before you could read them.
 
-    You never miss a `Reset` that tells you to discard an item which you have already read. Such a `Reset` may arrive
-    between two `Missed` notices.
+    If an item that you have already read must be discarded, you still get the `Reset` notice that says so. It may
+    arrive between two `Missed` notices.
     """
 
     count: int
@@ -45,12 +45,13 @@ class Reset:
     `ranges` gives the offsets of those items as inclusive `(first, last)` pairs. There can be several pairs, because
     other items may lie in between.
 
-    The items are stored in a list (the feed), which drops its oldest items when it is full. The feed may then forget
-    which of the dropped items came from this attempt. If so, `is_complete` is False, `step` may be empty, and `ranges`
-    covers other dropped items as well. For the items that are still stored, `ranges` never covers too much.
+    The items are stored in a list (the feed), which drops its oldest items when it is full. `ranges` is exact for the
+    items that are still stored. For dropped items, the feed may no longer know which attempt emitted them. In that case
+    `is_complete` is False, `step` may be empty, and `ranges` also includes dropped items that this attempt did not
+    emit.
 
-    About dropped items, the feed remembers at most 256 ranges for each attempt, and the last 256 resets (up to 256
-    KiB).
+    This happens because the feed keeps only a limited record of dropped items: 256 ranges for each attempt, and the
+    last 256 resets (up to 256 KiB).
     """
 
     step: str

@@ -56,8 +56,9 @@ def renamed(*, was: str) -> Callable[[F], F]:
     run `zactor state upgrade`. If you have renamed the function twice, apply the decorator once for each former name.
 
     If a `partial`, a decorator or a lambda wraps the function, the step is stored under the name of the inner function.
-    If that function belongs to a library, and the library has moved it, call it from a function of your own, and put
-    `@renamed` on your function.
+
+    You cannot decorate the function of a library. If such a function has moved, write a function of your own that calls
+    it, and decorate that with `@renamed`.
 
     Args:
         was: The former module and name. A name alone means the same module.

@@ -27,45 +27,52 @@ class Limit(Ref[Any]):
             async def run(self, job: Job) -> str:
                 return await self.step(call_crm, job.id, limit=self.crm(job.tenant, priority=job.priority))
 
-    Each attempt of a step with this limit waits for a permit. Call the link with a key, such as a tenant, and a
-    `priority`. Both are optional. A higher priority goes first. Among attempts of equal priority, the keys take turns.
-    To give each key a limit of its own, use the setting `each_key` of the limit's node. See `zactor help jobs`.
+    A step that uses this limit needs a permit from it before each attempt. You can call the link, as in the example, to
+    give the step a key (such as a tenant) and a `priority`. Both are optional. Steps with a higher priority get their
+    permits first. At equal priority, each key gets a permit in turn. To give each key a limit of its own, use the
+    setting `each_key` of the limit's node. See `zactor help jobs`.
 
     All steps without a key are treated as if they had the same key. The default priority is 0. Attempts of one key and
-    priority get their permits in the order in which they began to wait. With `at_once: 1` and no `rate`, they also
-    begin in that order, unless one needs over 2 s to get ready. Otherwise the order holds with these exceptions:
+    priority get their permits in the order in which they began to wait.
+
+    If the limit has the setting `at_once: 1` and no `rate`, the attempts also start in that order. Only an attempt that
+    needs over 2 s to get ready can be overtaken. With other settings, the order can change in two ways:
 
     - Attempts that get their permits together run side by side, and any of them may call the service first.
-    - Under a `rate`, an attempt may miss its start time if its process or disk is slow. The attempt then takes the next
-      permit that its own process gets, so attempts of other processes may overtake it. As long as its step is not
-      committed, later attempts of its own process may overtake it, too.
+    - Under a `rate`, an attempt may miss its start time if its process or disk is slow. It must then wait until its
+      process gets another permit, and attempts in other processes may start first. If the step is not yet committed to
+      disk, later attempts in the same process may start first, too.
 
     A retry joins the queue only when its pause is over, so later jobs overtake it. Attempts on different computers are
     ordered by the clocks of these computers.
 
     Under a `rate`, such as `10/s`, `600/m`, `1000/h`, `50/d` or `5/10s`, an attempt gets its permit about 200 ms before
-    it starts. From then on, a step with a higher priority cannot overtake it. A step has at most one limit. A `limit=`
-    that is not a `Limit`, such as `limit=10`, is passed to your function. One process of a node holds at most 256
-    permits of a limit. If the node has a `thread_pool_size`, a step with a priority above 0 also gets the next free
-    thread, ahead of the steps without a limit.
+    it starts. From then on, a step with a higher priority cannot overtake it.
+
+    A step can have only one limit. If the value of `limit=` is not a `Limit`, as in `limit=10`, it is passed to your
+    function as an ordinary argument. One process of a node holds at most 256 permits of a limit. If the node has a
+    `thread_pool_size`, a step with a priority above 0 also gets the next free thread, ahead of the steps without a
+    limit.
 
     A running step keeps its permit when its workflow run is cancelled, erased or parked (suspended). A waiting step
-    never starts after a cancellation or an erasure, unless the run awaits that step again. A step that has waited for a
-    second is queued on disk. That costs one write, and lets zactor unload the run from memory if its history is short.
-    New code cannot move a queued step ahead. In a restart, a step that has waited for less than a few seconds may lose
-    its place.
+    never starts after a cancellation or an erasure, unless the run awaits that step again.
 
-    To rename the node of a limit, keep the names of its links, and do not give the node a `was`. Waiting steps follow
-    their links to the new node. The new node begins with an empty state, so any pause of the old limit ends.
+    After a step has waited for one second, zactor stores its place in the queue on disk. That costs one write, and lets
+    zactor unload the run from memory if its history is short. Deploying new code cannot move such a step forward in the
+    queue. If the node restarts in the first few seconds of the wait, the step may lose its place.
+
+    To rename the node of a limit, keep the names of the links that point to it. Do not declare the node's former name
+    with `was`. Waiting steps follow their links to the new node. The new node begins with an empty state, so any pause
+    of the old limit ends.
 
     A limit can be exceeded in these cases:
 
-    - A worker is cut off or paused for over 30 s, or its launcher gives up its host. The limit then gives the worker's
-      permits to other workers, although the worker's functions may still be running. The limit logs `permits_expired`
-      or `permits_freed`.
-    - A worker is busy. An attempt is allowed to begin late, by up to a quarter of the time between two starts at this
-      rate, or by up to 20 ms if that is more. If the limit runs on another computer, add one round trip and one disk
-      write. An attempt that would be later than that gives its permit back.
+    - A worker (a process that runs steps) is unreachable or paused for over 30 s, or zactor considers its host lost.
+      The limit then gives the worker's permits to other workers, although the worker's functions may still be running.
+      The limit logs `permits_expired` or `permits_freed`.
+    - A busy worker starts an attempt late, and so too close to the next attempt. The allowed delay is a quarter of the
+      interval between two starts, but at least 20 ms. If the limit runs on another computer, the time for one round
+      trip and one disk write is added. After a longer delay, the attempt gives its permit back instead of starting.
     - An `async def` reaches its `timeout_s` while it awaits `asyncio.to_thread`. That thread goes on without the
       permit, so write such a step as a `def`.
     - The state of the limit is lost or restored. The limit then forgets when the last attempts began. It learns of

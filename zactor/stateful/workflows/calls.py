@@ -89,7 +89,7 @@ class WithNewArguments(NamedTuple):
 
 
 def new_arguments(subject: T) -> T:
-    """Declare that you have changed the arguments of a step, which unfinished workflow runs may have called already.
+    """Allow a step's arguments to differ from those that unfinished workflow runs used with your old code.
 
         receipt = await self.step(new_arguments(charge), order.cents + fee)
 
@@ -104,19 +104,19 @@ def new_arguments(subject: T) -> T:
     Arguments are compared only during that check. For a step without `new_arguments`, these rules decide what counts as
     a change:
 
-    - If an argument differs from the history, the check replays the run a second time, with another value of
-      `time.time`. If the argument also differs between these two replays, the check ignores it. But a value such as
-      `datetime.now().date()` is the same in both replays, so it is compared. Compute such a value from `self.wall_ns()`
-      instead.
+    - The check ignores an argument that differs in each replay, such as the current time. To detect this, it replays
+      the run again with a different `time.time()`. This does not work for a value that changes slowly, such as
+      `datetime.now().date()`. Compute such a value from `self.wall_ns()` instead.
     - A fingerprint leaves out each `Secret`. If the secret is a setting or a part of the history, the fingerprint also
       leaves out the text that `reveal` returns.
-    - Values that a `partial`, a lambda or a closure has captured count as arguments. So does the object of a method.
+    - Values that a `partial`, a lambda or a closure has captured count as arguments. So does the `self` of a bound
+      method.
     - A global object is compared by its name, and not by its content. The content of a generator is ignored, too.
-    - An object such as an API client, if it is not a global itself, is identified by where it is stored, such as
-      `clients["eu"]`, or else by its class. An attribute of the client is compared, too, if it has the name of a
-      constructor parameter and holds a text or an id. So `Deployer("eu")` differs from `Deployer("us")`. Parameters
-      with names like `api_key` or `password` do not count. If none of this tells two clients apart, give the step a
-      further argument that does, such as the region.
+    - An API client or a similar object that is not a global is compared by where it is stored, such as `clients["eu"]`,
+      or else by its class. The check also compares texts and ids that were passed to its constructor, so
+      `Deployer("eu")` differs from `Deployer("us")`. For this, the object must keep each value in an attribute with the
+      parameter's name. Names like `api_key` or `password` are ignored. If none of this tells two clients apart, give
+      the step a further argument that does, such as the region.
     - You may freely change the body of a `def`, the defaults of its parameters, and the settings that it reads.
     """
     return typing.cast("T", subject if subject.__class__ is WithNewArguments else WithNewArguments(subject))

@@ -92,15 +92,17 @@ class GetResult(Message[Any], wire="zactor.GetResult", idempotent=True):
 class CancelRun(Message[RunStatus], wire="zactor.CancelRun", idempotent=True):
     """Cancels a workflow run: `Cancelled` is raised once, at the `await` where the run waits.
 
-    This request is answered without waiting for the run to undo its work (its compensation).
+    The run can catch the exception to undo its work. This request is answered without waiting for that.
 
     - If the run awaits a step, the current attempt finishes. The step is retried only if the run awaits it again.
     - Steps that the run has started but not yet awaited are cancelled, too. They continue if the run awaits them later.
       They also continue if the run catches `Cancelled`, and then returns or calls `continue_as_new`.
-    - If the run awaits an ask, that message still takes effect, before all later messages to that target.
+    - If the run awaits an `ask`, the request is not withdrawn. The target handles it before any later message from this
+      run.
     - If the run awaits `receive`, that call consumes no signal.
-    - A run that is parked (suspended after a failure) resumes, and gets `Cancelled` at the await at which it has
-      failed. It stays parked only if its history does not fit the code, or its compensation fails.
+    - A parked run (one that is suspended after a failure) is resumed, and gets `Cancelled` at the `await` where it
+      failed. It stays parked only if the current code cannot replay its stored history, or if it fails again while
+      undoing its work.
     - A cancellation that comes after the code has returned changes nothing.
     """
 

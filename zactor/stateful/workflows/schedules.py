@@ -68,8 +68,8 @@ class Schedule:
 
     If a run is repeated after `zactor restore`, its steps get the same idempotency keys as before. That is because
     zactor derives these keys from the schedule's name, the scheduled time, the run's key and the run's calls. For the
-    same reason, two topologies with the same nodes and code get the same keys. The random numbers of `self.rng` are not
-    repeated, neither in this run nor in the runs that it starts.
+    same reason, two topologies with the same nodes and code get the same keys. However, a repeated run gets different
+    random numbers from `self.rng`, and so do the runs that it starts.
 
     If you rename a schedule, it counts as a new schedule, and starts its first run at the next scheduled time.
 

@@ -135,21 +135,23 @@ class Workflow(Actor):
     async is a query: it reads the attributes that `run` has set. The methods of `Actor` that are not listed here raise
     TypeError. See `zactor help workflows`.
 
-    A workflow has no timers, `on_start` or `upgrade`, but a `Schedule` can start its runs. The work of a run between
-    two waits is called a turn. Its steps start and its messages are sent only after that turn is committed to disk. A
-    step, an ask or a sleep begins when you call it, even if you await it later.
+    A workflow has no timers, `on_start` or `upgrade`, but a `Schedule` can start its runs.
+
+    The code that a run executes between two waits is called a turn. When a turn ends, zactor commits it to disk, and
+    only then starts its steps and sends its messages. You need not await a step, an ask or a sleep to start it: the
+    call is enough.
 
     The rules of queries:
 
     - A query gets copies of the attributes that it reads. `self.step`, `self.tell` and `self.rng` raise TypeError
       there, and `self.wall_ns()` is the time at which the run was last woken. It does not see the run's `ContextVar`s.
     - The constants of your modules are not copied, so `self.state is IDLE` holds. Do not change them in a query.
-      However, a global list, tuple or dict is copied. So is an object to which only the cache of a function refers.
+      However, a global list, tuple or dict is copied. An object that is kept only in a function's cache is copied, too.
       Compare such values with `==`, and not with `is`.
     - If a run is parked, has ended or is not in memory, its first query replays it from its history. A parked run shows
       the state at its last await before the failure.
-    - The run has to be replayed after a query that fails, or that reads an object which cannot be copied, such as a
-      generator or a client.
+    - If a query fails, zactor has to replay the run afterwards. The same is true if the query reads an object that
+      cannot be copied, such as a generator or a client.
     """
 
     retention: Duration = 7 * 86_400 * 10**9
@@ -247,15 +249,15 @@ class Workflow(Actor):
         The arguments that an attempt gets:
 
         - Containers, dataclasses, models, your own objects, a `BytesIO` and the iterator of a list are copied. So are
-          the object of a method, the values of a `partial`, and the run's variables in a lambda. If the function uses
-          `self`, it gets copies of the attributes that its code mentions.
-        - A resource is passed on without a copy, even from within a copied object. An object counts as a resource if it
-          does not define `==`, and one of these is true: it has `close`, `__enter__` or `__del__`; it holds a lock or a
-          socket; or it is stored in a setting or a global variable. A library's object that `copy.deepcopy` refuses is
-          passed on, too.
-        - A generator, a file that is read, or another iterator that cannot be copied is passed on once, and the run
-          finds it empty afterwards. If a second attempt or another step needs it, the run is parked (suspended).
-          `zactor workflow retry` replays the run, which makes the generator again.
+          the `self` of a bound method, the arguments of a `partial`, and the run's variables that a lambda uses. If the
+          function uses the workflow's `self`, it gets copies of the attributes that its code mentions.
+        - A resource, such as a client, is not copied, even if it is part of a copied object. Resources are objects that
+          have `close`, `__enter__` or `__del__`, that hold a lock or a socket, or that are stored in a setting or a
+          global variable. An object that defines `==` is never a resource. A library's object is also left uncopied if
+          `copy.deepcopy` fails on it.
+        - Some iterators cannot be copied, such as a generator or a file that is open for reading. The first attempt
+          gets the original, which is exhausted afterwards. If a second attempt or another step needs it, the run is
+          parked (suspended). `zactor workflow retry` replays the run, which makes the generator again.
 
         If the function raises, the history stores these parts of the exception:
 
@@ -373,9 +375,9 @@ class Workflow(Actor):
 
             index, value = await self.first(self.receive(Approve), self.sleep(60))
 
-        The other coroutines get `Cancelled`, and `first` waits until they have ended. After that, an unfinished
-        `receive` does not consume a signal, and an unfinished step is not retried. To continue such a `receive` or
-        step, await it again.
+        The other awaitables are abandoned. A coroutine gets `Cancelled`, and `first` waits until it has ended. A
+        `receive` stops waiting, and consumes no signal. A step is no longer retried. You can resume such a `receive` or
+        step by awaiting it again.
         """
         return await awaiting.first(self._execution, awaitables)
 

@@ -148,8 +148,8 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     ) -> ai.AgentRunResult[object]:
         """Run the agent so that its workflow can be replayed. pydantic-ai calls this hook.
 
-        Instruction functions and validators that are not async are called directly, not in a thread. A replay adds
-        nothing to traces.
+        pydantic-ai normally runs synchronous instruction functions and validators in a thread. In a workflow, they are
+        called directly instead. While the workflow is being replayed, nothing is added to traces.
         """
         if not is_in_run():
             return await handler()
@@ -216,7 +216,8 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     async def on_run_error(self, _ctx: ai.RunContext[object], *, error: BaseException) -> NoReturn:
         """Raise the agent's error again. pydantic-ai calls this hook.
 
-        If a tool call needs approval and the workflow lacks `signals = (Approval,)`, the error gets that advice.
+        The agent may have failed because a tool call needs approval, and the workflow does not accept approvals. In
+        that case, the error tells you to add `signals = (Approval,)` to the workflow.
         """
         is_unanswered = isinstance(error, ai.UserError) and "DeferredToolRequests" in str(error)
         if is_unanswered and is_in_run() and not _takes_approvals():

@@ -40,11 +40,12 @@ class ApprovalNeeded(Message[None]):
     and the defaults from the tool's JSON schema. A default is left out in these cases:
 
     - The default comes from a `default_factory`.
-    - It belongs to a member of a union, and the model's arguments fit several members.
-    - It belongs to an object in which the model used a key that is not in the schema, such as a second alias.
+    - The argument's type is a union, and the model's value fits several of its types.
+    - The default is for a field of an object, and the model gave that object a key that is not in the schema, such as
+      an alternative name (alias) of a field.
 
-    If you deploy code that would change the arguments of this call, the call keeps its old defaults. Where that is not
-    possible, the call fails with pydantic-ai's `UserError` before the tool runs.
+    The tool runs with the arguments that were approved, even if you deploy code with other defaults meanwhile. If the
+    new code makes that impossible, the tool does not run, and the call fails with pydantic-ai's `UserError`.
 
     `metadata` comes from pydantic-ai's exception `ApprovalRequired`. If the agent is cancelled meanwhile, a `ToolEnded`
     with the outcome "interrupted" follows.

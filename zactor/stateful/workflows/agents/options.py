@@ -69,8 +69,10 @@ def tool_steps(*tools: str, **options: Unpack[AgentStepOptions]) -> contextlib.A
             result = await agent.run(question.text)
 
     The options are those of `model_steps`, but `retries` is 0 by default. If no agent in the block has a tool that you
-    name, zactor logs the warning `tool_not_found`. With `new_arguments=True`, an approved call runs even if a deploy
-    has changed its validated arguments.
+    name, zactor logs the warning `tool_not_found`.
+
+    After you deploy new code, a tool call may get other arguments than those that were approved. Such a call normally
+    fails. Pass `new_arguments=True` to let it run.
     """
     for each in tools:
         if type(each) is not str:
