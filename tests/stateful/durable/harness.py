@@ -7,6 +7,7 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest import mock
 
 import msgspec
 
@@ -212,6 +213,14 @@ class Ground:
         wait: Any = self.outside.ask(ref(name), Do(code=message) if isinstance(message, str) else message, 10)
         self.run(20, lambda: wait.done)
         return self.virtual.result(wait)
+
+    def call(self, function: Callable[[Any], object]) -> None:
+        """Call a function with the actor `a`, as a handler."""
+        with mock.patch.dict(globals(), function=function):
+            self.ask("function(self);")
+
+    def logged(self, event: str) -> list[dict[str, Any]]:
+        return [fields for _, _, name, fields in self.virtual.logs if name == event]
 
     def run_until(self, time_s: float) -> None:
         """Run until a time of the virtual clock, however long the last election has taken."""

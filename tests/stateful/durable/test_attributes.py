@@ -7,9 +7,9 @@ from random import Random
 import msgspec
 import pytest
 
-from zactor import Actor, Table
+from zactor import Actor, Table, UserError
 from zactor.stateful.durable.attributes import Attributes
-from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, ROW, SHAPES, Entries, apply
+from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, DELETED, ROW, SHAPES, Entries, apply
 
 GIVEN = {"size": 1, "names": ["a"]}
 NAMES = ("size", "names", "start", "x", "y")
@@ -92,7 +92,8 @@ def test_a_restart_finds_each_committed_change_and_no_undone_one(seed):
         ("self.start = 5", True),
         ("self.start = [5]", True),
         ("self.start = Table({1: 2})", False),
-        ("self.start = 'x' * 70_000", False),
+        ("self.start = 'x' * 65_526", True),  # 64 KiB with its name
+        ("self.start = 'x' * 65_527", False),
         ("self.start = object()", False),
         ("self.new = 5", False),
         ("self.size = 2", False),
@@ -140,3 +141,38 @@ def test_the_record_of_a_first_object_has_the_shape_of_its_class(place):
     attributes.commit()
 
     assert b"Spot" in attributes.entries.record()[SHAPES]
+
+
+def test_a_record_has_only_what_has_changed_and_a_deleted_link_stays_deleted_until_it_is_set():
+    actor, attributes = started({CLASS: ("Holder", 1)})
+    attributes.entries.record()
+    for code, names in [
+        ("self.start = Table({1: 1, 2: 2})", {"a", "r1.1", "r1.2"}),
+        ("self.start[2] = 3", {"r1.2"}),
+        ("del self.size", {DELETED}),
+        ("attributes.give('size', 2)", set()),
+        ("self.size = 2", {DELETED}),
+    ]:
+        exec(code, {"self": actor, "Table": Table, "attributes": attributes})
+        assert (attributes.commit(), set(attributes.entries.record())) == (bool(names), names), code
+    assert DELETED not in attributes.entries.values
+
+
+class Place(msgspec.Struct, frozen=True):
+    x: int
+
+
+def test_row_keys_get_the_new_name_of_their_class_in_each_table_and_never_fall_together(monkeypatch):
+    actor, attributes = started({CLASS: ("Holder", 1)}, {})
+    actor.start = [Table({Spot(1): 1}), Table({Place(1): 2}), Spot(3)]
+    attributes.commit()
+    apart = dict(attributes.entries.values)
+    actor.start[0][Place(1)] = 3
+    attributes.commit()
+    monkeypatch.setitem(globals(), "Spot", Place)
+
+    actor, renamed = started(apart, {})
+    assert [dict(each) for each in actor.start[:2]] == [{Place(1): 1}, {Place(1): 2}]
+    assert "Spot" not in repr([value for name, value in renamed.entries.values.items() if name != SHAPES])
+    with pytest.raises(UserError, match="the same row key"):
+        started(attributes.entries.values, {})

@@ -180,7 +180,7 @@ PARKED = {"bell:1": "bells:a", "bell:2": "clock", "bell:3": "bells:a:b", "bells#
 )
 def test_a_retry_of_all_takes_the_messages_of_and_for_a_node(monkeypatch, capsys, address, troubles, given_back, error):
     def ask(place, message):
-        if place in ("off", "plain", "bells", *troubles):
+        if place in ("off", "plain", "bells", "bell#0", *troubles):
             raise AskTimeout("late")
         if isinstance(message, GiveBack) and message.number in troubles:
             raise ActorFailed("no")

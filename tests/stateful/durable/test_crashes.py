@@ -219,6 +219,7 @@ def test_a_damaged_journal_ends_the_process_and_is_never_taken_for_an_empty_one(
     ground.restart()
 
     assert "Corrupt" in ground.cell("a").kernel.fatal
+    assert ("if this persists" in ground.cell("a").kernel.fatal) == (damage == "flip")
 
 
 def test_on_a_full_disk_nothing_is_answered_and_mail_waits(shape: Shape) -> None:
@@ -238,6 +239,8 @@ def test_on_a_full_disk_nothing_is_answered_and_mail_waits(shape: Shape) -> None
     ground.disk.limit(None)
 
     assert ground.ask("self.seen") == list(range(100))
+    if shape == JOURNAL:
+        assert (len(ground.logged("journal_writable")), ground.about()["durable"]["troubles"]) == (1, [])
 
 
 @only_in(JOURNAL)  # it needs free space for the receiver, which only a journal has reserved
@@ -270,3 +273,11 @@ def test_a_stop_keeps_what_was_handled() -> None:
     ground.restart()
 
     assert ground.ask("len(self.seen)") == 100
+
+
+@only_in(JOURNAL)  # all shapes share the refusal
+def test_an_export_whose_upgrade_fails_is_refused_with_that_line() -> None:
+    old = Ground()
+    old.ask("self.limit = 0;")
+    with pytest.raises(Refused, match=r"^test_crashes.py:\d+: ZeroDivisionError"):
+        Ground(p={"a": Second}).ask(next(pieces_of(copy_of(old))))

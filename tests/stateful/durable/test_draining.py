@@ -11,6 +11,7 @@ from zactor.stateful.durable.draining import (
     DRAINING,
     IDLE,
     LEASE_NS,
+    NAMED_NS,
     RUNNING,
     TOGETHER_NS,
     NodeSteps,
@@ -90,7 +91,9 @@ def test_a_stop_waits_for_each_shard_until_its_timeout_and_then_for_the_record_o
     assert process.works(TIMEOUT_NS + 5)
     assert first.done == last.done == ["drain", "leave"]
     assert [process.works(TIMEOUT_NS + COMMIT_NS + late_ns) for late_ns in (4, 5)] == [True, False]
-    assert "the steps charge, charge were cut off" in process.steps.unfinished()
+    for late_ns in (5, 6):
+        process.go_to(TIMEOUT_NS + NAMED_NS + late_ns)
+        assert ("the steps charge, charge were cut off" in process.steps.unfinished()) == (late_ns == 5)
 
 
 def test_a_shard_that_comes_during_a_stop_begins_no_step_and_does_not_prolong_the_stop():
@@ -136,7 +139,7 @@ def test_steps_that_came_while_a_process_stayed_for_others_are_left_in_order_too
 
     process.answer(IDLE)
 
-    assert not process.works()
+    assert (process.steps.works(START_NS), process.works()) == (True, False)
     assert runner.done == ["drain", "leave", "leave"]
 
 
@@ -162,7 +165,7 @@ def test_a_shard_resumes_when_nobody_asks_for_its_handover_any_more(then):
     process = Process(runner, other)
     for since_ns in (0, LEASE_NS - 1):
         process.steps.drain_for_handover(runner, process.go_to(since_ns))
-        assert not process.steps.has_drained(runner, process.time_ns)
+        assert not any(process.steps.has_drained(each, process.time_ns) for each in (runner, other))
     process.go_to(2 * LEASE_NS - 2)
     assert (runner.done, other.done) == (["drain"], [])
 

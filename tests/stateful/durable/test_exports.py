@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from tests.stateful.durable.test_values import Point
 from zactor import Refused
 from zactor.errors import Corrupt
 from zactor.stateful.durable import export
-from zactor.stateful.durable.entries import Entries
+from zactor.stateful.durable.entries import SHAPES, Entries, with_shapes
 from zactor.stateful.durable.export import pieces_of, read_copy, write_copy
 from zactor.stateful.durable.operating import COPIES_MAX, ExportsInFlight
 from zactor.stateful.durable.timers import Timer
@@ -42,7 +43,13 @@ def test_an_export_without_a_needed_entry_or_with_a_nameless_timer_is_refused(va
 
 @pytest.mark.parametrize(
     ("number", "more"),
-    [(1, {}), (2, {"t1": TIMER.entry()}), (3, {"t1": TIMER._replace(line="@daily").entry()}), (4, {"F": b"head"})],
+    [
+        (1, {}),
+        (2, {SHAPES: with_shapes(None, frozenset([Point]))}),
+        (2, {"t1": TIMER.entry()}),
+        (3, {"t1": TIMER._replace(line="@daily").entry()}),
+        (4, {"F": b"head"}),
+    ],
 )
 def test_an_older_version_refuses_just_the_exports_that_it_would_misread(monkeypatch, number: int, more) -> None:
     content = write_copy(Entries(LEAST | more))

@@ -16,6 +16,7 @@ from zactor.stateful.durable import homefiles
 from zactor.stateful.durable.entries import NODE, Entries
 from zactor.stateful.durable.export import attributes_of
 from zactor.stateful.durable.journals import Batch, States, journals_in, parts_of, read_journals, read_parts, whole
+from zactor.stateful.durable.store import drop_former_values
 from zactor.stateful.durable.stored_states import STATES
 from zactor.storage.journal import OURS, LostEnd, origin_of, record
 from zactor.storage.length import LENGTH, JournalLength, length_in
@@ -237,7 +238,15 @@ def test_a_new_home_outranks_all_others_whatever_the_clock_says(tmp_path: Path) 
     found = {name: state.get("x") for name, state in homefiles.read_states(tmp_path, homes).items()}
     assert found == {"a": 2, "b": None, "c": 1, "d": None}
     assert [name for name, home in homes.items() if home.has_left] == ["b"]
-    assert homes["d"].generation > future + 7
+    assert (homes["c"].generation, homes["d"].generation) == (future, future + 8)
+
+    damaged = tmp_path / homes["d"].folder / "nodes"
+    damaged.write_bytes(journal("nodes", FIRST))
+    STATES.remove(tmp_path, ("c",))
+    assert [(tmp_path / homes[name].folder).exists() for name in "acd"] == [True, False, True]
+    assert STATES.is_listed(tmp_path, homes["d"].folder, "anybody")
+    with pytest.raises(Corrupt, match="c is missing"):
+        homefiles.read_states(tmp_path, {"c": homes["a"]})
 
 
 def test_a_rename_reaches_each_message_of_the_peers_and_puts_a_replaced_state_aside(tmp_path: Path) -> None:
@@ -251,3 +260,27 @@ def test_a_rename_reaches_each_message_of_the_peers_and_puts_a_replaced_state_as
     after, aside = (homefiles.read_states(each, homefiles.listed(each)) for each in (tmp_path, tmp_path / "b"))
     assert (after, aside) == ({"a": {NODE: True}, "b": {"e": "own"}, "peer": of_peer("b")}, {"b": {"e": "replaced"}})
     assert [STATES.is_listed(tmp_path, FOLDER, name) for name in "bc"] == [True, False]
+
+
+def test_the_latest_of_several_former_processes_gives_the_state_and_a_restart_keeps_that_claim() -> None:
+    ground = Ground(p={}, q={}, r={})
+    for count, process in enumerate("rqqp", 1):
+        ground.processes[process]["a"] = Doer
+        ground.restart(process)
+        assert ground.ask(COUNT) == count
+        del ground.processes[process]["a"]
+        ground.restart(process)
+
+
+def test_an_idle_store_takes_a_planned_snapshot_and_keeps_changes_for_which_nobody_waits() -> None:
+    ground = Ground(p={"a": Roomy, "b": Roomy})
+    for value in ("private", ""):
+        ground.ask(f"self.x = {value!r};")
+    ground.call(lambda actor: drop_former_values(actor, 10**9))
+    store = ground.cell(FOLDER).actor
+    ground.call(lambda _actor: [ground.context(key[0]).entries.put(f"n{key}", 1) for key in ("a1", "a2", "b1")])
+    ground.call(lambda _actor: [store.note(ground.cell(key[0]), {f"n{key}": 1}) for key in ("a1", "a2", "b1")])
+    ground.run()
+    assert not any(b"private" in file for file in ground.disk.files.values())
+    ground.restart()
+    assert [sorted(dict(ground.context(name).entries.of("n"))) for name in "ab"] == [["a1", "a2"], ["b1"]]

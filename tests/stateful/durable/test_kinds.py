@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, ClassVar
 
 import pytest
 
-from tests.stateful.durable.harness import Do, Doer, Ground, Plain, ref, see
+from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, ref, see
 from tests.stateful.durable.shapes import WITHOUT_KEYS, only_in
 from zactor import (
     Actor,
@@ -18,6 +18,7 @@ from zactor import (
     Overloaded,
     Ref,
     Refused,
+    Table,
     TooLarge,
     Unhandled,
     on,
@@ -240,3 +241,40 @@ def test_no_ask_of_a_dropped_session_is_done_again(monkeypatch: pytest.MonkeyPat
     ]
     assert [box.asked(*each) for each in attempts] == ["done", "unknown", "new", "unknown", "new"]
     assert sorted(entries.values) == ["f", "s$6"]
+
+
+def test_a_wrong_use_of_self_is_named_and_none_works_outside_of_a_handler() -> None:
+    ground = Ground()
+    for function, text in [
+        (lambda actor: actor.tell(actor.ref, 5), "without Bulk, not a int"),
+        (lambda actor: actor.tell(actor.ref, Big(content=b"")), "without Bulk, not a Big"),
+        (lambda actor: actor.tell(actor.ref, Opaque(name="Do", body=b"")), "without Bulk, not a Opaque"),
+        (lambda actor: actor.publish("news", see(1)), "has no topic 'news'"),
+        (lambda actor: actor.after(1, Odd()), "no handler for Odd"),
+    ]:
+        with pytest.raises(ActorFailed, match=text):
+            ground.call(function)
+    with pytest.raises(RuntimeError, match="only in its handlers"):
+        ground.cell("a").actor.after(1, see(1))
+
+
+class Stocked(Doer):
+    CONSTANT = [1]  # noqa: RUF012
+    bare: ClassVar = [1]
+    typed: ClassVar[list[int]] = [1]
+    stock = Table({"tea": [1]})
+
+    @staticmethod
+    def before_attempt() -> None:
+        pass
+
+    def on_turn_end(self) -> None:
+        assert not self.names
+
+
+def test_an_object_gets_its_own_containers_but_no_constants_and_a_failed_turn_end_is_named() -> None:
+    ground = Ground(p={"a": Stocked, "b": Stocked})
+    own = ground.ask("self.stock['tea'].append(2); self.names.append('x'); set(vars(self))")
+    assert own.isdisjoint({"CONSTANT", "bare", "typed"})
+    assert ground.ask("self.stock['tea'], self.names", "b") == ([1], [])
+    assert ["on_turn_end" in fields.values() for level, _, _, fields in ground.virtual.logs if level == "error"] == [1]

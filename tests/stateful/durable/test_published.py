@@ -5,15 +5,18 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.stateful.durable.harness import Ground
 from tests.stateful.durable.shapes import JOURNAL, WITHOUT_KEYS, only_in
 from zactor import Actor, Message, Ref, Topic, on
 from zactor.debug.replay import Replay
+from zactor.kernel.cell import Published
 from zactor.message import INCARNATION_BITS, SEQUENCE_BITS
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
-from zactor.stateful.durable.published import Mark, is_of_later_life
+from zactor.stateful.durable.entries import Entries
+from zactor.stateful.durable.published import Mark, Publications, is_of_later_life
 from zactor.topics import Interest
 
 
@@ -156,3 +159,14 @@ def test_incarnations_order_the_lives_of_one_process_and_stamps_the_others(marke
         return ((process << INCARNATION_BITS | incarnation) << SEQUENCE_BITS) + 7
 
     assert is_of_later_life(id_of(process, incarnation), hlc, Mark("", (), id_of(1, marked), 50)) == is_later
+
+
+def test_a_mark_covers_only_its_class_in_one_life_of_the_publisher_and_one_run_of_the_topology():
+    entries = Entries({})
+    marks = Publications(plant().cell("display"), entries)
+    taken = Published(Reading(key="a"), 2 << SEQUENCE_BITS, 0, 0, 50, "sensor")
+    marks.take(taken)
+    others = [replace(taken, message=Seen()), replace(taken, id=1), replace(taken, id=taken.id + 1)]
+    assert [marks.was_taken(each) for each in (taken, *others)] == [True, False, False, False]
+    entries.put("psensor", ("an earlier run", entries.values["psensor"][1]))
+    assert (marks.is_new(taken), marks.last_taken()) == (True, {})

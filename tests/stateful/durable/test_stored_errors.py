@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import subprocess
 import sys
 import urllib.error
 
@@ -17,6 +18,7 @@ from zactor.stateful.durable.durable_asks import AskAnswered, failure_of
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.kept_shapes import converted
 from zactor.stateful.durable.stored_errors import DEPTH_MAX, class_at, error_from, error_text, stored_error
+from zactor.values.changes import Migration
 
 
 class Locked(Refused):
@@ -103,3 +105,17 @@ def test_a_refusal_in_an_outbox_follows_its_renamed_class_and_needs_that_class(m
         monkeypatch.setitem(globals(), "Locked", other)
         with pytest.raises(ValueError, match="the exception Locked is stored"):
             converted(AskAnswered.wire, kept[1], entries.shapes_of_kept(kept))
+
+
+class Jammed(subprocess.SubprocessError):
+    def __str__(self) -> str:
+        return self.file.__name__
+
+
+def test_a_text_of_unstored_parts_stays_and_a_class_that_is_gone_becomes_its_nearest_base(monkeypatch):
+    lost = []
+    content = stored_error(again(Jammed(), file=sys), lost)
+    monkeypatch.delitem(globals(), "Jammed")
+    content = stored_errors.migrated_error(content, Migration({}, "", is_upgrade=False))
+    assert (repr(error_from(content)), lost) == ("SubprocessError('sys')", [])
+    assert stored_errors.classes_of_failure("gone.Failure", content) == set()

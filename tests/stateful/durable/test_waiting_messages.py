@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, see
+from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, ref, see
 from tests.stateful.durable.shapes import JOURNAL, KEYED, ONE_COPY, THREE_COPIES, only_in
-from zactor import ActorFailed, Message, on
+from zactor import ActorFailed, Message, Refused, on
 from zactor.stateful.durable import outbox, parked
 from zactor.stateful.durable.messages import Due, GiveBack, ListAside
 
@@ -64,7 +64,9 @@ def test_a_refusal_of_a_told_message_or_a_timer_keeps_its_changes_and_parks_noth
     ground.ask(f"self.after(0, Do(code={refusing.code!r}));")
     ground.run(0.3)
 
-    assert (ground.ask("self.seen"), ground.ask(ListAside())) == ([1, 1], ())
+    with pytest.raises(Refused):
+        ground.ask(refusing)
+    assert (ground.ask("self.seen"), ground.ask(ListAside()), len(ground.logged("refused"))) == ([1, 1, 1], (), 3)
 
 
 @only_in(JOURNAL, KEYED)
@@ -147,17 +149,17 @@ def test_no_stranger_fires_a_timer() -> None:
     assert ground.ask("self.seen") == ["due"]
 
 
-@pytest.mark.parametrize("way", ["ask", "timer"])
-@only_in(KEYED)  # `test_crashes.py` has all ways in all shapes
-def test_a_message_that_kills_an_active_entity_twice_is_parked(way: str) -> None:
+@pytest.mark.parametrize("way", ["ask", "self.after(0.01, {})", "self.tell(self.ref, {})"])
+@only_in(JOURNAL, KEYED)  # `test_crashes.py` has all ways in all shapes
+def test_a_message_that_kills_an_active_object_twice_is_parked(way: str) -> None:
     ground = Ground()
     ground.ask(see(1))
 
     if way == "ask":
         with pytest.raises(ActorFailed, match="killed its process twice"):
-            ground.ask("throw(Death())")
+            ground.ask("throw(Death())", "asker")
     else:
-        ground.ask("self.after(0.01, Do(code='throw(Death())'));")
+        ground.ask(way.format("Do(code='throw(Death())')"), "asker")
         ground.run(1)
 
     assert (ground.deaths, len(ground.ask(ListAside())), ground.ask("self.seen")) == (2, 1, [1])
@@ -234,7 +236,7 @@ def test_a_periodic_timer_whose_handler_is_gone_is_parked_once_and_ends() -> Non
     ground.restart()
     ground.run(3.5)
 
-    assert [each.message for each in ground.ask(ListAside())] == ["Tick"]
+    assert [each.because for each in ground.ask(ListAside())] == ["Successor has no handler for Tick any more"]
 
 
 @only_in(JOURNAL)  # all shapes share the start
@@ -246,3 +248,65 @@ def test_another_class_of_the_same_version_does_not_take_a_state() -> None:
     ground.restart()
 
     assert "the state is that of a Doer" in ground.cell("a").last_error
+
+
+@only_in(JOURNAL, KEYED)
+def test_a_message_that_its_sender_has_parked_is_no_loss_and_reaches_the_new_code_of_its_receiver() -> None:
+    ground = Ground(q={"b": Doer})
+    ground.ask("self.tell(Ref('b'), see(1)); self.tell(Ref('b'), Odd());")
+    ground.run(0.2)
+    ground.processes["q"]["b"] = type(Doer)("Doer", (Ticker,), {})
+    for process in "pq":
+        ground.restart(process)
+    ground.give_back()
+    ground.run(0.2)
+    assert (ground.ask("self.cancel(1)", "b"), ground.ask(ListAside())) == (True, ())
+    assert [len(ground.logged(each)) for each in ("message_given_back", "state_outdated")] == [1, 0]
+
+
+@pytest.mark.parametrize(("name", "kind"), [("b", Doer), ("plain", Plain)])
+@only_in(JOURNAL, ONE_COPY)
+def test_messages_for_an_absent_receiver_are_reported_and_then_arrive_in_order(monkeypatch, name, kind) -> None:
+    monkeypatch.setattr("zactor.stateful.entities.outboxes.PAGE", 2)
+    monkeypatch.setattr("zactor.stateful.durable.delivery.ANSWER_NS", 10**8)
+    ground = Ground(q={name: kind})
+    ground.kill("q")
+    ground.ask(f"[self.tell(Ref('{name}'), see(each)) for each in range(5)];")
+    ground.run(0.3)
+    assert [each.partition(":")[0] for each in ground.shell().delivery.troubles()] == [f"5 kept for {name}"]
+    ground.restart("q")
+    ground.run(1)
+    seen = ground.cell(name).actor.seen if kind is Plain else map(see, ground.ask("self.seen", name))
+    assert (list(seen), ground.about()["durable"]["troubles"]) == ([*map(see, range(5))], [])
+
+
+@only_in(JOURNAL)  # all shapes share the shell
+def test_mail_waits_behind_a_full_disk_and_a_stop_counts_the_messages_that_never_left() -> None:
+    ground = Ground(q={"plain": Plain})
+    ground.ask("self.tell(Ref('plain'), see(0));")
+    ground.run(0.1)
+    cell = ground.cell("a")
+    cell.capacity = cell.limit = 4
+    ground.disk.limit(0)
+    tells = "[self.tell(Ref(name), see(1)) for name in ('plain', '@test')]; self.publish(self.news, see(1));"
+    ground.say("a", Do(code=f"self.big = bytes(900); {tells}"))
+    for _ in range(4):
+        ground.run(0.1)
+        ground.outside.ask(ref("a"), Do(code="1"))
+    ground.run(0.1)
+    assert (len(cell.mailbox), len(ground.logged("journal_full"))) == (2, 1)
+    cell.durable.stop("stopped")
+    assert cell.kernel.dead["stopped"] == 3
+
+
+@only_in(JOURNAL)  # the outbox of a shard always has addresses
+def test_a_message_for_an_entity_keeps_its_address_through_a_restart(simulated) -> None:
+    simulated.add("a", Doer)
+    simulated.add("bs", KEYED.kind(Doer), shards=1)
+    simulated.begin()
+    simulated.kill("bs", stay=True)
+    simulated.ask("a", Do(code="self.tell(Ref('bs:k'), see(1));"))
+    simulated.kill("a")
+    simulated.start("bs")
+    simulated.run(3)
+    assert simulated.ask("bs:k", Do(code="self.seen")) == [1]

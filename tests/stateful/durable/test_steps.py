@@ -1,0 +1,198 @@
+"""The steps of a durable actor: what their functions get, how their ends come back, and what their runner knows."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import math
+
+import pytest
+
+from tests.stateful.durable.harness import Doer, Ground, Plain, see
+from zactor import ActorFailed, Attempt, Cancelled, Message, on
+from zactor.recording.values import LostValue
+from zactor.stateful.durable.attempts import BY_NAME, traits_of
+from zactor.stateful.durable.entries import Entries
+from zactor.stateful.durable.envelopes import FORMS
+from zactor.stateful.durable.kept_shapes import converted
+from zactor.stateful.durable.messages import ListAside
+from zactor.stateful.durable.step_jobs import StepEnded, StepJob, step_name
+from zactor.stateful.durable.step_runner import StepRunner
+from zactor.stateful.durable.steps import StepDue
+from zactor.stateful.durable.stored_errors import stored_error
+from zactor.values.stored import dumps
+
+
+class Strict(Message[None]):
+    result: str | None
+    error: str
+
+
+class Loose(Message[None]):
+    error: str | None
+    result: str = "default"
+
+
+class Stepper(Doer):
+    @on
+    def ended(self, message: Strict | Loose) -> None:
+        self.seen.append((message.result, message.error))
+
+
+async def work(seconds: float, idempotency_key: str, *, attempt: Attempt) -> str:
+    attempt.emit(idempotency_key)
+    await asyncio.sleep(seconds)
+    attempt.check()
+    if idempotency_key == "fails":
+        raise OSError("no")
+    if idempotency_key == "quits":
+        raise Cancelled("nobody has asked for that")
+    return idempotency_key
+
+
+@pytest.mark.parametrize(
+    ("values", "named", "seen"),
+    [
+        ((0, "own"), {"then": Strict, "timeout_s": math.inf}, ("own", "")),
+        ((0,), {"then": Loose, "idempotency_key": "named"}, ("named", None)),
+        ((0, "own"), {"then": Strict(result="", error="kept")}, ("own", "kept")),
+        ((0, "fails"), {"then": Strict}, (None, "OSError: no")),
+        ((0, "fails"), {"then": Loose}, ("default", "OSError: no")),
+        ((0, "quits"), {"then": Strict}, (None, "RuntimeError: the function raised Cancelled")),
+        ((math.inf,), {"then": Strict, "timeout_s": 1}, (None, "TimeoutError: the step work has not ended in 1 s")),
+    ],
+)
+def test_the_end_of_a_step_fills_one_field_and_leaves_the_other_as_given_or_empty(values, named, seen):
+    ground = Ground(p={"a": Stepper})
+    ground.call(lambda actor: actor.step(work, *values, **named))
+    ground.run(1.5)
+    assert ground.ask("self.seen") == [seen]
+
+
+@pytest.mark.parametrize(("name", "value"), [("then", 5), ("retries", 1.0), ("retries", 1 << 62), ("pause_s", "1s")])
+def test_a_wrong_option_is_named(name, value):
+    with pytest.raises(ActorFailed, match=f"{name}(=| is ){value!r}; expected"):
+        Ground(p={"a": Stepper}).call(lambda actor: actor.step(work, **{"then": Strict, name: value}))
+
+
+def test_a_result_whose_handler_is_gone_is_parked():
+    ground = Ground(p={"a": Stepper})
+    ground.call(lambda actor: actor.step(work, 0.5, then=Strict))
+    ground.processes["p"]["a"] = type(Doer)("Stepper", (Doer,), {})
+    ground.restart()
+    ground.run()
+    assert "Stepper has no handler for durable.Strict any more" in ground.ask(ListAside())[0].because
+
+
+def test_the_parameters_for_key_and_attempt_are_found_through_wrappers_unless_they_are_bound():
+    def wrapped(function):
+        return functools.wraps(function)(lambda *values: function(*values))
+
+    bound = functools.partial(work, idempotency_key="own")
+    assert traits_of(wrapped(work)) == (True, 1, BY_NAME, "attempt")
+    assert traits_of(wrapped(lambda idempotency_key, /: None)) == (False, None, None, "")
+    assert (step_name(bound), traits_of(bound)) == ("work", (True, None, BY_NAME, "attempt"))
+
+
+class Owners:
+    """Stands for the shell around a runner. The first letter of a step's key is the key of its owner."""
+
+    def __init__(self) -> None:
+        self.ground = Ground(q={"plain": Plain})
+        self.held, self.ends, self.items = [], [], []
+        self.runner = StepRunner(
+            self.ground.cell("a"), lambda *effect: self.held.append(effect), lambda job, _: self.items.append(job.key)
+        )
+
+    def add(self, key: str, function=work, timeout_ns=10**10, **fields) -> StepJob:
+        job = StepJob(f"a:{key[0]}", self.ends.append, "work", key, 1, function, (1,), {}, timeout_ns, **fields)
+        self.runner.add(job)
+        return job
+
+    def commit(self, seconds: float = 0.01) -> list[object]:
+        """Commit the turn, let time pass, and return the ends that came."""
+        self.ends.clear()
+        held, self.held = self.held, []
+        self.ground.call(lambda _actor: [function(*values) for function, *values in held])
+        self.ground.run(seconds)
+        return [repr(each).split(", ")[1] if isinstance(each, StepEnded) else each.attempts for each in self.ends]
+
+
+def test_an_end_comes_again_until_its_owner_has_taken_that_very_attempt():
+    owners = Owners()
+    runner = owners.runner
+    job = owners.add("fails")
+    assert (runner.has_begun("fails", 1), runner.longest_wait_ns(), owners.commit()) == (False, 0, [])
+    runner.replace(owners.add("fails"))  # the runner has ignored this second job
+    assert (runner.has_begun("fails", 1), runner.has_begun("fails", 2), runner.has_begun("x", 1)) == (1, 0, 0)
+    attempt = job.signals
+    assert owners.commit(1) == ["error='OSError: no'"]
+    with pytest.raises(Cancelled):
+        attempt.emit("late")
+    runner.forget("fails", 2)
+    owners.add("fails")
+    assert (owners.commit(), owners.items, runner.keys_of("a:f")) == (["error='OSError: no'"], ["fails"], [])
+    runner.forget("fails", 1)
+    assert (runner.is_busy, owners.commit(), runner.is_busy) == (True, [], False)
+
+
+def test_an_owner_withdraws_only_its_own_waiting_steps_and_none_that_outlives_it(monkeypatch):
+    monkeypatch.setattr("zactor.stateful.durable.step_runner.RUNNING_MAX", 1)
+    owners = Owners()
+    jobs = [owners.add(key, is_alone=key == "x3", has_emitted=key[1] == "1") for key in ("x1", "x2", "x3", "y1")]
+    owners.commit()
+    assert (owners.runner.keys_of("a:x"), owners.runner.emitting_jobs("a:x")) == (["x1", "x2"], jobs[:1])
+    owners.runner.withdraw_waiting("a:x")
+    assert [owners.commit(1) for _ in range(4)] == [["result='x1'"], ["result='x3'"], ["result='y1'"], []]
+
+
+@pytest.mark.parametrize("pool_size", [0, 1])
+@pytest.mark.parametrize("resumes", [False, True])
+def test_a_drain_begins_no_attempt_and_gives_each_back_to_its_owner_unless_it_resumes(monkeypatch, resumes, pool_size):
+    monkeypatch.setattr(Doer, "thread_pool_size", pool_size, raising=False)
+    owners = Owners()
+    owners.add("x1")
+    owners.commit()
+    owners.runner.drain()
+    owners.add("x2", abs)
+    owners.add("x3", is_alone=True)
+    assert (owners.commit(), owners.items, owners.runner.losses_after("a:x", "work", "lost", 1)) == ([], ["x1"], 1)
+    owners.runner.drain()
+    if resumes:
+        owners.held.append((owners.runner.resume,))
+        assert (owners.commit(1.5), owners.items) == (["result=1", {"x1": 1}, "result='x3'"], ["x1", "x3"])
+    else:
+        assert (owners.runner.leave(), owners.commit(1.5)) == (["work of a:x"], [{"x1": 1, "x2": 1}, {"x3": 1}])
+
+
+def test_a_plain_actor_is_asked_once_and_the_failure_of_an_ask_is_final_and_no_failure_of_a_step():
+    owners = Owners()
+    owners.ground.pause("q")
+    job = owners.add("x1", see(1), 10**8, target="plain")
+    for key, target in {"x2": "a", "x3": "nobody"}.items():  # asks from before a crash have no message
+        owners.add(key, None, target=target)
+    owners.runner.withdraw("x1")
+    assert owners.runner.keys_of("a:x") == []
+    owners.held += [(owners.runner.ask_once, key) for key in ("x1", "x1", "x2", "unknown")]
+    assert ([each[:17] for each in owners.commit(11)], job.ended.is_final) == (["error='AskTimeout"], True)
+    assert (owners.runner.job_of("x2").ended, owners.runner.job_of("x3")) == (None, None)
+    assert (owners.runner.has_begun("x1", 1), owners.ground.logged("step_failed")) == (True, [])
+
+
+def test_a_kept_message_and_a_parked_step_follow_a_class_that_has_moved(monkeypatch):
+    entries = Entries({})
+    message = entries.message(Loose(error=None))
+    step = entries.message(StepDue(step="work", key="", row=dumps(Loose(error=None))))
+    moved = type(Loose)("Moved", (Loose,), {"__module__": __name__}, wire=Loose.wire)
+    monkeypatch.setitem(globals(), "Moved", moved)
+    monkeypatch.setitem(globals(), "Loose", moved)
+    assert b"Moved" in converted(StepDue.wire, step[1], entries.shapes_of_kept(step)).body
+    monkeypatch.delitem(globals(), "Loose")
+    assert converted(moved.wire, message[1], entries.shapes_of_kept(message)).value == moved(error=None)
+
+
+def test_tools_show_the_end_of_a_step_as_a_value_also_if_a_recording_has_left_it_out():
+    lost = LostValue("too long")
+    ends = [(dumps(7), False), (stored_error(OSError("no")), True), (lost, False)]
+    shown = [FORMS[StepEnded.wire].fields(["work", "key", 1, *end])[1][:2] for end in ends]
+    assert shown == [("result", 7), ("error", "OSError: no"), ("result", lost)]
