@@ -76,6 +76,11 @@ class EntityWhatIf(EntityReplay):
         self._entity = self._last
         return msgspec.structs.replace(outcome, difference=None, stopped_at=outcome.stopped_at or self._state())
 
+    def _play(self, kind: type[Actor], stay: EntityStay) -> None:
+        is_behind_gap = self.changed and self._entity is None  # no recorded state has the change
+        if not is_behind_gap:
+            super()._play(kind, stay)
+
     def _goes_on(self, stay: EntityStay) -> bool:
         return bool(self.changed) or super()._goes_on(stay)
 
