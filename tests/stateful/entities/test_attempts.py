@@ -118,6 +118,7 @@ STORIES = {  # each begins with an open attempt of `a` at process 0, which leads
     "unended a, unended a, wait 2": "a waiting 0, a waiting 0, a: AskTimeout",
     "unended a, ask b, dropped b": "a waiting 0, b asked 0, a waiting 0, b asked 0",
     "forget a, unended a": "",
+    "ask a2 a3 a4, done a, done a2, done a3": "a2 asked 0, a: c/0, a3 asked 0, a2: c/0, a4 asked 0, a3: c/0",
     "forget a, lead 0 0, deposed a, tell b, wait 4, lead 1 3, wait 0.3": "b sent 1",
     "done a, tell b, tell c, tell d, ask e, wait 3, done b": "a: c/0, b sent 0, c sent 0, d sent 0, e: AskTimeout",
     "lead 0 0, deposed a, ask b, lead 0 0 2, lead 1 1 2, wait 0.1": "a: OutcomeUnknown, b asked 1",
@@ -170,3 +171,13 @@ def test_a_sender_that_waits_for_room_goes_on_at_half_of_the_bound(monkeypatch, 
     script.caller.send(Ref("c:a"), Call(name="a5"))
 
     assert (script.play("done a1"), script.play("done a2")) == ("a1: c/0", "a2: c/0, a5 sent 0")
+
+
+def test_at_the_end_of_a_topology_run_only_a_call_that_has_left_is_in_doubt():
+    script = Script(leads(1), leads())
+    script.play("ask a r, unended r, lead 0 0, deposed a, ask b")
+
+    script.kernel.routing.router().end_topology_run("it is over")
+
+    assert script.play("wait 0") == "a: OutcomeUnknown, r: ConnectionLost, b: ConnectionLost"
+    assert [script.waits[name].error.sent for name in "rb"] == [True, False]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import random
 
 import msgspec
@@ -12,11 +13,13 @@ from zactor import Actor, ActorFailed, Envelope, Forbidden, Message, OutcomeUnkn
 from zactor.kernel.addresses import Sharding, shard_of, slot_of
 from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats import wire
 from zactor.kernel.formats.wire import AGAIN, BUNDLE_BYTES, BUNDLED_BODY_BYTES, FRAME_LETTERS, decode_frame
 from zactor.message import CLIENT_NUMBER, UNDECODABLE
 from zactor.sim.virtual import Virtual, VirtualWorld
 from zactor.stateful.durable.idempotency import session_name
 from zactor.stateful.entities import runtime
+from zactor.stateful.entities.routing.bundles import bundling_link
 from zactor.stateful.entities.routing.node_routes import KEY_WINDOW
 
 
@@ -246,3 +249,16 @@ def test_a_damaged_bundle_ends_no_process(market):
     assert market.server.fatal is None
     assert market.server.cells["baskets/0"].state == "ready"
     assert not [log for log in market.virtual.logs if log[0] == "error"]
+
+
+@pytest.mark.parametrize("state", [{"ours": None}, {"theirs": None}, {"paused": {"baskets/0"}}, {"has_moved": True}])
+def test_a_link_that_is_not_ready_for_its_leader_takes_no_bundle(market, state):
+    leader = Ref("baskets/0")
+    leader.peer = copy.copy(market.client.peers.links["server"])
+    leader.peer.protocol, leader.peer.has_moved = wire.BUNDLES_PROTOCOL, False
+    assert bundling_link(market.client, leader) is leader.peer
+
+    for name, value in state.items():
+        setattr(leader.peer, name, value)
+
+    assert bundling_link(market.client, leader) is None

@@ -141,3 +141,16 @@ def test_a_stop_reports_just_the_messages_that_no_leader_has_taken(monkeypatch, 
         assert ledger.held == len(messages) - len(taken)
         memory.lose_all()
         assert (ledger.held, ledger.lost["stopped"], ledger.lost.total()) == (0, len(left), len(messages) - len(taken))
+
+
+def test_messages_follow_each_other_only_within_a_life_and_go_when_another_process_has_them(monkeypatch) -> None:
+    monkeypatch.setattr(remembered, "FORGOTTEN_MAX", 1)
+    old, first, second = life(5, 1, [1, 3, 5], 0)
+    messages = [old, first, (first[0], 0), (old[0], 0), second, *life(6, 1, [1], 10), *life(4, 1, [1, 2, 3], 20)]
+    memory = RememberedMessages(cell_in("run"))
+
+    assert [(mail, memory.add(mail, None).previous) for mail, _ in messages] == messages
+    assert [run.count for run in memory.forgotten] == [2, 1, 2, 1]
+    for (shared, _), left in ((messages[-1], 8), (messages[-4], 2)):
+        memory.drop_shared({("sensor", shared.id)})
+        assert memory.count == left

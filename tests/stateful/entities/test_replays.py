@@ -1,6 +1,7 @@
 """The replay of an entity names the first difference and each gap, and lists the effects of a changed message."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 
@@ -27,6 +28,10 @@ class Act(Message[object]):
     deed: str
 
 
+def pay() -> None:
+    pass
+
+
 DEEDS = {
     "rest": lambda self: None,
     "count": lambda self: setattr(self, "total", self.total + 1),
@@ -42,6 +47,7 @@ DEEDS = {
     "log": lambda self: self.log.info("noted", total=self.total),
     "debug": lambda self: self.log.debug("noted"),
     "clock": lambda self: self.clock.now().off_ns(self.wall_ns()) or None,
+    "step": lambda self: self.step(pay, then=Act(deed="rest")) and None,
     "erase": lambda self: self.erase(),
     "refuse": lambda self: fail(Refused("a.py:1")),
     "refuse later": lambda self: fail(Refused("a.py:2")),
@@ -107,6 +113,7 @@ def difference_in(stays):
         ("log", "debug", "a log event | log ('info', 'noted') | it does not do so"),
         ("refuse", "refuse later", "its outcome | zactor.Refused: a.py:1 | zactor.Refused: a.py:2"),
         ("rest", "clock", "a reading of the clock | it does not read the clock here | it reads the clock"),
+        ("rest", "step", f"the step pay | {NOTHING} | step pay, digest D"),
         ("clock", "clock", None),
     ],
 )
@@ -170,6 +177,7 @@ def test_ends_of_turns_and_full_outboxes_are_replayed(record, monkeypatch):
     assert sorts == ["answer", "tell", "state", "full", "state", "answer", "state", "erase"]
     assert difference_in(stays) is None
     monkeypatch.setattr(Player, "on_turn_end", DEEDS["fail"])
+    assert difference_in(stays) == "its state | state digest D | zactor.ActorFailed: players:ada: ValueError: no"
     assert replayed(stays).difference.handling == "on_start or on_turn_end"
 
 
@@ -220,3 +228,19 @@ def test_a_replay_with_a_changed_message_ends_at_the_first_gap(record):
     assert (trial.ended.endswith("it is gone"), outcome.stopped_at) == (True, "total = 1\nticker = 1")
     stays[0].values = LOST
     assert what_if(stays, "count")[1].difference.output == "an input"
+
+
+def test_a_watch_sees_each_start_timer_and_message_and_an_object_goes_on_into_the_next_segment(record):
+    stays = record("timer", "count", "leave", "count", "leave", "count", "leave", "erase", "count")
+    stays[1].goes_on, stays[1].values = True, LOST
+    stays[2].is_new = False
+    seen = []
+    watch = SimpleNamespace(has_state=seen, begin=lambda each: bool(seen.append(each.sort)), end=lambda *_: None)
+
+    assert replayed(stays, watch=watch).difference is None
+    assert " ".join(seen) == "start message timer message message checkpoint message restart message restart message"
+
+
+def test_a_replay_ends_without_a_verdict_when_its_debugger_is_left(record):
+    outcome = replayed(record("count", "leave", "count"), stop_at=1, debugger=SimpleNamespace(quitting=True))
+    assert (outcome.inputs, outcome.stopped_at) == (1, "the debugger was left")

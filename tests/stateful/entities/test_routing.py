@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
 from tests.stateful.entities.test_shards import Add, Cart, Fill, Items, hold_commits, in_turns, world  # noqa: F401
-from zactor import OutcomeUnknown, Overloaded
+from zactor import ConnectionLost, OutcomeUnknown, Overloaded
 from zactor.kernel.addresses import NoLeader
 from zactor.message import encode
-from zactor.stateful.entities import client
+from zactor.stateful.entities import client, client_asks
 from zactor.stateful.entities.runtime import runtime_in
 from zactor.stateful.sql import shard_pages
 from zactor.stateful.sql.scanning import read_page
@@ -146,3 +147,26 @@ def test_a_router_finds_a_new_leader_within_a_quarter_of_the_time_without_one(vi
     virtual.run(max(0.005, gap_s / 4) + 0.001)
 
     assert answer.done
+
+
+@pytest.mark.parametrize(("detail", "is_over"), [("not sent", True), ("sent", True), ("not sent", False)])
+@pytest.mark.parametrize("is_routed", [True, False])
+def test_a_client_asks_the_next_run_with_the_same_key_only_if_the_ask_never_left(
+    monkeypatch, detail, is_over, is_routed
+):
+    loop, run, ask = Mock(), Mock(is_over=is_over), Mock(return_value=Mock(done=False))
+    run.kernel.world.now_ns.return_value = 0
+    monkeypatch.setattr(client_asks, "ask_numbered", ask)
+    wait = Mock(done=False, deadline_ns=9, error=ConnectionLost("", detail), message=Items())
+    future = client_asks.RoutedAskFuture(loop=loop).begin(run, wait, set())
+    future.hold = Mock()
+
+    wait.notify(wait)
+    future.ask_again(lambda *_given: (run, wait.target, is_routed))
+    for call in loop.call_later.mock_calls:  # the deadline of the first attempt
+        _, give_up, attempt = call.args
+        give_up(attempt)
+
+    goes_on = detail == "not sent" and is_over and is_routed
+    assert [call.args[3] for call in ask.call_args_list] == ([wait.parent.chain] if goes_on else [])
+    assert future.done() != goes_on

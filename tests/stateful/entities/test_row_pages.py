@@ -1,15 +1,79 @@
-"""The pages in which an export or a check reads the rows of a shard."""
+"""The pages in which commands read, list and rewrite the entities of a shard, also around a damaged block."""
 
-from types import SimpleNamespace
+import pytest
 
-from zactor.stateful.entities import rows
-from zactor.stateful.entities.operating import ShardOperating
+from tests.stateful.entities.test_shards import Add, Cart, Fill, Later, world  # noqa: F401
+from zactor.errors import Corrupt
+from zactor.stateful.entities import operating, rows
+from zactor.stateful.entities.messages import (
+    CountShard,
+    EraseEntity,
+    ListKeys,
+    ListShared,
+    ReadEntities,
+    RewriteEntities,
+)
+from zactor.stateful.entities.rows import head_of
+from zactor.stateful.entities.store import DamagedRows
 
 
-def test_an_entity_that_the_scan_has_cut_is_left_whole_to_the_next_page():
-    first, cut = rows.head_of("a"), rows.head_of("b")
-    found = [(first, b"1"), (first + b"x", b"2"), (cut, b"3"), (cut + b"x", b"4")]
-    shard = SimpleNamespace(scan=lambda *_: (found, cut + b"y"))
-    operating = SimpleNamespace(_shard=shard, _page=lambda whole, start: (whole, start))
+@pytest.fixture
+def damage(virtual, world):  # noqa: F811
+    """Store the entities `a` to `e`, of which `c` has a table. Return a function that damages a range of rows."""
+    virtual.add("carts", Cart, shards=1)
+    for key in "abcde":
+        virtual.ask(f"carts:{key}", Fill(rows=3, size=300) if key == "c" else Add(item="tea"))
+    store, blocks = world.kind.stores["carts", 0], []
 
-    assert ShardOperating._read_to(operating, first, rows.END, b"") == (found[:2], cut)
+    def scan(start, end, limit):
+        found = [(row, value) for row, value in store.rows.items() if start <= row < end][:limit]
+        for first, last in blocks:
+            if start <= last and (first <= found[-1][0] if len(found) == limit else max(start, first) < end):
+                raise DamagedRows("!", first, last)
+        return found
+
+    store.scan = scan
+    return lambda *block: blocks.append(block)
+
+
+def pages(virtual, **fields):
+    found = [virtual.ask("carts#0", ReadEntities(**fields))]
+    while found[-1].start and len(found) < 9:
+        found.append(virtual.ask("carts#0", ReadEntities(start=found[-1].start, **fields)))
+    return ["".join(rows.key_in(row) for row, _ in page.rows) + page.large.upper() + page.damage for page in found]
+
+
+@pytest.mark.parametrize(("bound", "value"), [("PAGE_ROWS", 4), ("PAGE_SIZE", 500)])
+def test_a_page_has_whole_entities_or_names_one_that_is_too_large(virtual, damage, monkeypatch, bound, value):
+    monkeypatch.setattr(operating, bound, value)
+    assert pages(virtual) == ["ab", "C", "de"]
+
+
+def test_a_page_can_be_narrowed_to_the_entities_with_some_layouts(virtual, damage):
+    virtual.ask("carts:c", Later(seconds=9))
+    shared = virtual.ask("carts#0", ListShared())
+
+    assert [pages(virtual, only=(name,)) for name in shared.entries] == [["abde"], ["ccccc"]]
+    assert (shared.outdated, virtual.ask("carts#0", RewriteEntities()).rewritten) == ((), 0)
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "read", "listed", "stored"),
+    [
+        (head_of("b"), head_of("d"), ["a", "!", "e"], "a", [4, 4, 3]),
+        (head_of("b"), head_of("d")[:-1], ["a", "!", "de"], "ad", [4, 4, 3]),  # `d` was erased, and stored again
+        (head_of("a") + rows.END, head_of("dd")[:-1], ["a", "!", "e"], "a", [4, 4, 4]),
+    ],
+)
+def test_a_damaged_block_is_left_out_and_its_entities_can_be_erased(virtual, damage, first, last, read, listed, stored):
+    damage(first, last)
+
+    assert pages(virtual, skips_damage=True) == read
+    assert virtual.ask("carts#0", ListKeys()).keys == tuple(listed)
+    with pytest.raises(Corrupt):
+        pages(virtual)
+    for key, count in zip(
+        ("d", "bb", "b"), stored, strict=True
+    ):  # `d` is active; of the block, only the ends are known
+        assert virtual.ask(f"carts:{key}", EraseEntity())
+        assert virtual.ask("carts#0", CountShard()).stored == count

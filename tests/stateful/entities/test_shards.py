@@ -32,6 +32,7 @@ from zactor.stateful.durable.messages import GiveBack, ListAside
 from zactor.stateful.entities import entity, rows, runtime
 from zactor.stateful.entities.messages import CountShard, EraseEntity, ListKeys
 from zactor.stateful.entities.shard import RECORD_SIZE, Shard
+from zactor.stateful.erasing.messages import CountLeftovers
 from zactor.stateful.feeds.messages import ReadFeed
 
 
@@ -187,11 +188,15 @@ def test_each_key_has_its_own_state_which_outlives_passivation_and_terms(virtual
         ("carts:", "is empty"),
         ("carts:" + "é" * 101, "202 bytes"),
         ("ledger:a", "has no keys"),
+        ("copied:a", "copied has no keys"),
+        ("copied#1", "copied/0 is a copy: write copied"),
+        ("carts#0", "carts is keyed"),
     ],
 )
 def test_a_wrong_address_is_refused_by_name(virtual, world, address, text):
     virtual.add("carts", Cart)
     virtual.add("ledger", Ledger)
+    virtual.add("copied", Ledger, copies=1)
     with pytest.raises(Exception, match=text):
         virtual.ask(address, Add(item="tea"))
 
@@ -287,6 +292,9 @@ def test_a_message_that_fails_is_parked_and_the_next_ones_go_on(virtual, world, 
     assert virtual.ask("carts:b", Items()) == ["one", "two"]
     parked = virtual.ask(f"carts#{slot_of('b')}", ListAside())
     assert [(each.sender, each.target) for each in parked] == [("carts:a", "carts:b"), ("carts:b", "carts:b")]
+    world.store("b").committed_index = 0
+    left = [virtual.ask("carts:b", CountLeftovers(keys=(key,))) for key in "abc"]
+    assert [(each.parked, each.parked_for) for each in left] == [(1, 0), (0, 2), (0, 0)]
     monkeypatch.setattr(Cart, "is_broken", False)
     for each in parked:
         virtual.ask(each.id, GiveBack(number=int(each.id.partition("#")[2])))
@@ -548,6 +556,8 @@ def test_only_a_command_erases_an_entity_from_outside(virtual, world):
 
     with pytest.raises(Forbidden, match="only a command may ask that"):
         virtual.ask("meddler", Clear())
+    with pytest.raises(Unhandled, match="carts is keyed"):
+        virtual.ask("carts#0", EraseEntity())
 
     assert virtual.ask("carts:ada", Items()) == ["tea"]
 
@@ -638,3 +648,48 @@ def test_a_shard_that_waits_for_its_turn_answers_nothing_and_then_commits_all_in
     store.is_held = False
     store.commit()
     assert [each.result() for each in answers] == [2, ["tea", "milk"], 3]
+
+
+class Forwarder(Actor, durable=True):
+    @on
+    def pass_on(self, message: Pass) -> None:
+        self.tell(Ref(message.to), Pass(to="away", items=message.items))
+
+
+@pytest.mark.parametrize(("kind", "address", "unsent"), [(Cart, "node:a", 4), (Ledger, "node", 2)])
+def test_a_full_outbox_holds_up_durable_senders_only_without_keys(virtual, world, monkeypatch, kind, address, unsent):
+    monkeypatch.setattr("zactor.stateful.durable.outbox.MESSAGES_MAX", 3)
+    virtual.add("node", kind, copies=1)
+    virtual.add("forwarder", Forwarder)
+
+    in_turns(virtual, [("forwarder", Pass(to=address, items=("1", "2")))] * 2)
+    virtual.run(0.5)
+
+    assert virtual.ask(address, CountShard()).unsent == unsent
+
+
+def test_the_bound_of_bytes_drops_no_more_than_it_must_and_no_actor_without_keys(virtual, world, monkeypatch):
+    monkeypatch.setattr(runtime, "ACTIVE_SIZE_MAX", 5000)
+    virtual.add("carts", Cart, shards=1)
+    virtual.add("ledger", Ledger, copies=1)
+    for address in ("carts:a", "carts:b", "carts:c", "ledger", "ledger", "ledger"):
+        virtual.ask(address, Add(item="x" * 2000))
+
+    assert [virtual.ask(address, CountShard()).active for address in ("carts#0", "ledger")] == [2, 1]
+
+
+def test_a_stop_waits_for_a_commit_and_the_end_of_an_earlier_term_ends_no_shard(virtual, world):
+    virtual.add("carts", Cart)
+    virtual.ask("carts:ada", Items())
+    earlier = world.store("ada")
+    world.new_terms()
+    release = hold_commits(virtual, world, "ada")
+    (answer,) = in_turns(virtual, [("carts:ada", Add(item="tea"))])
+    process = virtual._leader("carts:ada").durable
+
+    process.end(earlier, "it is late")
+    process.end(world.kind.stores["carts", (earlier.shard + 1) % 3], "it is another shard")
+
+    assert (process.is_syncing, process.entity("ada").items) == (True, ["tea"])
+    release()
+    assert (answer.result(), process.is_syncing) == (1, False)

@@ -123,6 +123,7 @@ def test_a_topology_with_entities_keeps_them_through_a_power_failure(simulated: 
     [
         (Cart, {"copies": 3, "replicas": 2}, ValueError, "3 copies need 3 processes"),
         (Cart, {"shards": 65}, ValueError, "expected a number from 1 to 64"),
+        (Cart, {"shards": 64, "active": True}, ValueError, "active=True: expected a number"),
         (Ledger, {"shards": 2}, TypeError, "no setting or link 'shards'"),
         (Front, {"copies": 3}, TypeError, "no setting or link 'copies'"),
     ],

@@ -7,9 +7,12 @@ from collections import Counter
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import replace
 
 from zactor import Actor, Message, Table, Topic, on
+from zactor.message import encode
 from zactor.stateful.entities import remembered
+from zactor.stateful.entities.messages import OfferedMessage, OfferPublished
 from zactor.stateful.entities.runtime import runtime_in
 from zactor.testing import Simulated
 
@@ -268,3 +271,17 @@ def test_under_stops_and_pauses_no_message_is_handled_twice_or_vanishes(seed: in
 
         assert len(handled) == len(set(handled))
         assert len(handled) + sum(plant.lost().values()) >= plant.published
+
+
+def test_a_leader_takes_each_offered_message_once_and_none_behind_one_that_it_cannot_read(virtual) -> None:
+    virtual.add("ledger", Ledger, copies=1)
+    virtual.ask("ledger", GetNumbers())
+    first, second, third = (
+        OfferedMessage("meter", each, 0, each, each, each - 1, Reading.wire, encode(Reading(number=each)))
+        for each in (1, 2, 3)
+    )
+
+    for middle in (replace(second, wire="unknown"), replace(second, body=b"\xc0"), second):
+        virtual.ask("ledger/0", OfferPublished(messages=(first, middle, third)))
+        assert virtual.ask("ledger", GetNumbers()) == ([1, 2, 3] if middle is second else [1])
+    assert [each["publisher"] for each in virtual.logged("published_unreadable")] == ["meter"]
