@@ -15,10 +15,13 @@ from tests.kernel.balance import assert_balanced
 from tests.support.core_alone import HAS_PLATFORM, KEYED
 from zactor import Actor, ConnectionLost, Message, Ref, Stream, on
 from zactor.debug.replay import Replay
-from zactor.kernel.cell import Mail
+from zactor.kernel.cell import NOTHING, Mail
+from zactor.kernel.connections.lane import EMPTY, ClosedFrame
+from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.progress import PATIENCE_NS, RATE_MIN, SECOND_NS, ReaderProgress
 from zactor.kernel.delivery import backlogs
-from zactor.kernel.formats.wire import BULK, INDEPENDENT
+from zactor.kernel.delivery.deferring import EVERYBODY, DeferredWork
+from zactor.kernel.formats.wire import BULK, CONTROL, INDEPENDENT
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
@@ -490,3 +493,78 @@ def test_an_orderly_stop_waits_for_deferred_messages():
     burst.virtual.run(1)
 
     assert (answered, "worker" in worker.cells) == (list(range(45)), False)
+
+
+@pytest.mark.parametrize(
+    ("answers", "deferred", "logged"),
+    [
+        ([("@a", BULK, 1024), ("b", BULK, 3072)], [], []),
+        ([("@a", BULK, 1025), ("b", BULK, 3073)], ["@a", "b"], ["@a", "b"]),
+        ([("@a", BULK, 1025), ("@a", BULK, 1)], ["@a"], ["@a"]),
+        ([("@a", CONTROL, 1025)], ["@a"], ["@a"]),
+        ([("@a", BULK, 1024), ("@a", CONTROL, 512)], [], ["@a"]),
+        ([("b", BULK, 3072), ("c", BULK, 3072), ("d", BULK, 3072)], [], []),
+        ([("b", BULK, 2048), ("c", BULK, 2048), ("d", BULK, 2048), ("e", BULK, 1)], ["@a", "b"], []),
+        ([("@a", BULK, 8192), ("b", BULK, 64)], ["@a"], ["@a"]),
+        ([("@a", BULK, 8193)], ["@a", "bulk"], ["@a"]),
+    ],
+)
+def test_the_kib_of_unread_answers_decide_who_waits_until_their_sessions_end(answers, deferred, logged):
+    burst = Burst(clients=0)
+    kernel = burst.kernels["worker"]
+    cell, links = kernel.cells["worker"], {name: PeerLink(kernel.peers.us, name, 1) for name, _, _ in answers}
+    for _ in range(2):
+        for name, lane, size_kib in answers:
+            links[name].lanes[lane].keep(ClosedFrame(EMPTY, [], 0, size_kib << 10, 0, 0))
+            kernel.backlogs.answered(cell, links[name], size_kib << 10 if lane == BULK else 0, Plain)
+        burst.virtual.run(0.02)
+
+        waiting = [name for name in ("@a", "b") if cell.deferred and cell.deferred.takes(name, NOTHING)]
+        assert waiting + ["bulk"] * (not kernel.backlogs.takes_bulk) == deferred
+        for link in links.values():
+            link.close("the cable broke")
+            kernel.backlogs.forget(link)
+        burst.virtual.run(0.02)
+        assert (cell.deferred, kernel.backlogs.takes_bulk) == (None, True)
+    assert [each["reader"] for each in burst.logged("reader_behind")] == logged * 2
+
+
+def deferring(burst: Burst, process: str, *heavy: type) -> DeferredWork:
+    """Have the worker defer a process, as if answers to these classes had piled up."""
+    cell = burst.kernels["worker"].cells["worker"]
+    cell.deferred = cell.deferred or DeferredWork(cell.kernel, cell)
+    for kind in heavy:
+        cell.deferred.defer(process, kind)
+    return cell.deferred
+
+
+@pytest.mark.parametrize("kind", [Waiting, Limited, Interleaved])
+@pytest.mark.parametrize(("process", "how"), [("pool", "ask"), ("pool", "tell"), ("worker", "ask")])
+def test_of_the_running_handlers_only_an_interleaved_one_for_a_far_asker_is_put_off(kind, process, how):
+    burst = Burst(clients=0)
+    getattr(burst.virtual.outside(process), how)(Ref("worker"), kind(number=1, size=1))
+    burst.virtual.run(0.0005)
+
+    deferring(burst, EVERYBODY, Plain, kind)
+    burst.virtual.run(0.1)
+
+    assert burst.answered() == ([] if (kind, process, how) == (Interleaved, "pool", "ask") else [1])
+
+
+@pytest.mark.parametrize("kind", [Waiting, Limited])
+def test_waiting_messages_of_each_deferred_process_step_aside_until_that_process_is_resumed(kind):
+    burst = Burst()
+    kernel, near = burst.kernels["worker"], burst.virtual.outside("worker")
+    kernel.tap = None
+    for _ in range(5):
+        near.say("worker", kind(number=0, size=1))
+    for number, client, flags in ((1, 0, INDEPENDENT), (2, 1, 0), (3, 0, 0)):
+        burst.ask(kind(number=number, size=1), client, flags)
+    burst.virtual.run(0.0005)
+    for process in (EVERYBODY, "@client0", "@client1"):
+        work = deferring(burst, process, Plain)
+
+    for process, answered in ((EVERYBODY, [1]), ("@client1", [1]), ("@client0", [1, 2]), ("", [1, 2, 3])):
+        burst.virtual.run(0.1)
+        assert burst.answered() == [0] * 5 + answered
+        work.resume(process)

@@ -8,6 +8,7 @@ import pytest
 
 from tests.kernel.test_topics import Emit, World
 from zactor import Actor, Message, Topic, on
+from zactor.kernel.delivery.deferring import DeferredWork
 from zactor.message import Envelope
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest, matches
@@ -138,3 +139,19 @@ def test_two_topics_of_one_class_have_their_own_subscribers(process: str, is_lat
     _, (left, right) = published(process, {"one": "left", "two": "right"}, is_late=is_late)
 
     assert (left.rows, right.rows) == ([[1], [1, 0, 0], [2], [2, 0, 0]], [[1, 0], [2, 0]])
+
+
+@pytest.mark.parametrize(("process", "at_once", "in_the_end"), [("p", 0, 3), ("another", 4, 4)])
+def test_published_messages_are_deferred_with_their_process_and_fill_its_mailbox(process, at_once, in_the_end) -> None:
+    world = World().add("ear", "q", 3).start(ear="*")
+    cell = world.kernels["q"].cells["ear"]
+    cell.deferred = DeferredWork(cell.kernel, cell)
+    cell.deferred.defer(process, None)
+    for _ in range(2):
+        world.emit(2)
+    assert len(world.heard("ear")) == at_once
+
+    cell.deferred.resume(process)
+    world.virtual.run(seconds=1)
+
+    assert world.heard("ear") == list(range(in_the_end))

@@ -15,9 +15,10 @@ from tests.kernel.raw import RawClient
 from zactor.actor import Actor, on
 from zactor.clocks.hlc import AHEAD_NS_MAX
 from zactor.errors import Refused
-from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame
+from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame, greeting
+from zactor.kernel.connections.loans import UNREADABLE
 from zactor.kernel.delivery.greetings import CLIENTS_MAX
-from zactor.kernel.formats.wire import CONTROL, LANES, PROTOCOL_VERSION, PROTOCOLS, decode_frame
+from zactor.kernel.formats.wire import BULK, CONTROL, LANES, PROTOCOL_VERSION, PROTOCOLS, decode_frame
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref, encode
 from zactor.sim.heap import WALL_NS
@@ -502,3 +503,57 @@ def test_a_name_that_is_too_long_to_travel_is_unknown_and_does_not_spoil_a_frame
     assert back.peers.rejections == {}
     assert back.handled == handled + 1
     assert_all_balanced(virtual)
+
+
+def hello(*, kind: int = 0, count: int = 1, key: str = "", protocols: tuple[int, int] = PROTOCOLS) -> bytes:
+    letter = (kind, 0, 0, 0, 0, 0, 0, ("virtual", key, "@x", 1, "back", protocols))
+    return encode((PROTOCOL_VERSION, 1, 0, (0, 0, 0), ["$hello"], [letter] * count))
+
+
+@pytest.mark.parametrize(
+    ("source", "data", "reason"),
+    [
+        ("@x#1#control#x", hello(count=2), "bad HELLO"),
+        ("@x#1#control#x", hello(key="k" * 4096), "bad HELLO"),
+        ("@x#1#control#x", hello(kind=1), "frame out of place"),
+        ("@x#1#control#x", hello(protocols=(1, 1)), "wrong version"),
+        ("@x#1#control#x", hello(), "no room for a client"),
+        ("@x#1#control#", hello(), "false name"),
+        ("no route", hello(), "false name"),
+        ("no route", greeting(0, "$book", None), "frame out of place"),
+        ("@x#1#control#x", greeting(0, "$book", None), "frame out of place"),
+        ("@x#1#control#x", greeting(0, "$busy", None), "frame out of place"),
+        ("front#1#control#x", greeting(0, "$busy", None), "not introduced"),
+        ("no route", frame(1, 1, (0, 0, 0), EMPTY, min(PROTOCOLS)), "not introduced"),
+        ("no route", frame(1, 1, (0, 0, 0), EMPTY, min(PROTOCOLS) - 1), "wrong version"),
+        ("no route", frame(1, 0, (0, 0, 0), EMPTY), ""),
+        ("front#1#mail#virtual", frame(0, 0, (0, 0, 0), EMPTY), ""),
+        ("front#1#bulk#virtual", frame(1, 1, (0, 0, 0), EMPTY), ""),
+    ],
+    ids=lambda value: "frame" if isinstance(value, bytes) else None,
+)
+def test_a_frame_that_opens_no_session_is_counted_once_by_its_reason(source: str, data: bytes, reason: str) -> None:
+    _, _, back, _ = two()
+    back.hooks.crowded = lambda: "it has no descriptors left"
+
+    assert back.receive(source, data) == source.endswith("#virtual")
+    assert (list(back.peers.rejections.elements()), [*back.peers.links]) == ([reason] if reason else [], ["front"])
+
+
+def test_letters_about_what_is_gone_or_belongs_to_others_change_nothing() -> None:
+    virtual, _, back, _ = two()
+    client, outside = RawClient(virtual, back), virtual.outside("back")
+    client.hello()
+    waits: list[Any] = [outside.sleep(0.1), outside.ask(outside.to("passing"), Pass(name="x"))]
+
+    for wait in waits:
+        client.letter("$reply", "", "wrong", wait.id)
+        client.letter("$error", "", (Picky.wire, "text", ""), wait.id)
+    client.letter("$probe", "nobody", [("a", 1)])
+    client.letter("$probe", "server", [])
+    client.letter("$take_back", "nobody", None)
+    client.letter("$release", "", (b"block", 0))
+    client.letter("$shared", "", (b"block",), lane=BULK)
+
+    assert ([*map(virtual.result, waits)], back.peers.rejections) == ([None, "Hello, x!"], {})
+    assert client.letters()[-1] == ("$release", 0, [b"block", UNREADABLE])

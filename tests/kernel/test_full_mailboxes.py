@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from tests.kernel.pools import Limited, Peek, Pool, Serial, Worker
+from tests.kernel.raw import RawClient
 from zactor.actor import on
 from zactor.kernel.cell import Mail
+from zactor.kernel.delivery.deferring import DeferredWork
 from zactor.message import Message
 
 
@@ -139,3 +141,45 @@ def test_a_paused_process_is_resumed_by_the_stop_of_an_actor_whose_handler_has_a
     life.start()
 
     assert pool.outcomes(pool.start(Peek())) == [0]
+
+
+@pytest.mark.parametrize("is_deferred", [False, True])
+@pytest.mark.parametrize(
+    ("mailbox", "bytes_max", "sort", "refused"),
+    [(1, 1 << 20, "$first", 2), (1, 1 << 20, "$told", 0), (1, 1 << 20, "$asked", 0), (9, 1, "$first", 0)],
+)
+def test_bytes_and_asks_that_their_sender_limits_only_pause(
+    monkeypatch, is_deferred, mailbox, bytes_max, sort, refused
+):
+    for module in ("incoming", "mailroom"):
+        monkeypatch.setattr(f"zactor.kernel.delivery.{module}.MAILBOX_BYTES", bytes_max)
+    pool = busy("far", mailbox)
+    kernel = pool.kernel("worker")
+    cell, client = kernel.cells["worker"], RawClient(pool.virtual, kernel)
+    client.hello(expected="worker")
+    if is_deferred:
+        cell.deferred = DeferredWork(kernel, cell)
+        cell.deferred.defer(client.name, None)
+
+    for number in (1, 2, 3):
+        client.letter(Peek.wire, "worker", (), number, ask=(10**10, (("$session", number), (sort, 1))))
+    pool.run()
+
+    assert [kind for kind, _, _ in client.letters() if kind != "$resume"] == [
+        "$welcome",
+        "$pause",
+        *["$error"] * refused,
+    ]
+    kernel.peers.mend(client.name, "the cable broke")
+    kernel.life.stop("worker")
+    pool.run(2)
+    assert not cell.paused
+
+
+def test_waiting_senders_enter_only_as_far_as_the_mailbox_has_room() -> None:
+    pool = full("near")
+    sends = [pool.caller.send(pool.target, Serial(n=n), 9) for n in range(4)]
+
+    pool.run(1)
+
+    assert ([each.done for each in sends], pool.waiting()) == ([True, True, False, False], 1)

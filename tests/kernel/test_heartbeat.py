@@ -322,3 +322,28 @@ def test_when_the_whole_computer_was_away_nobody_is_blamed(first: int) -> None:
     assert losses(virtual, "front") == losses(virtual, "back") == []
     assert [heard(kernel) for kernel in kernels] == [[], []]
     assert_all_balanced(virtual)
+
+
+def test_a_gateway_may_be_silent() -> None:
+    virtual, (kernel,) = processes("back")
+    RawClient(virtual, kernel, "@gateway-1").hello()
+
+    virtual.run(seconds=2)
+
+    assert "@gateway-1" in kernel.peers.links
+
+
+@pytest.mark.parametrize(("pause_s", "busy_ns", "blamed"), [(0.3, 0, 0), (0.9, 0, 1), (0.9, TIMEOUT_NS, 0)])
+def test_a_thread_is_blamed_for_a_long_standstill_that_no_handler_explains(pause_s, busy_ns, blamed) -> None:
+    virtual, (kernel,) = processes("back")
+    outside = virtual.outside("back")
+    outside.sleep(9)
+    outside.in_thread(sum, ()).notify = lambda _wait: None
+    virtual.pause("back")
+    virtual.run(seconds=pause_s)
+    kernel.busy_ns += busy_ns
+
+    virtual.resume("back")
+    virtual.run(seconds=0.01)
+
+    assert [each["function"] for *_, event, each in virtual.logs if event == "interpreter_blocked"] == ["sum"] * blamed

@@ -184,3 +184,19 @@ def test_the_bound_comes_back_after_it_was_zero() -> None:
 
         office.virtual.run(seconds=7)
         assert office.bounds()[-1] == 0
+
+
+def test_the_bound_rises_only_when_it_is_exceeded_and_falls_only_when_it_is_far_too_high() -> None:
+    office = Office(Printer)
+    held, cell = office.kernel.held, office.kernel.cells["printer"]
+
+    for change in (3, 5, 12, -9, 0, -1):
+        held.remember(cell, change)
+        held.look()
+        held.settle()
+    held.remember(cell, 11)
+    held.settle()
+    held.remember(cell, 1)
+    office.kernel.ledger.close()
+
+    assert office.bounds() == [8, 40, 20, 42, 22]

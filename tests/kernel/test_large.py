@@ -409,13 +409,15 @@ def test_an_ask_whose_receiver_dies_halfway_was_not_sent(shape: str) -> None:
     assert_balanced(front)
 
 
-def test_a_sender_that_stalls_alone_has_a_minute() -> None:
+@pytest.mark.parametrize("earned_s", [0, 5])
+def test_a_sender_that_stalls_alone_has_a_minute_and_the_time_of_its_last_bytes(earned_s: int) -> None:
     virtual, _, back, _, _ = halfway()
     virtual.pause("front")
+    back.hooks.arrived_bytes = lambda _source: MIB + min(virtual.now_ns // 10**10, earned_s) * (16 << 10)
 
-    virtual.run(seconds=59)
+    virtual.run(seconds=60.5 + earned_s)
     assert unfinished_bytes(back)
-    virtual.run(seconds=3)
+    virtual.run(seconds=1)
 
     assert unfinished_bytes(back) == 0
     assert [event for _, _, event, _ in virtual.logs].count("sender_too_slow") == 1
@@ -511,6 +513,11 @@ def raw(rights: Rights | None = None) -> tuple[Virtual, Kernel, Sender]:
 
 
 FULL_FRAGMENT = (content_of(FRAGMENT, 0, 1), bytes(MIB))
+LETTER = (0, 0, 0, 0, 0, 0, 0, None, None, 1, None)  # with one piece; `count`, `more`, `calls` and `answers` may follow
+
+
+def head_of(*letters: Any) -> tuple[bytes]:
+    return (content_of(HEAD, ([LARGE], encoded((["x"], letters))[1:])),)
 
 
 @pytest.mark.parametrize(
@@ -526,6 +533,13 @@ FULL_FRAGMENT = (content_of(FRAGMENT, 0, 1), bytes(MIB))
         [LARGE, (content_of(FRAGMENT, "text", 1), bytes(MIB))],
         [(content_of(HEAD, ([LARGE], b"no frame")),)],
         [(content_of(HEAD, ([LARGE], content_of("x", None, 2))),)],
+        [head_of()],
+        [head_of(LETTER, LETTER)],
+        [head_of((1, *LETTER[1:]))],
+        [head_of((*LETTER, 1))],
+        [head_of((*LETTER, 0, (), ("session", 0, ())))],
+        [head_of((*LETTER, 0, (), None, ()))],
+        [(encoded(([HEAD], []))[1:],)],
     ],
 )
 def test_a_transfer_that_makes_no_sense_ends_its_session_alone(steps: list[Any]) -> None:
@@ -647,3 +661,24 @@ def test_a_durable_actor_takes_a_large_message_and_says_that_it_keeps_no_large_a
     assert virtual.ask(address, SHAPES["list"](array_of(LARGE))) == expected("list")
     with pytest.raises(TooLarge, match="at most 8,323,072 are kept"):
         virtual.ask(address, GetArray(size=LARGE))
+
+
+def test_a_topic_keeps_an_array_as_it_was_published() -> None:
+    virtual, front, back, outside = pair()
+    front.life.add_topics("camera", {}, {}, {"frames": 1})
+    ask(virtual, outside, "camera", Send(how="publish", shape="field", size=MIB))
+
+    back.subscribing.subscribe(back.cells["keeper"], "camera", (Interest(),))
+    virtual.run()
+
+    assert digest(got(back)) == digest(array_of(MIB))
+
+
+def test_cancelling_a_large_ask_spares_the_next_which_a_hasty_stop_gives_up() -> None:
+    _, front, _, outside, wait = halfway()
+    outside.ask(outside.to("keeper"), Blob(content=noise(LARGE)))
+
+    outside.cancel(wait)
+    front.peers.give_up()
+
+    assert (front.dead["stopped"], front.peers.left()) == (1, True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import random
 import types
-from typing import Annotated, Any
+from typing import Annotated, Any, AnyStr
 
 import msgspec
 import pytest
@@ -198,3 +198,10 @@ def test_a_layout_of_a_stranger_is_refused_whatever_it_holds(seed: int) -> None:
         except (LayoutMismatch, TypeError, IndexError, KeyError, ValueError):
             continue
     assert str(Layout("#", b"\xc1")) == "an unknown version"
+
+
+def test_types_have_the_names_that_other_releases_and_stored_layouts_know() -> None:
+    kind = tuple[Annotated[int, ""], AnyStr, Any, Ref, Ref[Any], Bulk, tuple[str, ...], dict[str, int], Place]
+    compound = [["many", "str"], ["dict", "str", "int"], ["object", "Place", [["street", "str", None, True]]]]
+
+    assert layout_of(kind).text == encode(["tuple", ["int", "Any", "Any", "Ref", "Ref", "Bulk", *compound]])

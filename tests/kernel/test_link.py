@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import random
 from types import SimpleNamespace
+from typing import Any
 
 import msgspec
 import pytest
@@ -10,10 +12,11 @@ import pytest
 from tests.kernel.raw import WELCOME
 from zactor.errors import TooLarge
 from zactor.kernel.connections.lane import LETTERS_FIRST, OUTBOX_BYTES, OUTBOX_MESSAGES, OWED_MAX, WINDOW_BYTES
-from zactor.kernel.connections.link import GAP, REPEATED, LocalIdentity, PeerLink, SessionLost
+from zactor.kernel.connections.link import GAP, REPEATED, LocalIdentity, PeerLink, SessionLost, large_unsent_bytes
 from zactor.kernel.connections.loans import SharedPieces
+from zactor.kernel.connections.slow_links import has_session, introduction
 from zactor.kernel.connections.window import WINDOW_FRAMES
-from zactor.kernel.formats.layouts import signed
+from zactor.kernel.formats.layouts import LAYOUT_BYTES_MAX, Layout, layout_of, signed
 from zactor.kernel.formats.wire import (
     BULK,
     CONTROL,
@@ -514,7 +517,9 @@ def test_what_is_too_large_is_left_to_the_way_that_says_so() -> None:
     post_note(link, 1)
 
     assert not tell(link, 2, Note(body=bytes(MESSAGE_SIZE_MAX)))
-    assert link.outbox_messages == 1
+    assert tell(link, 2)
+    assert not tell(link, 3, Note(body=bytes(MESSAGE_SIZE_MAX)))
+    assert link.outbox_messages == 2
 
 
 @pytest.mark.parametrize("lacking", [None, "mail", "bulk", "acknowledgement", "answer"])
@@ -564,7 +569,7 @@ def test_a_full_process_acknowledges_control_at_once_and_the_rest_when_it_has_ro
         take(link, lane, 1, has_capacity=False)
     link.acknowledge(wire.send)
 
-    assert [link.grant(), link.grant()] == [True, False]
+    assert [link.grant(with_bulk=each) for each in (False, False, True, True)] == [True, False, True, False]
     link.flush(wire.send)
 
     assert [frame.acknowledged for frame in wire.frames] == [(1, 0, 0), (1, 1, 1)]
@@ -614,3 +619,121 @@ def test_renewing_an_outbox_lets_no_message_in_shared_memory_overtake() -> None:
 
     assert [frame.names[0] for frame in wire.frames] == ["k", "$shared", "k", "$shared"]
     assert [sent.last_ask for sent in lane.unacknowledged] == [1, 2, 3, 3]
+
+
+class Beat(Note, repeated=True):
+    pass
+
+
+class Packed(Message[None]):
+    body: Any
+
+
+def test_the_short_way_makes_the_same_frames_and_counts_as_the_long_one(monkeypatch) -> None:
+    for module in ("lane", "link"):
+        monkeypatch.setattr(f"zactor.kernel.connections.{module}.FRAME_BYTES", 2000)
+
+    def sent(*, is_short: bool) -> Any:
+        link, wire, rng = greeted(), Wire(), random.Random(1)
+        for number in range(1, 600):
+            if number % 3 == 1:
+                kind, target, ask = map(rng.choice, ([Note, Beat, Packed], "tu", [None, (100, ())]))
+            message = kind(body=bytes(2000 if number % 23 == 0 else 1))
+            if not (is_short and link.tell(message, target, "s", number, 0, 0, 0, ask)):
+                link.explain(link.mail, signed(kind), layout_of(kind))
+                link.post(link.mail, signed(kind), target, "s", (number, 0, 0, 0), message, ask)
+        link.flush(wire.send)
+        counts = [(each.messages, each.last_ask) for each in link.mail.unacknowledged]
+        return counts, [(frame.names, *unfolded(frame.letters)) for frame in wire.frames]
+
+    assert sent(is_short=True) == sent(is_short=False)
+
+
+def drained(link: PeerLink, now_ns: int = 0) -> list[str]:
+    """Send and acknowledge all bulk. Return the first kind of each frame but the fragments."""
+    wire, lane = Wire(), link.lanes[BULK]
+    while not lane.empty():
+        take(link, acknowledged=(0, 0, lane.sequence))
+        link.flush(wire.send, now_ns)
+    return [frame.names[0] for frame in wire.frames if frame.names[0] != "$fragment"]
+
+
+@pytest.mark.parametrize(("expired", "at_once", "later"), [([], [], 2), ([1], ["$abandon"], 2), ([2], [], 1)])
+def test_a_large_ask_that_has_begun_to_leave_is_abandoned_past_a_full_window(expired, at_once, later) -> None:
+    link, wire = greeted(), Wire()
+    lane = link.lanes[BULK]
+    for number, ask in enumerate([(100, ()), (100, ()), None], 1):
+        link.post(lane, "k", "t", "s", (number, 0, 0, 0), b"", ask, (bytes(9 << 20),))
+    link.flush(wire.send)
+    assert large_unsent_bytes([link]) >> 20 == 25
+
+    for expected in (expired, []):
+        assert [letter.id for *_, letter in lane.renew(lambda number: int(number not in (*expired, 3)))] == expected
+    link.flush(wire.send)
+
+    assert [frame.names[0] for frame in wire.frames] == ["$large", "$fragment", "$fragment", *at_once]
+    assert drained(link) == ["$large"] * later
+
+
+@pytest.mark.parametrize(
+    ("sizes", "now_ns", "kinds"),
+    [
+        ([1], 6, ["$reply"]),
+        ([FRAME_BYTES], 5, ["$reply"]),
+        ([FRAME_BYTES], 6, []),
+        ([1, FRAME_BYTES], 6, ["$reply"]),
+        ([9 << 20], 6, []),
+    ],
+)
+def test_a_late_answer_is_dropped_only_if_it_has_a_frame_of_its_own(sizes, now_ns, kinds) -> None:
+    link = greeted()
+    for size in sizes:
+        link.lanes[BULK].expire_answer(link.answer("$reply", "s", (1, 0, 0, 0), None, (bytes(size),)), 5)
+
+    assert drained(link, now_ns) == kinds
+
+
+@pytest.mark.parametrize("blobs", [(), (b"bulk",)])
+@pytest.mark.parametrize(("size", "fits"), [(LAYOUT_BYTES_MAX, True), (LAYOUT_BYTES_MAX + 1, False)])
+def test_a_layout_travels_once_before_its_answers_and_both_sides_bound_it(monkeypatch, blobs, size, fits) -> None:
+    monkeypatch.setattr("zactor.kernel.connections.link.LAYOUTS_MAX", 1)
+    link, wire = greeted(), Wire()
+    for kind in ("a#1", "b#1"):
+        link.answer("$reply", "s", (1, 0, 0, 0), None, blobs, layout=Layout("#1", bytes(size)))
+        link.learn(kind, bytes(size))
+    link.flush(wire.send)
+
+    [frame] = wire.frames
+    assert [frame.names[letter.kind] for letter in frame.letters] == ["$layout"] * fits + ["$reply#1"] * 2
+    assert [*link.layouts] == ["a#1"] * fits
+
+
+def test_a_bundle_keeps_the_messages_before_it_and_closes_a_full_frame() -> None:
+    link, wire = greeted(), Wire()
+    post_note(link, 1)
+    assert all(tell(link, number) for number in (2, 3))
+    for number, size in ((4, FRAME_BYTES), (5, 1), (6, 1)):
+        link.mail.post_answers("s", 0, [("$reply", number, 0, msgspec.Raw(msgspec.msgpack.encode(bytes(size))))])
+    link.flush(wire.send)
+
+    assert [[letter.id for letter in unfolded(frame.letters)] for frame in wire.frames] == [[1, 2, 3, 4], [5, 6]]
+
+
+@pytest.mark.parametrize("kind", ["$goaway", "$welcome"])
+def test_an_answer_to_an_earlier_greeting_is_ignored_and_any_other_is_out_of_place(kind: str) -> None:
+    link = greeted()
+
+    assert [link.hear_answer("b#1#control#", kind, session, WELCOME, "", 0) for session in (0, 1, 2)] == [
+        [],
+        None,
+        None,
+    ]
+
+
+def test_only_the_connections_of_an_open_link_have_a_session() -> None:
+    links = {"b": greeted(), "c": PeerLink(US, "c", 1)}
+    sources = ["b#1#control#x", "b#1#mail#", "b#1#control#y", "c#1#mail#", "d#1#mail#", "no route"]
+
+    assert [each for each in sources if has_session(links, each)] == sources[:2]
+    assert [introduction(links, each) is None for each in "bcd"] == [False, True, True]
+    assert [link.about(5_000_000)["silent_ms"] for link in links.values()] == [5, None]

@@ -115,3 +115,10 @@ def test_a_reader_gains_exactly_the_time_of_what_it_took_or_may_have_taken(taken
     due_ns = PATIENCE_NS + (taken_s + unseen_s) * SECOND_NS
 
     assert [progress.is_too_slow(now_ns, *counters) for now_ns in (due_ns, due_ns + 1)] == [False, True]
+
+
+def test_a_continued_subscription_has_skipped_no_publisher_before_its_first_session() -> None:
+    missed = MissedCount(is_continued=True)
+    missed.begin_session(PublishedSoFar(1, 4, True), incarnation=3)
+
+    assert (missed.count, missed.is_exact) == (4, True)

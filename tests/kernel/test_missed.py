@@ -58,6 +58,7 @@ def test_messages_that_the_publisher_drops_are_counted(is_followed):
     listening.virtual.resume("@client")
     listening.virtual.run(0.01)
     listening.emit(is_followed)
+    assert listening.feed.missed.count or not is_followed  # the notice comes before the next message
 
     came, lost, is_exact = listening.counts()
 

@@ -117,3 +117,29 @@ def test_a_ref_follows_its_node_to_another_process_although_the_old_one_still_ru
 
     assert virtual.result(outside.ask(ref, Item(number=2))) == 2
     assert (received(kernels["back"]), received(kernels["side"])) == ([1], [2])
+
+
+def test_a_process_that_leaves_the_book_is_lost_for_good() -> None:
+    virtual, kernels, _ = three()
+    peers = kernels["front"].peers
+
+    peers.on_book(peers.nodes, {name: peers.entries[name] for name in ("front", "side")})
+    peers.mend("back", "it refuses connections")
+    virtual.run(seconds=0.01)
+
+    assert kernels["front"].cells["watcher"].actor.heard == ["down far for good"]
+    assert ([*peers.links], peers.runs("back"), peers.gone("back")) == (["side"], False, None)
+
+
+@pytest.mark.parametrize(("process", "at_first"), [("front", ["gone"]), ("@client", ["b", "gone", "a"])])
+def test_links_are_made_when_needed_and_listed_as_their_processes_became_known(process, at_first) -> None:
+    peers = Virtual().add(process).peers
+    entries = {"b": ProcessEntry(1, True), "gone": ProcessEntry(1, False, "it has ended"), "a": ProcessEntry(1, True)}
+    peers.on_book({}, entries)
+    assert [*peers.links] == at_first
+
+    peers.on_book({}, {"late": ProcessEntry(1, True)} | entries)
+    for name in ("late", "a", "b"):
+        peers.link_with(name)
+
+    assert [link.process for link in peers.links_in_order()] == ["b", "gone", "a", "late"]

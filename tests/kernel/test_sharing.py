@@ -40,6 +40,7 @@ from tests.kernel.raw import RawClient
 from tests.support.arrays import unguarded
 from zactor import ConnectionLost, Message, NotBegun
 from zactor.debug.replay import Replay
+from zactor.kernel.connections.fragments import content_of
 from zactor.kernel.connections.loans import SHARED, SharedHead
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.wire import BULK
@@ -664,3 +665,20 @@ def test_a_bad_shared_letter_ends_its_session_alone(body: Any) -> None:
 
     assert world.kernels["keeper"].peers.rejections == {"bad shared message": 1}
     assert "@raw" not in world.kernels["keeper"].peers.links
+
+
+@pytest.mark.parametrize(
+    ("sizes", "checksums", "rights", "is_taken"),
+    [([64], [0], None, True), ([64], [0], Rights("ada"), False), ([65], [0], None, False), ([64], [], None, False)],
+)
+def test_a_shared_message_must_fit_its_block_and_come_without_a_key(sizes, checksums, rights, is_taken) -> None:
+    virtual = Virtual()
+    kernel = virtual.add("back")
+    Memory(kernel).borrowed.read = lambda _block_id, _on_gone: memoryview(bytes(128))
+    kernel.hooks.rights_of = lambda _source: rights
+    program = RawClient(virtual, kernel)
+    program.hello()
+
+    program.letter(SHARED, "", SharedHead(bytes(16), sizes, checksums, content_of("x", None, 1)), lane=BULK)
+
+    assert (kernel.received, kernel.peers.rejections) == ((1, {}) if is_taken else (0, {"bad shared message": 1}))

@@ -27,6 +27,7 @@ def test_only_messages_that_a_subscriber_has_not_finished_count_as_lost_with_it(
     world.virtual.run(seconds=1)
 
     assert world.kernels["p"].peers.lost_messages == {"q": 3}
+    assert [fields["subscribers"] for *_, event, fields in world.virtual.logs if event == "peer_lost"] == [{"ear": 3}]
 
 
 @pytest.mark.parametrize("keep", [None, 5])
@@ -47,12 +48,13 @@ def client_of(world: World, name: str) -> RawClient:
     return client
 
 
-def test_a_client_has_a_bounded_number_of_subscriptions_and_may_renew_them(monkeypatch) -> None:
-    monkeypatch.setattr("zactor.kernel.topics.publishing.SUBSCRIPTIONS_MAX", 2)
+@pytest.mark.parametrize(("name", "prefix"), [("@client", ""), ("@gateway-1", "GATEWAY_")])
+def test_a_client_has_a_bounded_number_of_subscriptions_and_may_renew_them(monkeypatch, name, prefix) -> None:
+    monkeypatch.setattr(f"zactor.kernel.topics.publishing.{prefix}SUBSCRIPTIONS_MAX", 2)
     world = World().start()
-    client = world.virtual.add("@client")
+    client = world.virtual.add(name)
     world.virtual.start()
-    cells = [client.life.add(f"@client/{number}", Ear).cell for number in range(3)]
+    cells = [client.life.add(f"{name}/{number}", Ear).cell for number in range(3)]
 
     feeds = []
     for cell in (*cells, cells[0]):
@@ -71,11 +73,11 @@ def test_a_client_subscribes_only_under_its_own_name() -> None:
     link = world.kernels["p"].peers.links[bob.name]
     letter = Letter(0, 0, 0, 0, 0, 0, 0, Raw(encode(ALL)))
 
-    for name in ("@ada/1", "@ada/2", "ear", "@bob/1,ear"):
+    for name in ("@ada/1", "@ada/2", "ear", "@bob/1,ear", "@bob/".ljust(255, "x")):
         publishing.controls()["$subscribe"](link, "sensor", name, letter)
 
     assert [*publishing.subscribers_of("sensor")] == ["@ada/1"]
-    assert world.kernels["p"].peers.rejections == {"false name": 4}
+    assert world.kernels["p"].peers.rejections == {"false name": 5}
 
 
 def test_a_message_that_crosses_the_stop_of_its_subscriber_is_a_dead_letter() -> None:
@@ -180,3 +182,16 @@ def test_a_publisher_gets_the_error_for_a_bad_message_even_without_subscribers(n
 
     with pytest.raises((TypeError, TooLarge), match=text):
         kernel.publishing.publish(kernel.cells[name], topic, message)
+
+
+def test_a_subscriber_that_only_the_topology_has_named_counts_and_keeps_its_interests() -> None:
+    world = World().add("ear", "q").start()
+    kernel = world.kernels["p"]
+    world.virtual.pause("q")
+    for key in ("a", "b"):
+        kernel.life.add_topics("sensor", {}, {"ear": (Interest(key=key),)}, {})
+
+    world.outside.say("sensor", Emit(keys=("a", "a", "b")))
+    world.virtual.run(seconds=1)
+
+    assert [kernel.publishing.forget(process) for process in "rqq"] == [{}, {"ear": 2}, {}]

@@ -11,6 +11,7 @@ import pytest
 
 from zactor.actor import Actor, on
 from zactor.errors import Unhandled
+from zactor.kernel.cell import Mail
 from zactor.kernel.connections.link import PeerLink
 from zactor.message import Bulk, Message, Opaque, Ref, field
 from zactor.sim.virtual import Virtual
@@ -100,10 +101,13 @@ def test_fields_are_found_by_their_names_in_messages_and_answers(
     assert values == [type(sent).answer(units=2, currency="EUR")] * 3
 
 
-def test_many_that_are_told_in_one_go_are_mapped_too() -> None:
+@pytest.mark.parametrize("kinds_max", [0, 100])
+def test_many_that_are_told_in_one_go_are_mapped_too(monkeypatch, kinds_max: int) -> None:
+    monkeypatch.setattr("zactor.kernel.versions.KINDS_MAX", kinds_max)
     virtual, back, outside = world(NEW, Coins)
+    to, cause = outside.to("bank"), Mail(None, 1, 0, 1, 0, None)  # with one ref and one root, they share a letter
     for number in range(100):
-        outside.say("bank", OLD(source=number, target=-number))
+        virtual.processes["front"].kernel.run_for(cause, outside.tell, to, OLD(source=number, target=-number))
     virtual.run()
 
     assert [(each.source, each.target) for each in back.cells["bank"].actor.told] == [(n, -n) for n in range(100)]
