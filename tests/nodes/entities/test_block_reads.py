@@ -5,10 +5,11 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, is_frame_whole, read_index
 from nodes.entities.patches import BlockPatch, RowSpan
-from nodes.entities.repair import BEHIND_NS, BlockDamage, BlockRepair, RowSlice, SpanRows
+from nodes.entities.repair import BEHIND_NS, BlockDamage, BlockRepair, FetchRows, RowSlice, SpanRows
 from nodes.entities.replica import BlockFetcher
 from nodes.entities.storage import READS, BlockReader, ShardStorage
 from nodes.entities.table import RowTable
@@ -103,11 +104,12 @@ class Host:
         self.table.replace(FILE, INDEX.blocks)
         self.raft = SimpleNamespace(me="a", members=SimpleNamespace(voters=tuple(voters)))
         self.repair = SimpleNamespace(begin=lambda: may_repair)
-        self.log = SimpleNamespace(error=lambda *_, **__: None)
+        self.rules = []
+        self.log = SimpleNamespace(error=lambda _event, rule, **_: self.rules.append(rule))
         self.condition = SimpleNamespace(flaw="")
         self.candidacy = SimpleNamespace(hold_back=lambda: self.done.append("hold back"))
         self.placement = SimpleNamespace(note_change=list)
-        self.storage = SimpleNamespace(reader=lambda _file, size: BlockReader(self._read, size))
+        self.storage = SimpleNamespace(reader=lambda _file, size=0: BlockReader(self._read, size))
         self.store = SimpleNamespace(is_open=True)
         self.block_damage = BlockDamage(self, self.repair, self.candidacy)
 
@@ -132,22 +134,22 @@ class Host:
 
 
 @pytest.mark.parametrize(
-    ("voters", "may_repair", "block", "done", "flaw"),
+    ("voters", "may_repair", "block", "done", "flaw", "rule"),
     [
-        ("abc", True, ENTITIES, [], ""),
-        ("abc", True, VITAL, [], ""),
-        ("ab", False, ENTITIES, ["step down", "hold back"], "damaged"),
-        ("b", False, ENTITIES, ["step down", "hold back"], "damaged"),
-        ("a", True, ENTITIES, [], ""),
-        ("a", True, VITAL, ["step down"], ""),
+        ("abc", True, ENTITIES, [], "", "its rows are fetched from other copies"),
+        ("abc", True, VITAL, [], "", "its rows are fetched from other copies"),
+        ("ab", False, ENTITIES, ["step down", "hold back"], "damaged", "it rejoins"),
+        ("b", False, ENTITIES, ["step down", "hold back"], "damaged", "it rejoins"),
+        ("a", True, ENTITIES, [], "", "only calls to its keys fail"),
+        ("a", True, VITAL, ["step down"], "", "the shard stops"),
     ],
 )
-def test_a_damaged_block_gets_the_mildest_remedy_that_works(voters, may_repair, block, done, flaw):
+def test_a_damaged_block_gets_the_mildest_remedy_that_works(voters, may_repair, block, done, flaw, rule):
     copy = Host(voters, may_repair=may_repair)
 
     assert copy.block_damage.on_found(block) is (voters != "a")
 
-    assert (copy.done, copy.condition.flaw) == (done, flaw)
+    assert (copy.done, copy.condition.flaw, copy.rules) == (done, flaw, [rule])
     assert copy.table.patches[block].is_awaited is (voters == "abc")
 
 
@@ -288,3 +290,23 @@ def test_each_scan_fails_from_the_loss_of_a_vital_block_until_its_repair():
     for patch in (BlockPatch({}, [VITAL.span], is_awaited=True), BlockPatch({b"t1": b""}, [])):
         table.set_patch(VITAL, patch)
         assert table.scan(b"a", b"b", 9) == []
+
+
+@pytest.mark.parametrize(("answer", "done"), [(GAP, []), (ROWS, ["block_repaired", "merge"])])
+def test_a_lost_block_is_written_again_only_if_rows_of_it_have_come(answer, done):
+    copy = Asking({B: answer})
+    copy.table.replace(FILE, [replace(ENTITIES, is_lost=True)])
+    assert copy.block_damage.warning.endswith("a backup is restored")
+
+    run(copy.repair.run())
+
+    assert copy.done == done
+
+
+def test_no_rows_are_given_of_a_file_that_a_merge_replaces_during_the_read():
+    copy = Asking({})
+    copy.meanwhile = lambda: copy.table.replace("snapshot.2", [])
+
+    for offset, text in ((0, "a merge has replaced the file"), (4, "were dropped")):
+        with pytest.raises(Refused, match=text):
+            run(copy.repair.give(FetchRows(first=b"e", last=b"f", index=5, offset=offset), B))

@@ -190,8 +190,9 @@ def test_a_process_is_welcome_when_its_copies_vote_and_have_caught_up(census: Ce
         (led(by=B, down=(2,)), "no"),
         (led(by=B, behind=(A, C)), "yes"),
         (led(by=A, down=(1, 2)), "yes"),
+        (census_with(copy(A), copy(B, voters=(A, B), leader=leading())), "wait"),
     ],
-    ids=["follows", "leads", "no leader", "one lags", "one is down", "lags itself", "stopped already"],
+    ids=["follows", "leads", "no leader", "one lags", "one is down", "lags itself", "stopped already", "half"],
 )
 def test_a_process_steps_aside_only_if_the_others_go_on_at_once(census: Census, word: str) -> None:
     assert verdicts.step_aside(census).word == word

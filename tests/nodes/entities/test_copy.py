@@ -122,3 +122,9 @@ def test_a_long_journal_is_merged_between_records_and_the_first_one_earlier(node
     node.b.parts.snapshotter.look()
 
     assert bool(timers) == merges
+
+
+def test_a_shard_that_waits_for_the_full_disks_of_others_names_them(node, put):
+    put({"a.parts.disk_space._full_until_ns": {node.b.ref.name: 1 << 62, node.c.ref.name: 1 << 62}})
+
+    assert "on the disk of carts/1/shards/0 and carts/2/shards/0" in node.a.replica.store.trouble

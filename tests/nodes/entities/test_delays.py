@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from nodes.entities.delays import READING_NS, LeaderDelays
+from nodes.entities.verdicts import ShardTroubles
 from nodes.raft.messages import RequestVote
 from tests.nodes.entities.censuses import B, C, led
 
@@ -24,8 +25,8 @@ class Follower:
         self._cell = SimpleNamespace(kernel=SimpleNamespace(peers=peers))
         self.core = SimpleNamespace(leadership=None, leader=B, term=3, leader_heard_ns=0, deadline_ns=10**9)
         self.runtime = SimpleNamespace(sharding=SimpleNamespace(hung_after_ns=HUNG_NS))
-        self.placement = SimpleNamespace(troubles=SimpleNamespace(note_delay=lambda *_: None))
-        self.census = led(by=B)
+        self.census, self.troubles = led(by=B), {}
+        self.placement = SimpleNamespace(troubles=ShardTroubles(self.census, self.troubles))
         self.delays = LeaderDelays(self, self.census)
 
     def now_ns(self) -> int:
@@ -80,3 +81,10 @@ def test_a_leader_puts_off_its_check_of_the_majority_only_for_long_work(busy, wa
 
     assert not copy.waits(5, was_late=was_late)
     assert postponed == [5] * count
+
+
+def test_callers_learn_of_the_long_work_of_a_leader_from_the_election_timeout_on():
+    copy = Follower()
+    for now_ns, text in ((10**9 - 1, None), (10**9, "shard 0 of carts waits for carts/1: it loads"), (HUNG_NS, None)):
+        copy.waits(now_ns)
+        assert copy.troubles.get(0) == text

@@ -155,3 +155,7 @@ def test_a_new_group_of_one_takes_all_its_voters_by_one_change(group, expected):
     step = next_change(replace(group, is_new=True))
 
     assert (step and (step.voters, step.learners)) == expected
+
+
+def test_the_copy_of_a_missing_process_goes_to_a_zone_without_another_copy():
+    assert sorted(*without(((0, 1),), tuple("abba"), frozenset([0]))) == [1, 3]

@@ -98,6 +98,8 @@ def test_a_purge_is_awaited_until_its_merge_has_removed_the_older_files():
 
     process.residue.after_merge("")
     assert process.check() == PurgeProgress()
+    process.copy.table.patches["a damaged block"] = None
+    assert process.check().elsewhere == ("the damaged blocks in state/carts, which cannot be rewritten",)
 
 
 @pytest.mark.parametrize(("applied", "is_installing"), [(INDEX - 1, False), (INDEX, True)])

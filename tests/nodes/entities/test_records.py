@@ -69,6 +69,7 @@ def test_a_batch_counts_with_its_last_entry_and_later_records_wait_for_the_next(
     done: list[int] = []
     assert service.keep({b"e": b"first"}, lambda: done.append(1))
     assert not service.keep({b"e": bytes(20)}, lambda: done.append(2))
+    assert not service.is_idle
     service.may_propose = True
     service.propose(copy.order, NoSpace("full"))
     assert copy.core.log.last_index == 0

@@ -6,6 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from nodes.entities.blocks import RowBlock
+from nodes.entities.patches import BlockPatch
 from nodes.entities.reclaiming import MARGIN_MIN, PAGE_SIZE, PORTIONS, Reclaimer
 from nodes.entities.table import RowTable
 from tests.nodes.raft.disks import run
@@ -212,6 +214,8 @@ def test_one_merge_at_a_time_has_the_reserve(full, end):
 
     if end == "stopped":
         full.copies[0]._cell = None
+        run(full.reclaimer.open_reserve(OpenReserve(shards=(0, 2))))
+        assert full.reclaimer.residue_of(0) is None
     else:
         full.first.after_merge("no space" if end == "failed" else "")
 
@@ -223,10 +227,12 @@ def test_shards_merge_one_after_the_other_but_a_purge_does_not_wait(residue, mer
     process = Process()
     process.erase(0, Residue.OVERDUE)
     process.erase(1, residue)
+    process.copies[0].saving.is_full = True
 
     process.reclaimer.review()
 
     assert process.merges == merges
+    assert {shards for _, shards in process.asked} == {(0,)}
 
 
 def test_an_erasure_waits_for_the_merge_of_another_erasure_and_not_for_an_ordinary_one():
@@ -254,3 +260,15 @@ def test_a_node_without_keys_has_no_reserve():
     process.reclaimer.review()
 
     assert process.told == []
+
+
+@pytest.mark.parametrize(("is_lost", "is_final", "count"), [(False, False, 1), (False, True, 2), (True, False, 2)])
+def test_a_failed_merge_is_not_repeated_during_a_repair(full, is_lost, is_final, count):
+    block = RowBlock(b"e", b"e", 1, 1, 0, 0, is_lost=is_lost)
+    full.copies[0].table.set_patch(block, BlockPatch({}, [block.span], is_final=is_final))
+
+    for _ in range(2):
+        full.first.start_merge(0)
+        full.first.after_merge("a block is damaged")
+
+    assert len(full.merges) == count

@@ -14,7 +14,7 @@ from nodes.raft.members import Members
 from nodes.raft.messages import EntryType, LogEntry
 from tests.nodes.raft.disks import FOLDER, Crash, StepDisk, run
 from zactor.errors import Corrupt, DiskFull, UserError
-from zactor.stateful.entities.store import NotCached
+from zactor.stateful.entities.store import CLEAR, NotCached
 
 ALONE = Members(("0~a",))
 MACHINE = machine_name(0, 1, is_keyed=True)
@@ -300,3 +300,12 @@ def test_the_parts_of_a_record_count_only_together_and_in_one_term():
     assert joiner.take(8, 1, bodies[0]) is None
     assert joiner.first_index == 8
     assert joiner.take(10, 2, bodies_of({b"c": b""})[0]) == {b"c": b""}
+
+
+def test_an_entity_that_is_cleared_during_a_merge_does_not_come_back_with_the_new_file():
+    copy = Copy(StepDisk())
+    copy.keep({b"ea\0\0": b"erased", b"eb\0\0": b"stays"})
+
+    copy.merge(lambda: copy.keep({CLEAR + b"ea\0\0": None}))
+
+    assert copy.scan() == [(b"eb\0\0", b"stays")]

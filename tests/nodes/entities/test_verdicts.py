@@ -71,6 +71,7 @@ def test_callers_learn_of_a_disk_that_stops_a_shard_with_or_without_a_leader(lea
     [
         (led(), {}),
         (led(by=""), {}),
+        (led(report(3, zones={})), {"shards_moving": "the copies of shard 0 are not all in their places"}),
         (census_with(*map(copy, VOTERS), None, me=3), {}),
         (CLOSED, {"no_group": PLACING}),
         (led(is_settled=False), {"shards_moving": "the copies of shard 0 are not all in their places"}),
