@@ -7,6 +7,7 @@ from random import Random
 import msgspec
 import pytest
 
+from tests.stateful.durable.harness import see
 from zactor import Actor, Table, UserError
 from zactor.stateful.durable.attributes import Attributes
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, DELETED, ROW, SHAPES, Entries, apply
@@ -141,6 +142,10 @@ def test_the_record_of_a_first_object_has_the_shape_of_its_class(place):
     attributes.commit()
 
     assert b"Spot" in attributes.entries.record()[SHAPES]
+    attributes.entries.timer_message(see(1))
+    attributes.commit()
+    attributes.entries.add_shapes([Place])
+    assert {name.partition(":")[2] for name in attributes.entries.shapes()} == {"Spot", "Do", "Place"}
 
 
 def test_a_record_has_only_what_has_changed_and_a_deleted_link_stays_deleted_until_it_is_set():

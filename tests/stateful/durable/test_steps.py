@@ -67,6 +67,7 @@ def test_the_end_of_a_step_fills_one_field_and_leaves_the_other_as_given_or_empt
     ground.call(lambda actor: actor.step(work, *values, **named))
     ground.run(1.5)
     assert ground.ask("self.seen") == [seen]
+    assert ["key" in each for each in ground.logged("step_failed")] == [False] * ("Error" in str(seen))
 
 
 @pytest.mark.parametrize(("name", "value"), [("then", 5), ("retries", 1.0), ("retries", 1 << 62), ("pause_s", "1s")])

@@ -62,6 +62,7 @@ def test_a_refusal_of_a_told_message_or_a_timer_keeps_its_changes_and_parks_noth
 
     ground.ask(f"self.tell(Ref('a'), Do(code={refusing.code!r}));", "b")
     ground.ask(f"self.after(0, Do(code={refusing.code!r}));")
+    ground.ask("self.after(0, Do(code='object()'));")  # nobody gets this result, so it need not be storable
     ground.run(0.3)
 
     with pytest.raises(Refused):
