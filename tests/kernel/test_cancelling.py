@@ -398,3 +398,13 @@ def test_the_ask_of_a_cancelled_handler_is_not_repeated() -> None:
     pool.run(5)
 
     assert pool.kernel("worker").dead.total() == 1
+
+
+def test_an_ask_that_two_handlers_await_goes_on_when_one_is_cancelled() -> None:
+    pool = Pool("near", Scripted)
+    shared = pool.actor().ask(pool.target, Limited(n=1))
+    asks = [start_script(pool, lambda _: shared) for _ in range(2)]
+
+    pool.cancel(asks[0])
+
+    assert pool.outcomes(asks) == ["AskCancelled", 100]

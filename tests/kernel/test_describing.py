@@ -6,12 +6,13 @@ from types import SimpleNamespace
 from typing import Any
 
 import msgspec
+import pytest
 
-from zactor import Actor, Message, on
+from zactor import Actor, Message, Secret, UserError, on
 from zactor.errors import ActorStopped, Forbidden, Refused
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.queries.describing import Describe, Encoded, Show, Write, controls
-from zactor.kernel.queries.descriptions import FieldArgument, ShownAnswer
+from zactor.kernel.queries.descriptions import FieldArgument, ShownAnswer, built, described
 from zactor.message import answer_decoder, decoder, encode
 from zactor.units import Duration
 
@@ -76,3 +77,23 @@ def test_no_question_ends_the_process() -> None:
 def test_a_program_learns_only_of_the_nodes_of_its_key() -> None:
     assert isinstance(asked(Describe(node="adder"), Rights("k", nodes=("other",))), Forbidden)
     assert asked(Describe(node="adder"), Rights("k", nodes=("adder",))).name == "Adder"
+
+
+class Upload(Message[None]):
+    content: bytes
+    token: Secret
+    title: str
+    sizes: list[int] = []  # noqa: RUF012
+
+
+def test_each_field_takes_a_file_by_its_type_and_an_error_shows_no_secret_argument() -> None:
+    fields = [(each.takes, each.default) for each in described(Upload).fields]
+    start = Upload(content=b"", token=Secret("s"), title="")
+    changed = built(Upload, tuple(FieldArgument(name, b"null", None, True) for name in ("content", "title")), start)
+
+    assert fields == [("bytes", None), ("secret", None), ("text", None), ("word", "[]")]
+    assert (changed.content, changed.token.reveal(), changed.title) == (b"null", "s", "null")
+    for is_secret in (False, True):
+        with pytest.raises(UserError) as caught:
+            built(Upload, (FieldArgument.of("sizes", "[hidden", is_secret=is_secret),), start)
+        assert ("hidden" in str(caught.value)) != is_secret

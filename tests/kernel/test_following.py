@@ -158,3 +158,22 @@ def test_two_changes_behind_a_waiting_handler_come_in_their_order() -> None:
 
     assert world.spread() == ("w/0", "w/1")
     assert world.changes() == [(["w/2"], ["w/0", "w/1"]), (["w/0", "w/1"], ["w/2"])]
+
+
+@pytest.mark.parametrize("is_optional", [False, True])
+def test_a_single_link_follows_and_loses_its_last_target_only_if_it_is_optional(is_optional):
+    class Single(Actor):
+        worker: Ref[Ping] = link(follow=True)
+        spare: Ref[Ping] | None = link(follow=True)
+
+    world, role = World(Quiet), "spare" if is_optional else "worker"
+    cell = world.kernel.life.add("single", Single, links={"worker": "w/0", "spare": "w/0"}).cell
+    for names in (["w/1"], ["w/2"], []):
+        world.kernel.following.change("single", role, names)
+        world.virtual.start()
+        world.virtual.run(seconds=0.1)
+
+    target = getattr(cell.actor, role)
+    assert (target and (target.name, target.drop), cell.handled) == ((None, 2) if is_optional else (("w/2", False), 1))
+    with pytest.raises(TypeError, match="cannot change while the actor runs"):
+        world.kernel.following.change("boss", "fixed", [])

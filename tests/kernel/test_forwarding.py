@@ -6,11 +6,12 @@ from typing import Any
 
 import pytest
 
-from tests.kernel.pools import Double, Peek, Pool, Relay, Serial, Worker
-from zactor.actor import on
+from tests.kernel.pools import Double, Parse, Peek, Pool, Relay, Serial, Worker
+from tests.kernel.test_versions import NEW, OLD, Coins, Money, bank
+from zactor.actor import Actor, on
 from zactor.errors import AskCycle
 from zactor.kernel.formats.wire import ACCEPTANCE, INDEPENDENT, JOB, PATIENT, SHIELDED
-from zactor.message import Envelope
+from zactor.message import Envelope, Ref
 from zactor.sim.virtual import Virtual
 
 PLACES = ["relayed", "relayed near"]
@@ -85,3 +86,41 @@ def test_a_request_between_two_relays_that_name_each_other_fails_as_a_cycle(home
 
     with pytest.raises(AskCycle):
         virtual.result(caller.ask(caller.to("one"), Peek(), 0.1))
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_each_request_and_answer_of_another_version_is_read_by_its_names(place: str) -> None:
+    pool = Pool(place, bank(OLD, Money))
+
+    assert [pool.ask(NEW(source=9, target=n)) for n in range(3)] == [Coins("EUR", n) for n in range(3)]
+
+
+@pytest.mark.parametrize("message", [Parse(text="1"), Peek()])
+def test_a_second_relay_learns_whether_a_request_is_idempotent_and_answers_with_its_load(message: Any) -> None:
+    pool, seen = Pool("relayed", Relay, links={"worker": "behind"}), []
+    pool.kernel("worker").life.spawn(Worker, "behind")
+
+    def done(later: Any, answer: Any, _error: object) -> None:
+        seen.append((later.mail.message.is_idempotent, answer.load is not None))
+        later.reply(answer)
+
+    pool.actor().done = pool.actor("relay").done = done
+    for _ in range(2):
+        pool.ask(message)
+
+    assert seen == [(message.idempotent, True)] * 4
+
+
+@pytest.mark.parametrize(("place", "flags"), [("relayed near", SHIELDED), ("near", 0)])
+def test_the_ask_for_a_batch_of_forwarded_requests_is_shielded_too(place: str, flags: int) -> None:
+    class Front(Actor):
+        @on(batch=2)
+        async def serial(self, messages: list[Serial]) -> list[int]:
+            return [await self.ask(Ref("behind"), messages[0])]
+
+    pool = Pool(place, Front)
+    behind = pool.kernel("worker").life.spawn(Worker, "behind").cell
+    pool.start(Serial(n=1))
+    pool.run()
+
+    assert [task.mail.ask.flags for task in behind.tasks] == [flags]

@@ -5,14 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, Overloaded, Refused, WorkerLost
+from zactor.errors import (
+    ActorFailed,
+    ActorStopped,
+    AskTimeout,
+    ConnectionLost,
+    Overloaded,
+    Refused,
+    Unhandled,
+    WorkerLost,
+)
 from zactor.kernel.asking.mapping import UNSENT_MAX, MapOptions, TaskWindow
 from zactor.kernel.asking.retries import PAUSE_NS_MIN
+from zactor.kernel.formats.wire import PATIENT, REPEATED
 from zactor.message import Message
 
 OUTCOMES = (None, WorkerLost("gone"), ConnectionLost("gone"), Overloaded("full"))
@@ -33,6 +44,7 @@ class Node:
         self.at_ns = 0
         self.in_flight: dict[int, Callable[[Any], None]] = {}
         self.deadlines_ns: list[int] = []  # of each attempt
+        self.flags: list[int] = []
         self.cancelled: list[int] = []
         self.pauses: list[tuple[int, Callable[[], None]]] = []
         self.window = TaskWindow(self, MapOptions(100, True, retries, True, timeout_s))
@@ -42,10 +54,11 @@ class Node:
     def now_ns(self) -> int:
         return self.at_ns
 
-    def ask(self, message: Any, timeout_ns: int, _flags: int, ended: Callable[[Any], None]) -> int:
+    def ask(self, message: Any, timeout_ns: int, flags: int, ended: Callable[[Any], None]) -> int:
         assert message.number not in self.in_flight
         self.in_flight[message.number] = ended
         self.deadlines_ns.append(self.at_ns + timeout_ns)
+        self.flags.append(flags)
         return message.number
 
     def cancel(self, ask: int) -> None:
@@ -218,9 +231,35 @@ def test_each_task_ends_within_its_retries_whatever_is_lost(retries: int, steps)
 
 
 def test_closing_cancels_the_newest_task_first_and_repeats_nothing() -> None:
-    node = Node(*(Read(number=number) for number in range(3)))
+    node = Node(*(Read(number=number) for number in range(4)))
+    node.in_flight.pop(3)(SimpleNamespace(value=None, error=Overloaded("full")))  # its pause still runs
 
     node.window.close()
     node.end(0, Overloaded("full"))
 
-    assert (node.cancelled, len(node.deadlines_ns)) == ([2, 1, 0], 3)
+    assert (node.cancelled, len(node.deadlines_ns), node.window.wants_task) == ([2, 1, 0], 4, False)
+
+
+def test_a_task_is_flagged_as_repeated_only_after_a_worker_may_have_begun_it() -> None:
+    node = Node(Read(number=0))
+    node.end(0, Overloaded("full"))
+    node.end(0, WorkerLost("gone"))
+
+    assert node.flags == [PATIENT, PATIENT, PATIENT | REPEATED]
+
+
+@pytest.mark.parametrize("is_yielded", [False, True])
+@pytest.mark.parametrize("error", [UnicodeEncodeError("utf-8", "", 0, 1, "bad"), ValueError("a bug")])
+def test_a_task_that_cannot_be_sent_again_wakes_the_loop_and_only_bad_text_is_yielded(error, is_yielded: bool) -> None:
+    node = Node(Read(number=0))
+    options = node.window.options = node.window.options._replace(return_exceptions=is_yielded)
+    node.ask, node.wake = Mock(side_effect=error), Mock()
+
+    node.end(0, Overloaded("full"))
+
+    node.wake.assert_called_once()
+    if is_yielded and isinstance(error, UnicodeError):
+        assert isinstance(node.window.done[0].result(options), Unhandled)
+    else:
+        with pytest.raises(type(error)):
+            node.window.done[0].result(options)

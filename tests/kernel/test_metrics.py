@@ -62,6 +62,7 @@ def test_names_and_values_have_limits() -> None:
     for index in range(NAMES_MAX + 7):
         measures.count(f"n{index}", 1)
         measures.observe(f"n{index}", 1)
+    measures.count("n0", 0)
 
     assert (measures.about()["counts"][BEYOND], len(measures.about()["observed"])) == (14, NAMES_MAX)
     for name, value in (("two words", 1), ("n0", -1), ("n0", math.nan), ("n0", math.inf)):

@@ -287,7 +287,8 @@ def test_queued_mail_is_worked_off_and_a_handler_that_began_during_the_stop_gets
             return 1
 
     world = World(w=(Limited,))
-    world.send("w", 2, takes_s=1.5)
+    world.kernel.cells["w"].actor.tell(Ref("w"), Job(takes_s=1.5))  # holds the place, and is not waited for
+    world.send("w", takes_s=1.5)
     world.kernel.stopping.stop_node("w", "first")
     world.send("w", takes_s=late_s)
     world.kernel.stopping.stop_node("w", "second")

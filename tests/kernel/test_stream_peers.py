@@ -15,10 +15,11 @@ from tests.kernel.test_rights import OWN
 from tests.kernel.test_streams import Blocks, Count, Read, Reader, Source, Words, outcome
 from zactor.actor import Actor, on
 from zactor.debug.replay import Replay
-from zactor.errors import ConnectionLost, Unhandled
+from zactor.errors import ActorStopped, ConnectionLost, Unhandled
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.wire import ENDLESS_NS
-from zactor.kernel.streaming.stream_parts import WINDOW_ITEMS, StreamPart, joined
+from zactor.kernel.streaming.stream_parts import WINDOW_BYTES, WINDOW_ITEMS, StreamPart, joined
+from zactor.kernel.streaming.stream_reader import HELD_BYTES_MAX
 from zactor.message import Message, Stream, encode
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
@@ -334,3 +335,24 @@ def test_parts_are_sorted_and_a_stream_with_too_few_does_not_look_complete(
     items, failure = outcome(stream)
     assert items == list(range(got))
     assert failure is None if text is None else text in str(failure)
+
+
+@pytest.mark.parametrize(("excess", "is_open"), [(0, True), (1, False)])
+def test_a_reader_holds_limited_bytes_and_takes_half_a_window(virtual: Stage, excess: int, is_open: bool) -> None:
+    virtual.add("source", Source)
+    inflow = virtual.stream("source", Count(pause_s=10))._inflow
+
+    for number, size in enumerate((WINDOW_BYTES // 2, HELD_BYTES_MAX - WINDOW_BYTES // 2 + excess)):
+        inflow.on_part(StreamPart(number, 1, bytes(size), (), None))
+
+    assert (inflow.wait.is_pending, len(inflow.take())) == (is_open, 1)
+
+
+@pytest.mark.parametrize(("taken", "failure"), [(0, ActorStopped), (1, ActorStopped), (2, type(None))])
+def test_a_closed_stream_looks_complete_only_if_all_items_were_read(virtual: Stage, taken: int, failure: type) -> None:
+    virtual.add("source", Source)
+    with virtual.stream("source", Count(count=2)) as numbers:
+        virtual.run(1)
+        assert [next(numbers) for _ in range(taken)] == list(range(taken))
+
+    assert isinstance(outcome(numbers)[1], failure)

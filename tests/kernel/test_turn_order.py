@@ -177,3 +177,61 @@ def test_a_paused_process_may_send_again_to_a_node_that_has_stopped_and_is_back(
     life.start()
 
     assert pool.ask(Peek()) == 0
+
+
+@pytest.mark.parametrize("sort", ["timers", "results", "queued"])
+def test_a_turn_takes_no_more_timers_results_or_queued_messages_than_its_kind_says(sort: str) -> None:
+    class Short(Worker):
+        turn_messages = 2
+
+        @on(concurrency=1)
+        async def tick(self, message: Tick) -> None:
+            if message.n:
+                self.begun.append(message.n)
+            else:
+                await self.sleep(1)
+
+        def on_turn_end(self) -> None:
+            self.batches.append(self.begun)
+            self.begun = []
+
+    pool = Pool("near", Short)
+    actor = pool.actor()
+    for n in range(sort != "queued", 6):
+        if sort == "results":
+            actor.then(actor.sleep(0), lambda *_, n=n: actor.begun.append(n))
+        else:
+            actor.after(0, Tick(n=n))
+    if sort != "queued":
+        pool.start(Tick(n=6))
+    pool.run(2)
+
+    assert [each for each in actor.batches if each] == [[1, 2], [3, 4], [5] if sort == "queued" else [5, 6]]
+
+
+def test_the_end_of_an_interleaved_handler_lets_no_message_pass_a_plain_one_that_waits() -> None:
+    pool = Pool("near")
+    pool.start(Limited(n=1), Serial(n=2, seconds=5), Serial(n=3))
+    pool.run(2)
+
+    assert pool.actor().begun == [1, 2]
+
+
+@pytest.mark.parametrize("method", ["tell", "send", "ask"])
+def test_each_event_names_its_message_its_cause_and_the_timer_at_the_root(method: str) -> None:
+    class Hop(Actor):
+        @on
+        def tick(self, message: Tick) -> None:
+            self.log.info("hop")
+            if message.n:
+                getattr(self, method)(self.spawn(Hop), Tick(n=message.n - 1))
+
+    pool = Pool("near", Hop)
+    pool.actor().log.info("hop")
+    pool.actor().after(0, Tick(n=3))
+    pool.run()
+
+    outside, *hops = pool.logged("hop")
+    ids = [each["message_id"] for each in hops]
+    assert (list(outside), len(set(ids))) == (["hlc"], 4)
+    assert [(each["cause"], each["root_id"]) for each in hops] == [(cause, ids[0]) for cause in (None, *ids[:3])]

@@ -13,7 +13,9 @@ from zactor.actor import Actor, on
 from zactor.errors import Unhandled
 from zactor.kernel.cell import Mail
 from zactor.kernel.connections.link import PeerLink
-from zactor.message import Bulk, Message, Opaque, Ref, field
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.versions import read_body
+from zactor.message import Bulk, Message, Opaque, Ref, encode, field
 from zactor.sim.virtual import Virtual
 
 
@@ -221,3 +223,10 @@ def test_no_field_is_misread_whatever_is_restarted(seed: int) -> None:
         assert answered == 39
         assert told
         assert all(map(is_read_right, told))
+
+
+@pytest.mark.parametrize(("kind", "layout"), [(NEW, None), (NEW, layout_of(NEW)), (OLD, layout_of(OLD))])
+def test_an_undecoded_message_is_read_by_its_layout_or_else_by_position(kind: Any, layout: Any) -> None:
+    message = Opaque(name=NEW.wire, body=msgspec.Raw(encode(kind(source=1, target=2))), layout=layout)
+
+    assert read_body(NEW, message) == NEW(source=1, target=2)

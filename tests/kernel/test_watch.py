@@ -324,3 +324,19 @@ def test_a_watch_follows_a_node_to_copies_and_back_and_ends_with_its_last_watche
         assert sum("@" in each for each in front.cells) == hidden_count
 
     assert watcher.heard == other.heard == [("target", "target moves to other processes", False)]
+
+
+@both
+def test_a_second_watch_of_an_actor_that_restarts_brings_no_early_up(placement: str) -> None:
+    class Sluggish(Target):
+        async def on_start(self) -> None:
+            await self.sleep(1)
+
+    virtual, _, _, watcher = watching(placement, Sluggish)
+    virtual.outside("front").say("target", Break())
+    virtual.run(seconds=1.5)
+
+    watcher.watch(Ref("target"))
+    virtual.run(seconds=0.1)
+
+    assert watcher.heard == [("target", "ValueError: broken", False)]
