@@ -181,3 +181,13 @@ def test_a_source_is_made_read_and_closed_in_its_thread_and_a_given_one_stays_op
         assert (await calls.outcomes.get(), places) == ((3, "usable"), expected)
 
     run(story)
+
+
+def test_an_interrupt_reaches_the_coroutine_that_a_thread_returns_for_the_loop() -> None:
+    async def story(calls: Calls) -> None:
+        calls.begin(1, InThread(asyncio.sleep, (0, 7), threads=Threads("worker", 1, shares_loop=True)), copy_context())
+        calls.interrupt(1)
+        calls.cancel(2)
+        assert await calls.outcomes.get() == (1, "CallCancelled")
+
+    run(story)

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import socket
+import struct
 import subprocess
 import sys
 from typing import Any
@@ -233,11 +234,11 @@ def system(monkeypatch) -> Mock:
 def test_a_local_port_reaches_other_machines_by_a_few_sockets_that_follow_its_address(system, monkeypatch) -> None:
     monkeypatch.setattr(live_datagrams, "CONNECTED_MAX", 2)
     port = LiveUdpPort("udp://127.0.0.1:1,2", print)
-    port.say([[b"127.0.0.1:9", b"a"], [b"name:2", b"b"], *([b"192.0.2.%c:1" % n, b"%c" % n] for n in b"121312")])
+    port.say([[b"127.0.0.1:9", b"a"], [b"127.0.0.1:2", b"b"], *([b"192.0.2.%c:1" % n, b"%c" % n] for n in b"121312")])
     for system.now_ns, system.host in ((10**9, "old"), (2 * 10**9 - 1, "new"), (2 * 10**9, "new")):
         port.say([[b"192.0.2.2:1", b"+"]])
     system.connect.side_effect = OSError(errno.ENETUNREACH, "no route")
-    port.say([[b"192.0.2.4:1", b"lost"], [b"127.0.0.1:1", b"c"]])
+    port.say([[b"192.0.2.4:1", b"lost"], [b"name:1", b"c"]])
     assert [each for each in system.sent if each] == [b"ac", b"b", b"111", b"2", b"3", b"2++", b"+"]
 
 
@@ -254,3 +255,17 @@ def test_only_a_missing_interface_of_a_group_is_reported_as_down(system, host, n
     system.bind.side_effect = OSError(number, "refused")
     with pytest.raises(error, match=text):
         LiveUdpPort(f"udp://{host}:319", print)
+
+
+@pytest.mark.parametrize(("wall_ns", "stamp_ns"), [(130, 70), (99, 100), (10**9 + 100, 100)])
+def test_a_stamp_finds_its_datagram_and_counts_unless_the_clock_was_set(system, monkeypatch, wall_ns, stamp_ns) -> None:
+    monkeypatch.setattr(live_datagrams, "clocks", lambda: (100, wall_ns, 0))
+    port = LiveUdpPort("udp://127.0.0.1:1", complete := Mock())
+    time = system.SOL_SOCKET, live_datagrams.SCM_TIMESTAMPING, struct.pack("qq", 0, 100)
+    numbers = [(socket.IPPROTO_IP, live_datagrams.IP_RECVERR, struct.pack("12xI", n)) for n in (9, 1, 0, 3)]
+    port._sockets[1].socket.recvmsg.side_effect = [(b"", [time, number], 0, None) for number in numbers]
+    port._loop.call_soon = lambda work: work()
+    port.say([[b"127.0.0.1:2", b"%d" % number, b"urgent"] for number in range(4)])
+    port.hear(1)
+    found = [(each.content, each.stamp_ns) for each in datagrams(complete.call_args.args[1])]
+    assert found == [(b"1", stamp_ns), (b"3", stamp_ns)]

@@ -12,6 +12,7 @@ import pytest
 from tests.live.running import eventually_in_loop
 from tests.live.test_disk import Rig, run
 from zactor.errors import DiskFailed, DiskFull
+from zactor.live import cow_snapshot
 from zactor.live.cow_snapshot import IMAGES, FolderSnapshot, Image, forget_images
 from zactor.live.disk import (
     INLINE_BYTES,
@@ -23,7 +24,7 @@ from zactor.live.disk import (
     DiskWarnings,
     LiveFolder,
 )
-from zactor.world import Append, Peek, Read, Rename, Sync, Write
+from zactor.world import Append, Peek, Read, Rename, Sync, Truncate, Write
 
 LARGE = bytes(INLINE_BYTES + 1)
 
@@ -283,3 +284,36 @@ def test_a_write_that_follows_another_leaves_no_hole(tmp_path: Path) -> None:
 
     assert [isinstance(each, DiskFull) for each in run(tmp_path, scenario)] == [False, True, False]
     assert (tmp_path / "n" / "file").read_bytes() == b"abab"
+
+
+def test_a_snapshot_undoes_each_change_only_in_its_own_piece_and_leaves_out_new_files(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(cow_snapshot, "PIECE_SIZE", 64)
+    (tmp_path / "old").write_bytes(content := bytes(range(256)))
+    (tmp_path / "dangling").symlink_to("nowhere")
+    folder = LiveFolder(tmp_path, lambda: None)
+    folder.snapshot = FolderSnapshot(tmp_path, 1, pytest.fail)
+    for file in ("old", "new"):
+        for operation in (Write("n", file, 0, b"!" * 9), Write("n", file, 70, b"!" * 60), Truncate("n", file, 200)):
+            folder.perform(operation)
+    folder.close()
+    assert {name: b"".join(pieces) for name, pieces in Image(tmp_path, 1).files()} == {"old": content}
+
+
+def test_only_the_replaced_and_idle_folders_of_a_stopped_node_are_opened_again(tmp_path: Path) -> None:
+    names = ["n", "n/@replaced", "n/@busy", "n/@waiting", "neighbour"]
+
+    async def scenario(rig: Rig) -> list[str]:
+        for name in names:
+            await rig.perform(Append(name, "file", b"old"))
+        for name in names[1:]:
+            (tmp_path / name / "file").unlink()
+        rig.begin(Append("n/@busy", "file", LARGE))
+        rig.disk.hold(1)
+        rig.begin(Append("n/@waiting", "file", b"new"))
+        rig.disk.forget("n")
+        rig.disk.use_image(0)
+        for name in names:
+            await rig.perform(Append(name, "file", b"new"))
+        return rig.prepared
+
+    assert run(tmp_path, scenario) == [*names, "n/@replaced"]

@@ -20,6 +20,7 @@ class Process:
         self.mended: list[str] = []
         self.timers: list[Callable[[], None]] = []
         self.has_room = True
+        self.logged: list[tuple[str, str]] = []
         peers = SimpleNamespace(mend=lambda process, _because: self.mended.append(process))
         self._world: Any = SimpleNamespace(
             kernel=SimpleNamespace(process="p", peers=peers, receive=self._receive, disconnected=None),
@@ -27,7 +28,7 @@ class Process:
             hooks=SimpleNamespace(),
             loop=SimpleNamespace(call_later=lambda _seconds, *call: self.timers.append(partial(*call))),
             disk=None,
-            log=lambda *_event: None,
+            log=lambda _level, _node, event, fields: self.logged.append((event, fields["fault"])),
         )
         self.faults = ProcessFaults(self._world)
         self.faults.use(faults, "a test")
@@ -106,3 +107,14 @@ def test_the_bytes_of_frames_that_a_fault_holds_back_are_no_sign_of_life(do: Any
     hooks = Process(ProcessFault(1, do, ("a",), into=into, by_ns=1))._world.hooks
 
     assert [hooks.arrived_bytes(f"{process}#1#mail#t") for process in "ab"] == expected
+
+
+def test_each_fault_is_logged_in_words_once_at_its_start_and_once_at_its_end() -> None:
+    ways = [{}, {"into": False}, {"out": False}]
+    faults = [ProcessFault(1, do, ("a",), by_ns=10**9, **way) for do in ("cut", "slow") for way in ways]
+    process = Process(*faults)
+    process.faults.use((*faults[1:], ProcessFault(2, "skew", by_ns=-(10**9))), "a change")
+    texts = ["cut off from a", "sends nothing to a", "receives nothing from a"]
+    texts += ["slowed by 1s to and from a", "slowed by 1s to a", "slowed by 1s from a"]
+    assert process.logged[:6] == [("fault_begun", text) for text in texts]
+    assert process.logged[6:] == [("fault_ended", texts[0]), ("fault_begun", "skewed by -1s")]

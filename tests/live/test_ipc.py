@@ -15,7 +15,7 @@ from unittest.mock import Mock
 import pytest
 import zmq
 
-from tests.live.running import eventually_in_loop
+from tests.live.running import PATIENCE_S, eventually_in_loop
 from tests.live.test_socket_rules import in_virtual_time
 from tests.live.test_sockets import Bare
 from zactor.kernel.formats.wire import BULK, CONTROL, MAIL
@@ -107,6 +107,8 @@ def test_a_ping_is_answered(address: str) -> None:
         writer.write(zmtp.opening(zmtp.DEALER) + b"\x04\x09\x04PING\0\x32hi")
         expected = zmtp.opening(zmtp.ROUTER) + b"\x04\x07\x04PONGhi"
         assert await reader.readexactly(len(expected)) == expected
+        writer.write(zmtp.command(b"PING", b"\0\0ho") + zmtp.command(b"OTHER", b""))
+        assert await asyncio.wait_for(reader.readexactly(9), PATIENCE_S) == b"\x04\x07\x04PONGho"
         writer.close()
 
     run(address, story)
@@ -221,6 +223,17 @@ async def test_peers_without_a_greeting_are_closed_when_they_are_too_many_too_ol
         assert b.shut == ["too much", "too many strangers", *["not introduced in time"] * 2]
         peers.close()
         assert await asyncio.sleep(1, b.got) == [[b"hi"], [b"ended"]]
+
+
+@pytest.mark.parametrize(("count", "read", "reason"), [(9, 9, "not introduced in time"), (11, 10, "shut out")])
+@in_virtual_time
+async def test_refused_frames_are_no_greeting_and_the_tenth_is_the_last(address, count, read, reason) -> None:
+    with contextlib.closing(Side("b")) as b, socket.socket(socket.AF_UNIX) as peer:
+        b.receive = Mock(return_value=False)
+        b.bind(address)
+        peer.connect(address.removeprefix("ipc://"))
+        peer.sendall(zmtp.opening(zmtp.DEALER) + b"\0\x02no" * count)
+        assert (await asyncio.sleep(6, b.shut), b.receive.call_count) == ([reason], read)
 
 
 @in_virtual_time

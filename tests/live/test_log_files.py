@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -82,3 +84,13 @@ def test_the_torn_line_of_a_killed_process_costs_the_next_one_no_event(path: Pat
 
     _torn, *whole = path.read_text().splitlines()
     assert [json.loads(line)["event"] for line in whole] == ["first", "second"]
+
+
+def test_an_unfinished_line_stays_one_event_through_short_writes_a_full_file_and_the_close(path, monkeypatch) -> None:
+    monkeypatch.setattr("zactor.live.logs.os", SimpleNamespace(**vars(os)))
+    monkeypatch.setattr("zactor.live.logs.os.write", lambda handle, part: os.write(handle, part[:9]))
+    lines = Lines(path, budget_bytes=20)
+    for text in ("one ", "line"):
+        lines.say({"node": "a", "level": "info", "hlc": 1}, text)
+    lines.close()
+    assert [each["text"] for each in events_in(path.with_name(f"p{OLDER}"))] == ["one line"]

@@ -48,7 +48,9 @@ def test_a_secret_that_contains_another_is_masked_whole_and_the_name_of_a_node_s
 
 
 def test_secrets_of_settings_stay_and_of_revealed_ones_only_the_oldest_is_forgotten() -> None:
-    masking.hide_settings({"a": Secret("four"), "b": [{"c": (Login(Secret("nested")),)}], "d": "plain"})
+    masking.hide_settings(
+        {"a": Secret("four"), "b": [{"c": (Login(Secret("nested")),)}], "d": "plain", "e": Secret("pla")}
+    )
     revealed = [f"token-{number:03}" for number in range(masking.REVEALED_MAX + 1)]
 
     for secret in revealed:

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import zmq
 
 from tests.live.running import PATIENCE_S, eventually_in_loop
+from tests.live.test_socket_rules import in_virtual_time
 from zactor.errors import Refused
 from zactor.home.client_keys import revoked
 from zactor.kernel.connections.progress import RATE_MIN, SECOND_NS
@@ -437,3 +440,29 @@ def test_a_port_with_keys_names_each_refusal_and_keeps_its_other_connections(ser
         assert worker.recv() == b"job"
 
     serve(story, ListenWithKeys, node="actor")
+
+
+@pytest.mark.parametrize(("number", "tries"), [(errno.EADDRINUSE, 3), (errno.EACCES, 1)])
+@in_virtual_time
+async def test_a_rehearsal_asks_for_a_free_port_and_only_a_taken_one_is_tried_again(monkeypatch, number, tries) -> None:
+    monkeypatch.setattr(ports, "REBINDS", 2)
+    monkeypatch.setattr(ports, "_Port", opened := Mock(side_effect=OSError(number, "no")))
+    with contextlib.closing((listener := Listener()).ports):
+        listener.ports.is_rehearsal = True
+        listener.ports.begin(9, Listen("cancelled", "tcp://127.0.0.1:1"))
+        listener.ports.cancel(9)
+        assert str(await listener.listen("tcp://127.0.0.1:1")).endswith(ports.MENDS[number])
+    assert [each.args[1] for each in opened.mock_calls] == ["tcp://127.0.0.1:*"] * tries
+
+
+def test_a_subscribing_port_hears_each_topic_and_outlives_the_cancellation_of_another_wait(serve, runtime) -> None:
+    async def story(listener: Listener, _connect: Any) -> None:
+        listener.ports.cancel(9)
+        with zmq.Context() as context, context.socket(zmq.XPUB) as publisher:
+            publisher.linger, heard = 0, asyncio.create_task(listener.hear())
+            publisher.connect(f"ipc://{runtime / 'served'}")
+            await eventually_in_loop(lambda: publisher.poll(0))
+            publisher.send_multipart([b"topic", b"news"], zmq.NOBLOCK)
+            assert await heard == [[b"topic", b"news"]]
+
+    serve(story, ListenAs, socket="SUB")

@@ -6,20 +6,25 @@ import asyncio
 import inspect
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
 
 from tests.launchers.story import instance
-from tests.live.running import PATIENCE_S
+from tests.live.running import PATIENCE_S, eventually_in_loop
 from zactor.kernel.connections.rights import Rights
+from zactor.live import telemetry
 from zactor.live.assignment import Assignment, ProcessReport
 from zactor.live.book import Book, BookEntry
 from zactor.live.cow_snapshot import ImageStep
+from zactor.live.faults import ProcessFault
 from zactor.live.ports import Ports
 from zactor.live.process import NodeProcess
+from zactor.live.pulse import PulseListener
 from zactor.live.stamps import Expected, StateMissing
 from zactor.values.secret import Secret
 from zactor.world import Hear
@@ -204,3 +209,78 @@ def test_a_failure_ends_the_process_with_the_first_reason_and_stops_no_node(tmp_
         assert process.failure == "the cause"
 
     assert [each for each in reports_of(tmp_path, scenario) if each.event == "life"] == []
+
+
+@pytest.mark.parametrize("failure", [None, "a failure"])
+def test_only_an_orderly_stop_waits_for_tells_large_messages_and_slow_links(tmp_path, monkeypatch, failure) -> None:
+    monkeypatch.setattr("zactor.live.tells.finish", finish := AsyncMock(return_value="some are lost"))
+
+    async def scenario(process: NodeProcess) -> None:
+        process.world.finish_large, process.world.leave = large, leave = AsyncMock(), AsyncMock()
+        if failure:
+            process.fail(failure)
+        await process.stop()
+        assert {bool(finish.call_args.args[1]), large.called, bool(leave.call_args.args[1])} == {failure is None}
+        assert process.world.lines is None
+
+    assert reports_of(tmp_path, scenario)[-1].because.endswith("some are lost")
+
+
+@pytest.mark.linux
+def test_a_process_takes_its_directory_faults_and_pulse_from_its_assignment(tmp_path: Path, monkeypatch) -> None:
+    async def scenario(process: NodeProcess) -> None:
+        listener.expect(0)
+        assert (listener.silent_s(5), Path.cwd()) == (5, tmp_path)
+        assert [process.world.is_cut_off_from(name) for name in "bc"] == [True, False]
+        await eventually_in_loop(lambda: listener.silent_s(5) == 0)
+        await process.close()
+
+    monkeypatch.chdir("/")
+    with closing(PulseListener()) as listener:
+        faults = (ProcessFault(1, "cut", ("b",)),)
+        reports_of(tmp_path, scenario, directory=str(tmp_path), faults=faults, pulse=listener.address)
+
+
+def test_a_node_with_shards_is_ready_after_one_bounded_wait_and_other_news_come_once(tmp_path, monkeypatch) -> None:
+    async def scenario(process: NodeProcess) -> None:
+        hooks, process._loop = process.world.hooks, Mock(time=lambda: 1)
+        process._instances["a"] = Mock()
+        for node in ("no node", "a", "a"):
+            hooks.on_state(node, "ready", "")
+            hooks.on_losses({"full": 1}, {})
+        _pause, look, *values = process._loop.call_later.call_args.args
+        assert process._loop.call_later().cancel.call_count == 1
+        process._loop.time = lambda: 11
+        look(*values)
+        hooks.on_state("a", "ready", "")
+        await process.close()
+
+    monkeypatch.setattr("zactor.live.process.HealthCheck.is_beginning", lambda _check, _node, waited_s: waited_s < 10)
+    assert [each.state or each.event for each in reports_of(tmp_path, scenario)] == ["losses", "ready", "ready"]
+
+
+@pytest.mark.parametrize("fields", [{}, {"by_user": True}])
+def test_only_zactors_own_events_ask_for_a_crash_report_or_stand_in_each_log_file(tmp_path: Path, fields) -> None:
+    def scenario(process: NodeProcess) -> None:
+        for event in ("handler_failed", "jobs_held"):
+            process.world.log("info", "a", event, fields)
+        found = process.world.has_crash, [*process.world.lines.standing]
+        assert found == ((False, []) if fields else (True, ["jobs_held"]))
+        assert not process.world.kernel.cells["a"].recorded
+
+    reports_of(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("export", ["", telemetry.SpanExport("a provider", "its spans")])
+def test_a_provider_gets_spans_from_the_start_and_a_late_one_gets_one_warning(tmp_path, monkeypatch, export) -> None:
+    async def scenario(process: NodeProcess) -> None:
+        assert process.world.hooks.spans == (export.spans if export else None)
+        process.world.hooks.spans = None
+        for _ in range(2):
+            process._look()
+        await process.stop()
+
+    monkeypatch.setattr(telemetry, "span_export", lambda _assignment: export)
+    monkeypatch.setattr(telemetry, "has_provider", lambda: True)
+    reports_of(tmp_path, scenario)
+    assert (tmp_path / "p.log").read_text().count(telemetry.LATE_PROVIDER) == (0 if export else 1)

@@ -64,6 +64,7 @@ def test_only_a_failed_callback_of_zactor_is_fatal_and_each_is_logged(
         loop.call_soon(eval("lambda: 1 / 0", {"__name__": module, "__package__": package}))
         loop.run_until_complete(asyncio.sleep(0))
     assert (len(failures), len(caplog.records)) == (is_fatal, is_fatal or not has_log)
+    assert all(each.exc_info[0] is ZeroDivisionError for each in caplog.records)
     assert [each["event"] for each in world.events] == ([] if caplog.records else ["callback_failed"])
 
 
@@ -75,3 +76,40 @@ def test_text_of_an_inline_node_is_logged_and_also_shown_unless_nobody_reads(wor
     stdout.Beside(stream := Mock(), "info").write("hello")
     assert [(each["key"], each["text"]) for each in world.events] == ([] if changes else [("ada", "hello")])
     assert stream.write.called == (bool(changes) or not is_unread)
+
+
+def test_events_of_libraries_wait_for_the_log_up_to_a_bound_and_are_printed_without_one(world, monkeypatch, capsys):
+    fake = Mock(_libraries=speakers._Libraries(), EARLY_MAX=2, worlds=[], threading=Mock(__excepthook__=Mock()))
+    for name in ("_libraries", "EARLY_MAX", "worlds", "threading", "atexit", "capture", "Secret"):
+        monkeypatch.setattr(speakers, name, getattr(fake, name))
+    world.kernel.turning = None
+    speakers.take_over()
+    for error in (SystemExit, KeyError, OSError, ValueError):
+        fake.threading.excepthook(Mock(exc_type=error, exc_value=error(), thread=None))
+    assert [each.args[0].exc_type for each in fake.threading.__excepthook__.mock_calls] == [SystemExit, ValueError]
+    fake.atexit.register.call_args.args[0]()
+    assert capsys.readouterr().err.count("[error] thread_failed") == 2
+    world.loop.call_soon = lambda work, *values: work(*values)
+    speakers.listen(world)
+    speakers.leave(Mock())
+    world.kernel.cells["p"] = Mock()
+    fake._libraries.writer()("info", "later", {})
+    assert ([each["node"] for each in world.events], fake.capture.leave.called) == (["", "", "p"], False)
+    speakers.leave(world)
+    assert (fake._libraries.writer(), fake.capture.leave.called) == (None, True)
+
+
+@pytest.mark.parametrize(("actor", "state", "is_beside"), [(1, "ready", 1), (None, "starting", 0), (1, "stopping", 0)])
+def test_an_actor_logs_beside_the_kernel_only_while_it_runs_and_has_no_turn(world, actor, state, is_beside):
+    cell = Mock(kernel=Mock(world=world, turning=None), actor=actor, state=state)
+    assert bool(speakers._libraries.beside(cell)) == is_beside
+
+
+def test_the_streams_of_a_program_are_wrapped_once_and_until_its_last_inline_process_ends(monkeypatch):
+    worlds, streams = [], []
+    monkeypatch.setattr(stdout, "speakers", Mock(worlds=worlds, listen=worlds.append, leave=worlds.remove))
+    monkeypatch.setattr(stdout, "sys", SimpleNamespace(stdout="own", stderr="own"))
+    for step in (stdout.listen, stdout.listen, stdout.leave, stdout.leave):
+        step("a world")
+        streams.append(type(stdout.sys.stdout))
+    assert streams == [stdout.Beside] * 3 + [str]

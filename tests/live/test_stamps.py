@@ -46,6 +46,8 @@ def test_a_folder_that_is_not_the_latest_is_refused_or_marked(
 ) -> None:
     first, last = run(folder, Expected("docs"))
     expected = Expected("docs", last.stamp, first.inode, repairs)
+    assert run(folder, expected)[0].setback == ""
+    texts = {"removed": "is missing", "put back": "is an older copy of 2", "copied": "was replaced by a copy"}
     if damage == "put back":
         (folder / STAMP).write_text(str(first.stamp))
     else:
@@ -54,7 +56,7 @@ def test_a_folder_that_is_not_the_latest_is_refused_or_marked(
             shutil.copytree(folder.with_name("aside"), folder)
 
     if not repairs:
-        with pytest.raises(StateMissing, match="--discard-state docs"):
+        with pytest.raises(StateMissing, match=f"{texts[damage]}.*--discard-state docs"):
             run(folder, expected)
         return
     assert run(folder, expected)[0].setback == cause

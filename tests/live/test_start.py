@@ -1,15 +1,21 @@
-"""What a process does to its own interpreter at its start: the collector, the command line, and the code it imports."""
+"""What a process does to its own interpreter at its start and its end: collector, command line, code, limits, files."""
 
 from __future__ import annotations
 
 import gc
+import gzip
+import io
 import os
+import zipfile
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from zactor.errors import UserError
-from zactor.live import commandline, main
+from zactor.live import commandline, main, subprocesses
+from zactor.live import exit as ending
 from zactor.live.assignment import CodePlace
 from zactor.live.collector import uncollected
 from zactor.live.prepared import state_of
@@ -84,3 +90,53 @@ def test_a_process_imports_from_its_kept_code_and_refuses_a_damaged_archive(
 
     kept, from_the_disk = used
     assert (kept.known_as, kept.content_of(tmp_path / "shop.py"), from_the_disk) == ("of the release", b"kept", None)
+
+
+@pytest.fixture
+def interpreter(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """A fake of all that the end of a process uses, so that this process goes on."""
+    fake = Mock(signal=Mock(setitimer=lambda *_: (0, 0)))
+    for name in ("os", "atexit", "threading", "signal", "objects_of"):
+        monkeypatch.setattr(ending, name, getattr(fake, name))
+    return fake
+
+
+@pytest.mark.parametrize(("result", "code", "printed"), [(None, 0, ""), (3, 3, ""), ("wrong", 1, "wrong\n")])
+def test_a_process_exits_with_its_result_as_a_script_does(interpreter, capsys, result, code, printed) -> None:
+    ending.end_after(lambda: result)
+    assert (interpreter.os._exit.call_args.args, capsys.readouterr().err) == ((code,), printed)
+
+
+def test_the_end_closes_each_file_before_the_one_below_it_and_names_what_is_unfinished(interpreter, tmp_path) -> None:
+    files = [(tmp_path / "nested").open("wb")]
+    files.append(gzip.GzipFile(fileobj=files[-1], mode="wb"))
+    files[-1].seek = Mock(side_effect=OSError)  # it cannot go back
+    files.append(zipfile.ZipFile(files[-1], "w"))
+    files.append(files[-1].open("member", "w"))
+    files.append(io.TextIOWrapper(files[-1], "utf-8"))
+    files[-1].write("kept")
+    failing = [Mock(["writable"], close=Mock(side_effect=error)) for error in (OSError("full"), BrokenPipeError)]
+    interpreter.objects_of.return_value = [*files, *failing, untouched := io.StringIO()]
+    names = ("main", "own", "daemon", "ended", "in_thread of steps of a")
+    threads = [
+        SimpleNamespace(name=name, daemon=name == "daemon", is_alive=lambda n=name: n != "ended") for name in names
+    ]
+    interpreter.threading.configure_mock(enumerate=threads.copy, main_thread=lambda: threads[0])
+    unfinished: list[str] = []
+    ending.NodeEnding().end(0, unfinished.append)
+    assert zipfile.ZipFile(io.BytesIO(gzip.decompress((tmp_path / "nested").read_bytes()))).read("member") == b"kept"
+    assert [each.partition(" not ")[0] for each in unfinished] == ["the thread own had", "the open file Mock was"]
+    assert not untouched.closed
+
+
+@pytest.mark.parametrize(("limit", "open_count", "limits"), [(900, 49, [100, 900]), (900, 50, []), (500, 0, [])])
+def test_a_subprocess_gets_the_usual_limit_unless_it_is_changed_or_near(monkeypatch, limit, open_count, limits) -> None:
+    system = Mock(getrlimit=lambda _kind: (900, 999), count=lambda: open_count, system=str, fsdecode=str, spawn=int)
+    for name in ("os", "resource", "openfiles"):
+        monkeypatch.setattr(subprocesses, name, system)
+    monkeypatch.setattr(subprocesses, "_STARTS", [(system, "spawn"), (object, "missing")])
+    subprocesses.ScriptLimit(100).install()
+    system.getrlimit = lambda _kind: (limit, 999)
+    system.spawn()
+    assert [each.args[1][0] for each in system.setrlimit.mock_calls] == limits
+    assert system.system("ls") == ("ulimit -Sn 100; ls" if limit == 900 else "ls")
