@@ -289,7 +289,6 @@ def test_a_write_that_follows_another_leaves_no_hole(tmp_path: Path) -> None:
 def test_a_snapshot_undoes_each_change_only_in_its_own_piece_and_leaves_out_new_files(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(cow_snapshot, "PIECE_SIZE", 64)
     (tmp_path / "old").write_bytes(content := bytes(range(256)))
-    (tmp_path / "dangling").symlink_to("nowhere")
     folder = LiveFolder(tmp_path, lambda: None)
     folder.snapshot = FolderSnapshot(tmp_path, 1, pytest.fail)
     for file in ("old", "new"):

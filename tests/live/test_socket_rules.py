@@ -65,8 +65,11 @@ class Unplugged(Sockets):
 def in_virtual_time(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
     @functools.wraps(test)
     def run(**cases: Any) -> None:
+        failures: list[object] = []
         with asyncio.Runner(loop_factory=lambda: VirtualLoop(1.0, 60.0)) as runner:
+            runner.get_loop().set_exception_handler(lambda _loop, context: failures.append(context))
             runner.run(test(**cases))
+        assert not failures
 
     return run
 

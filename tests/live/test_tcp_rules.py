@@ -79,6 +79,8 @@ FLOOD, SHUT_OUT = "open 7, junk a 7, junk a 7", "a, a, shut 7, shut out, a ended
     [
         ("open 7, open 8, hello a 7, hello b 8, wait 6, end 7", "a, b, shut 7, a ended"),
         ("open 7, open 8, open 9, wait 4.9", "shut 7, too many strangers, shut 9, too much"),
+        ("junk a 7, hello a 7", "late, late"),
+        ("hello a 7, open 7, hello a 7", "late, a"),
         ("open 8, junk a 8, wait 5.2", "a, shut 8, not introduced in time"),
         ("open 7, broken 1, end 7, open 7, denied 400, end 7, hello a 7, wait 6", "no handshake, late"),
         ("open 7, hello a 7, hello b 7, gone a, gone b, hello b 7, hello c 7", "a, late, late, a ended, c"),
