@@ -9,7 +9,8 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
+from types import SimpleNamespace
 
 from pydantic import BaseModel
 
@@ -38,9 +39,12 @@ class ChangeWatch:
             return {name: copied_with(value, self._data_of) for name, value in self._read().items()}
         except (RuntimeError, ValueError):  # a thread changes a shared value, or a variable has no value yet
             return {}
+        except TypeError:  # an object is a key, or in a set, where its attributes cannot take its place
+            return {}
 
     def _data_of(self, value: object) -> object:
-        if is_handle(value) and is_of_user(type(value).__module__, self._module):
+        may_change = is_handle(value) or not isinstance(value, Hashable)
+        if isinstance(value, SimpleNamespace) or (may_change and is_of_user(type(value).__module__, self._module)):
             return without_objects(attributes_in(value))
         return without_objects(value)
 
