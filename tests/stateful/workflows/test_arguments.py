@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import abc
 import asyncio
 import functools
 import hashlib
@@ -29,7 +30,7 @@ class Cart:
         return take_off(self)
 
 
-class SlottedCart:
+class SlottedCart(abc.ABC):  # noqa: B024
     __slots__ = ("total",)
 
     def __init__(self, total):
@@ -189,6 +190,10 @@ class Single:
         return self
 
 
+class Closing:
+    close = print
+
+
 OUTSIDE = [{}.keys(), functools.partial(print), itertools.count(), asyncio.Queue(), lambda sent=MAILER: sent]
 
 
@@ -198,7 +203,7 @@ OUTSIDE = [{}.keys(), functools.partial(print), itertools.count(), asyncio.Queue
         (lambda self: [hashlib.sha256(), random.Random(1), memoryview(bytearray(1)), io.StringIO(), self], False),
         (lambda self: [memoryview(b"a"), memoryview(bytearray()), operator.itemgetter(1), Cursor(), Single()], True),
         (lambda self: [self.log, io.BufferedWriter(io.BytesIO()), Cart, io, len, take_off, LockedMailer()], True),
-        (lambda self: [Stock.__new__(Stock), MAILER, MAILER.send, random.Random(1).choice], True),
+        (lambda self: [Closing(), Stock.__new__(Stock), MAILER, MAILER.send, random.Random(1).choice], True),
         (lambda self: [], True),
     ],
     ids=["data", "without a copy", "resources", "of others", "only globals"],
@@ -215,6 +220,19 @@ def test_each_attempt_gets_a_copy_of_data_and_all_else_itself(virtual, runs, mak
     runs.begin(run)
     assert list(map(set, totals)) == [{is_passed_on}] * 2, totals
     assert not virtual.logged("step_shares_object")
+
+
+def test_keywords_and_the_lists_of_a_lambda_are_copied_too(runs):
+    def take(items):
+        return take_off(Cart(items.pop()))
+
+    async def run(self):
+        items = [100]
+        await self.gather(
+            self.step(take, items=items, retries=1), self.step(lambda: take(items)), self.step(str, items.pop())
+        )
+
+    assert (after_a_crash(runs, run), totals) == (None, [70] * 3)
 
 
 def test_a_generator_from_outside_serves_several_steps_until_an_attempt_may_still_read_it(runs):

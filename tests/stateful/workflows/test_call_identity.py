@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import datetime
 import functools
+from types import SimpleNamespace
 
 from tests.stateful.workflows.kinds import Approve, Note, Scripted, charge
 from zactor import renamed
-from zactor.stateful.workflows.calls import YEAR_S, Call, RunCalls, advice_on_renames
+from zactor.stateful.workflows.calls import YEAR_S, Call, RunCalls, RunSurroundings, advice_on_renames
 from zactor.stateful.workflows.history import ASK, RECEIVE, STARTED, STEP, RunCommand, RunTurn
 
 NOW_S = 50 * YEAR_S
@@ -63,3 +64,17 @@ def test_a_rename_is_suggested_only_if_one_name_is_gone_and_another_has_come():
     ]:
         commands = [RunCommand(sort, name, "", "", function=name) for name in (old, new)]
         assert advice_on_renames(*commands).partition(",")[0] == advice
+
+
+class Services:
+    hotels = object()
+
+
+CLIENTS = SimpleNamespace(by_key={"eu": object(), 0.5: object()}, few=[object(), *range(99)], many=[object()] * 101)
+
+
+def test_a_client_is_known_by_its_name_or_by_its_place_in_a_small_container():
+    around = RunSurroundings(object.__new__(Scripted))
+    assert around.names_of_global(Services.hotels) == ("Services.hotels",)
+    places = map(around.places_of, [*CLIENTS.by_key.values(), CLIENTS.few[0], CLIENTS.many[0]])
+    assert list(places) == [("CLIENTS.by_key['eu']",), (), ("CLIENTS.few[0]",), ()]

@@ -7,7 +7,8 @@ import asyncio
 import pytest
 
 from tests.stateful.workflows import kinds
-from tests.stateful.workflows.kinds import Declined, calls, charge
+from tests.stateful.workflows.kinds import Declined, Note, calls, charge
+from zactor import Cancelled, Topic, Workflow
 
 
 def refuse(text: str) -> None:
@@ -71,3 +72,48 @@ def test_the_key_of_a_step_depends_on_its_function_its_arguments_and_its_run(run
 
     marks = [key[-12:-4] for _, _, key in calls]
     assert (len({key for _, _, key in calls}), len(set(marks))) == (8, 6)
+
+
+def test_a_start_during_a_compensation_is_logged_and_the_next_history_is_not_cancelled(virtual, runs):
+    async def script(self, go):
+        try:
+            await self.sleep(99)
+        except Cancelled:
+            await self.sleep(1)
+            self.continue_as_new(go)
+
+    runs.begin(script)
+    virtual.cancel("runs:1")
+    virtual.start("runs:1", kinds.Go())
+    assert not virtual.logged("start_ignored")  # its answer says so
+    runs.tell(kinds.Go())
+    virtual.run(2.5)
+    assert [each["fix"] for each in virtual.logged("start_ignored")] == ["start again after its end"]
+    assert (runs.status().status, runs.status().is_cancelled) == ("running", False)
+
+
+class Diary(Workflow):
+    notes: Topic[Note]
+    pages: list[str]
+
+    async def run(self, first: Note):
+        self.pages.append(first.text)
+        self.count("pages")
+        self.observe("length", 1)
+        self.publish(self.notes, first if first.text else kinds.Go())
+        self.log.bind(kept=1, dropped=2).unbind("dropped").info("opened")
+        return [*self.pages, (await self.receive(Note)).text]
+
+
+def test_a_first_message_may_end_its_run_as_a_signal_and_a_replay_repeats_no_effect(virtual, shards):
+    virtual.add("runs", Diary, shards=1, pages=["title"])
+    virtual.subscribe(reader := virtual.probe(), "runs.notes")
+    shards.tell(Note(text="a"))
+    assert reader.expect(Note).text == "a"
+    shards.crash()
+    shards.tell(Note(text="b"))
+    assert shards.result() == ["title", "a", "b"]
+    measures = virtual.kernel("runs").measures["runs"].about()
+    assert measures["counts"]["pages"] == measures["observed"]["length"]["sum"] == 1
+    assert [each.keys() & {"kept", "dropped"} for each in virtual.logged("opened")] == [{"kept"}]
+    assert "Diary has no topic 'notes' for Go" in virtual.start("runs:2", Note(text="")).error

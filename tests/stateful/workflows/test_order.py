@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 
 import pytest
@@ -332,3 +333,36 @@ def test_a_run_is_parked_at_its_own_line_with_the_first_error_of_a_group(runs):
     kinds.failures[:] = [ExceptionGroup("tasks", [KeyError("tea")])]
     runs.begin(grouped, "2")
     assert runs.status("2").error.endswith("the first is KeyError: 'tea'")
+
+
+@pytest.mark.parametrize("how", ["steps", "tasks", "gather"])
+def test_a_retry_repeats_no_step_that_was_refused_has_succeeded_or_stands_in_another_line(virtual, runs, how):
+    async def run(self, go):
+        steps = [self.step(charge, 0)]
+        steps += [self.step(charge, cents) for cents in range(1, 5)]
+        if how == "gather":
+            await self.gather(steps[1], steps[2])
+        steps = list(map(asyncio.create_task, steps)) if how == "tasks" else steps
+        await self.sleep(1)
+        await steps[1]
+        return [type(each).__name__ for each in await self.gather(*steps, return_exceptions=True)], self.history_length
+
+    kinds.failures[:] = [KeyError(), OSError(), OSError(), Declined()]
+    runs.begin(run)
+    virtual.run(2)
+    runs.retry()
+    assert (*runs.result(), sorted(amounts()[5:])) == (["KeyError", "str", "str", "Declined", "str"], 6, [1, 2])
+
+
+@pytest.mark.parametrize("use", ["a command", "an argument"])
+def test_no_retry_takes_back_the_error_of_a_task_from_which_something_has_followed(virtual, runs, use):
+    async def run(self, go):
+        task = asyncio.create_task(self.step(charge, 1))
+        await (asyncio.wait([task]) if use == "a command" else self.sleep(1))
+        await self.step(fee, int(task.done()))
+        await task
+
+    kinds.failures[:] = [OSError()]
+    runs.begin(run)
+    virtual.run(2)
+    assert "no retry makes that again" in virtual.retry("runs:1").error

@@ -171,7 +171,7 @@ async def with_another_end(self, go):
         (lambda self, go: self.step(fee, 1), "the new code does `fee`"),
         (lambda self, go: paying(self, go, cents=5), "another value as argument 1"),
         (with_a_step_more, "ended here; the new code does `fee`"),
-        (with_another_end, "was done here; the new code raises OSError"),
+        (with_another_end, r"was done here; the new code raises OSError \(test_queries"),
     ],
 )
 def test_no_query_answers_from_a_replay_that_differs(runs, ask, new_code, text):
@@ -364,9 +364,19 @@ def test_functions_and_views_lead_a_query_to_the_same_objects_as_attributes(runs
 
 
 def test_a_query_that_uses_the_event_loop_gets_advice_for_queries(runs, ask):
+    async def process():
+        with pytest.raises(ActorFailed, match="a query has no event loop"):
+            ask(lambda self: asyncio.get_running_loop().time())
+        return asyncio.get_running_loop().is_running()
+
     runs.begin(paying)
-    with pytest.raises(ActorFailed, match="a query has no event loop"):
-        ask(lambda self: asyncio.get_running_loop().time())
+    assert asyncio.run(process())
+
+
+def test_an_argument_that_differs_in_each_replay_fails_no_query(runs, ask):
+    runs.begin(lambda self, go: paying(self, go, cents=len(replays)))
+    runs.tell(Approve())
+    assert ask() == ["receipt-0", "receipt-2"]
 
 
 def test_a_query_reads_the_outcome_of_each_task_that_has_one(runs, ask):
@@ -377,6 +387,7 @@ def test_a_query_reads_the_outcome_of_each_task_that_has_one(runs, ask):
 
     runs.begin(run)
     assert ask(lambda self: self.tasks[0].result()) == 1
+    assert [each["place"].partition(":")[0] for each in runs.stage.logged("task_failed")] == ["test_queries.py"]
     for index, text in enumerate(["ValueError", "has no result", "has no result"], 1):
         with pytest.raises(ActorFailed, match=text):
             ask(lambda self, index=index: self.tasks[index].result())

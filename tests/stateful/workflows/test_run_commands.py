@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import io
 import json
 from types import SimpleNamespace
@@ -20,6 +21,7 @@ from zactor.stateful.workflows import cli
 from zactor.stateful.workflows.cli_many import CANCEL, QUIET_MESSAGES_MAX, RETRY, OtherWork
 from zactor.stateful.workflows.messages import CancelFoundRun, CancelRun, GetStatus, RetryFoundRun, RunStatus
 from zactor.stateful.workflows.stored_runs import described
+from zactor.stateful.workflows.viewer import runs_page
 from zactor.stateful.workflows.viewer.run_list import row_of
 
 __all__ = ["jobs"]
@@ -280,3 +282,15 @@ def test_progress_replaces_its_line_only_on_a_terminal(jobs, monkeypatch, capsys
     monkeypatch.setattr("zactor.stateful.workflows.cli_many.LOG_S", log_s)
     act(jobs, CANCEL, wanted(sql="true"))
     assert capsys.readouterr().err.endswith(f"2 of 3 done{shown}3 of 3 done{shown}zactor: 3 cancelled\n")
+
+
+def test_the_viewer_scans_again_only_for_a_fresh_list(commands, monkeypatch):
+    commands.ref = str
+    monkeypatch.setattr(runs_page, "ViewerClient", lambda _home: contextlib.nullcontext(commands))
+    monkeypatch.setattr(runs_page, "workflows_in", list)
+    home = SimpleNamespace(name="shop", running=lambda: SimpleNamespace(run=""), read_run=lambda _run: ["jobs"])
+    answer = runs_page.RunReader(home).answer
+    assert asyncio.run(answer("workflows", {})) == {"name": "shop", "workflows": ["jobs"]}
+    for given, parked in (({}, 1), ({}, 1), ({"fresh": "1"}, 0)):
+        assert asyncio.run(answer("list", {"node": "jobs", "status": "parked"} | given)).found == parked
+        commands.stage.cancel("jobs:parked")

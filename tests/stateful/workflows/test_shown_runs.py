@@ -11,7 +11,7 @@ from zactor.plugins.loaded_code import checksum_of
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.durable.stored_errors import stored_error
-from zactor.stateful.workflows import cli_runs, history
+from zactor.stateful.workflows import cli_runs, history, stored_runs
 from zactor.stateful.workflows.arrivals import StepArrival
 from zactor.stateful.workflows.history import RAISED, RETRYING, RETURNED, STEP, RunCommand, RunHeader, RunTurn, stored
 from zactor.stateful.workflows.stored_runs import StoredRun
@@ -160,3 +160,9 @@ def test_a_long_history_keeps_its_ends_its_open_calls_and_its_last_errors():
     assert (len(shown(9)), len(shown(10, is_whole=True)), len(shown(10))) == (20, 21, 16)
     assert shown(10)[3] == {"left_out": {"charge": 2}, "with_errors": 1, "hint": "--all shows these"}
     assert shown(10)[10] == {"left_out": {"tell Note": 5}, "hint": "--all shows these"}
+
+
+def test_a_hold_says_what_each_run_would_do_next(monkeypatch):
+    monkeypatch.setattr(stored_runs, "run_of", lambda _key, run: run)
+    moves = [stored_runs.next_move("", run) for run in (None, run_of("running"), run_of("parked"), run_of("done"))]
+    assert moves == ["goes on", "goes on", "is parked", "answers its askers, or ends its retention"]

@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from zactor import Table
+from tests.stateful.workflows.kinds import Declined, Go
+from zactor import GetStatus, RunStatus, Table
 from zactor.clocks.hlc import WALL_MASK
 from zactor.stateful.durable import outbox
-from zactor.stateful.durable.durable_asks import AskAnswered
+from zactor.stateful.durable.durable_asks import AskAnswered, answer_of, failure_of
+from zactor.stateful.durable.entries import with_shapes
 from zactor.stateful.durable.step_jobs import PAUSE_NS_MAX, StepEnded, step_options
 from zactor.stateful.workflows import arrivals, history
 from zactor.stateful.workflows.arrivals import (
@@ -22,6 +24,8 @@ from zactor.stateful.workflows.arrivals import (
 from zactor.stateful.workflows.capacity import SentAmounts
 from zactor.stateful.workflows.history import RunCommand, RunHeader, RunTurn, read_turn, stored
 from zactor.stateful.workflows.retention import RetentionLoss, expiry_ns
+from zactor.stateful.workflows.run_values import RunTables, migrated
+from zactor.values.stored import dumps
 
 SECOND_NS = 10**9
 NOW_NS = 1000 * SECOND_NS & WALL_MASK
@@ -136,3 +140,15 @@ def test_a_lower_retention_is_a_loss_just_for_the_runs_between_both_times(status
 def test_pauses_between_attempts_double_up_to_a_minute_and_a_longer_one_stays() -> None:
     assert [step_options(9, 20, 1).pause_after(each) for each in (1, 2, 3)] == [20e9, 40e9, PAUSE_NS_MAX]
     assert [step_options(9, 90, 1).pause_after(each) for each in (1, 2)] == [90e9, 90e9]
+
+
+def test_each_sort_of_arrival_outlives_a_migration_and_has_its_classes_among_the_shapes() -> None:
+    answer, plain = (AnswerArrival(answer_of("0001", GetStatus, RunStatus("done"))) for _ in range(2))
+    ask = replace(CHARGE, function=f"{GetStatus.__module__}:GetStatus")
+    rows = [stored(RunTurn(0, history.RETRYING, 0, b"down", commands=[each])) for each in (CHARGE, ask)]
+    arrivals.give_stored_form(answer, rows)
+    waiting = [arrivals.BeginArrival(dumps(Go())), answer, plain, AnswerArrival(failure_of("", Declined()))]
+    tables = RunTables(rows, [], list(map(stored, [*waiting, CancelArrival()])))
+    shapes = with_shapes(None, frozenset((Go, RunStatus, Declined)))
+
+    assert migrated(tables, shapes, history.PARKED) == (tables, shapes)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Go, Release, Reserve, calls, charge, fee
-from zactor import Cancelled, NoSuchEntity
+from zactor import Attempt, Cancelled, NoSuchEntity
 from zactor.stateful.workflows import driver
 from zactor.stateful.workflows.messages import RunCancelled, RunParked
 
@@ -172,3 +172,22 @@ def test_a_failing_step_that_is_awaited_again_is_shown_and_can_be_retried(virtua
     assert (runs.status().attempt, runs.status().last_error) == (2, "OSError: down")
     virtual.retry("runs:1")
     assert runs.result() == "receipt-1"
+
+
+def test_a_retry_leaves_a_timeout_without_a_signal_parked(virtual, runs):
+    runs.begin(compensated(by_a_timeout))
+    assert virtual.retry("runs:1").error == "TimeoutError: no Approve has come in 0.01 s"
+
+
+def test_a_retry_forces_no_attempt_that_runs_and_leaves_an_ask_its_time(virtual, runs):
+    async def fail(attempt: Attempt):
+        calls.append(attempt.number)
+        await asyncio.sleep(1)
+        raise OSError
+
+    virtual.probe("other")
+    runs.begin(lambda self, go: self.gather(self.step(fail, retries=1, pause_s=9), self.ask(self.other, Go(), 99)))
+    for seconds in (2, 0.5, 20):
+        virtual.retry("runs:1")
+        virtual.run(seconds)
+    assert (calls, len(virtual.logged("run_retried")), runs.status().status) == ([1, 2, 3], 1, "parked")
