@@ -63,6 +63,7 @@ def test_in_virtual_time_its_story_is_always_the_same(name: str) -> None:
     assert on_virtual.story(program(name)) == virtual_story(name)
 
 
+@pytest.mark.extra(but_every=3)
 @every_program
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("harm", [(), HARMLESS], ids=["calm", "harm"])

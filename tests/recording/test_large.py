@@ -69,6 +69,7 @@ class Recorded:
         return [event for _, _, event, _ in self.virtual.logs]
 
 
+@pytest.mark.extra(but_every=2)
 @both
 @pytest.mark.parametrize("shape", [each for each in SHAPES if each != "many small ones"])
 @pytest.mark.parametrize(("size", "is_full"), [(MIB // 2, False), (3 * MIB, False), (LARGE, True)])

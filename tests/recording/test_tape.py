@@ -83,6 +83,7 @@ def value(rng: random.Random, depth: int = 0) -> Any:
     return rng.choice(odd) if rng.random() < 0.2 else 5
 
 
+@pytest.mark.extra(but_every=4)
 @pytest.mark.parametrize("seed", range(20))
 def test_every_record_is_the_same_byte_for_byte(compiled: Any, seed: int) -> None:
     rng = random.Random(seed)

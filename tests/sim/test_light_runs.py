@@ -242,6 +242,7 @@ def differing(topology, runs):
     return numbers
 
 
+@pytest.mark.extra(but_every=3)
 @pytest.mark.parametrize("protocol", ["raft", "paxos", "abd"])
 def test_the_ordinary_run_of_a_plan_equals_its_light_run(protocol, tmp_path):
     topology = load(Case(protocol, "none").write(tmp_path))

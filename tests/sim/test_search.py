@@ -277,6 +277,7 @@ def test_short_runs_find_a_bug_that_needs_aimed_faults(case, tmp_path):
     assert any(run_short(topology, 1, number, 10_000).result.verdict == "violation" for number in range(1, 3000))
 
 
+@pytest.mark.extra(but_every=3)
 @pytest.mark.parametrize("case", CORRECT, ids=str)
 def test_short_runs_find_nothing_in_a_correct_protocol(case, tmp_path):
     assert {short.result.verdict for short in short_runs(load(case.write(tmp_path)), 4)} == {"idle"}
@@ -343,6 +344,7 @@ PATHS = ", paths: [{between: [total, other], delay: 1ms}]"
 LIGHT_OR_NOT = pytest.mark.parametrize("paths", ["", PATHS], ids=bool)
 
 
+@pytest.mark.extra(but_every=3)
 @LIGHT_OR_NOT
 @pytest.mark.parametrize(
     ("workload", "judge"),

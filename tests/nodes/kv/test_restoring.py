@@ -131,6 +131,7 @@ def test_a_change_that_only_a_deposed_leader_had_gets_a_new_revision(town: Town,
     assert len({store.digest() for store in town.stores()}) == 1
 
 
+@pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("is_ahead", [False, True], ids=["in time", "ahead of the clock"])
 @pytest.mark.parametrize("event", ["restart", "recover", "restore"])
 def test_a_restore_that_is_interrupted_before_the_jump_still_renumbers(town: Town, event: str, is_ahead: bool) -> None:
@@ -187,6 +188,7 @@ class UnknownQuestion(Message[None]):
     lineage: tuple[int, ...]
 
 
+@pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("story", ["in the log", "in snapshots", "a peer lags", "a peer is left out", "recover"])
 def test_revisions_that_are_ahead_of_the_clock_jump_once(town: Town, story: str) -> None:
     follower = next(name for name in town.names if name != town.leader())
