@@ -117,7 +117,7 @@ def _drain(worker: str, node: str | None, timeout: str, flags: TopologyFlags, *,
             if status.state != "draining":
                 raise
             late = f"{worker} has not finished {status.held} of its requests after {timeout}"
-            raise AskTimeout(f"{late}; it still gets no new requests") from None
+            raise AskTimeout(f"{late}; the worker stays draining, and gets no new requests") from None
         return _outcome(await _status_of(client, broker, worker), is_draining=is_draining)
 
     async def work(client: AsyncClient, brokers: list[Ref[Any]]) -> None:

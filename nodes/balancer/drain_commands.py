@@ -62,7 +62,7 @@ class DrainCommands:
         if name in present or (not message.is_draining and name in self._drains.all):
             return
         away = ": it is away, and nothing was changed" if name in states else ""
-        raise Refused(f"{name} is no worker that is there{away}; there are: {', '.join(present) or 'nobody'}")
+        raise Refused(f"{name} is not a connected worker{away}; connected workers: {', '.join(present) or 'nobody'}")
 
     def answer(self) -> None:
         """Answer the commands that are complete or have failed. Call this at the end of each turn."""

@@ -559,7 +559,7 @@ class ShardCopy(CopyHost):
         until_ns = self.now_ns() + int(TURN_S * 1e9)
         while not self.placement.intake.take_turn(self.shard, self.now_ns()):
             if self.now_ns() > until_ns:
-                raise Refused("this process receives the snapshot of another shard")
+                raise Refused("this process is busy receiving the snapshot of another shard")
             await self.sleep(TURN_POLL_S)
         wanted = message.size  # after an error, `finally` then ends this shard's turn
         try:

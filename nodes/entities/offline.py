@@ -365,4 +365,4 @@ def _run(coroutine: Coroutine[object, None, T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
-    raise AssertionError("a folder that is read at once never makes anybody wait")
+    raise AssertionError("the coroutine was suspended, but reading an offline folder must never wait")

@@ -292,7 +292,7 @@ class BlockRepair:
         if not message.offset:
             kept = await self._read(span, message.index)
         elif kept is None or kept.span != span or kept.log_index != message.index:
-            raise Refused("the rows that these bytes are of were dropped")
+            raise Refused("the transfer cannot continue: the rows that were prepared for it were dropped")
         _, index, content = kept
         end = message.offset + SLICE_SIZE
         if end < len(content):
@@ -308,7 +308,7 @@ class BlockRepair:
         reader = copy.storage.reader(table.file)
         contents = {block: await reader.read(block) for block in table.blocks_of(span)}
         if table.file != file:
-            raise Refused("a merge has replaced the file meanwhile")
+            raise Refused("a merge has replaced the file while the rows were being read")
         for block, content in contents.items():
             if not block.is_lost and not block.is_in(content):
                 copy.block_damage.on_found(block)

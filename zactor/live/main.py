@@ -204,7 +204,7 @@ def _use_code(place: CodePlace, folder: str) -> None:
         try:
             code = KeptCode.read_from(place.file, folder)
         except DamagedCode as problem:
-            raise UserError(f"{problem}; load the present files with: zactor up --code") from None
+            raise UserError(f"{problem}; load your current source files with: zactor up --code") from None
         code.known_as = place.id
     kept_imports.use(code)
 

@@ -131,7 +131,7 @@ def _set_provider(assignment: Assignment) -> None:
         for exporter in exporters:
             provider.add_span_processor(BatchSpanProcessor(exporter()))
     except Exception as error:
-        raise UserError(f"the SDK of OpenTelemetry refuses an OTEL_ variable: {error}") from None
+        raise UserError(f"the OpenTelemetry SDK rejected an OTEL_ environment variable: {error}") from None
     trace.set_tracer_provider(provider)
 
 

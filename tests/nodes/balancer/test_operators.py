@@ -151,7 +151,7 @@ def test_a_command_for_a_worker_that_is_away_is_refused(simulated, is_draining):
     stage.kill("old", stay=True)
     stage.run(1)
 
-    with pytest.raises(Refused, match="it is away, and nothing was changed; there are: new"):
+    with pytest.raises(Refused, match="it is away, and nothing was changed; connected workers: new"):
         stage.ask("pool", Drain(worker="old", is_draining=is_draining))
 
 
@@ -161,7 +161,7 @@ def test_the_drain_of_a_worker_that_is_away_can_be_ended_but_not_repeated(simula
     stage.kill("old", stay=True)
     stage.run(1)
 
-    with pytest.raises(Refused, match="old is no worker that is there"):
+    with pytest.raises(Refused, match="old is not a connected worker"):
         stage.ask("pool", Drain(worker="old"))
     stage.ask("pool", Drain(worker="old", is_draining=False))
 

@@ -159,7 +159,7 @@ class Arrival:
         self._sizes, content = _head(head.body)
         self._missing_bytes = sum(self._sizes)
         if not 0 < self._missing_bytes <= PIECES_BYTES_MAX:
-            raise ValueError(f"it announces {self._missing_bytes:,} bytes; the limit is {BULK_BYTES_MAX:,}")
+            raise ValueError(f"the message announces {self._missing_bytes:,} bytes; the limit is {BULK_BYTES_MAX:,}")
         self.frame = frame_of_message(content, len(self._sizes))
         self.pieces: list[bytes] = []
         self.checksums: list[int] = []

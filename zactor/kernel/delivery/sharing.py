@@ -146,10 +146,10 @@ class Sharing:
                 self.released.append((link, link.session, head.block_id, UNREADABLE))
             return None
         if view is None:
-            raise ValueError("this process has no descriptor or no address space left for its block")
+            raise ValueError("cannot map the shared memory: this process has no descriptor or no address space left")
         places = places_of(head.sizes)
         if not places or places[-1].stop > len(view) or len(head.checksums) != len(places):
-            raise ValueError("its parts do not fit into its block of shared memory")
+            raise ValueError("the parts of the message do not fit into its block of shared memory")
         pieces = [view[place] if place.stop > place.start else b"" for place in places]
         return frame_of_message(head.content, len(places)), pieces, head.checksums
 

@@ -97,7 +97,7 @@ Question = Describe | Write | Show
 def _message(kind: type[Actor], name: str) -> type[Message[object]]:
     found = describe(kind).messages.get(name)
     if found is None or found is Opaque:
-        raise UserError(f"{kind.__name__} handles no {name!r}")
+        raise UserError(f"{kind.__name__} has no handler for {name!r}")
     return found
 
 

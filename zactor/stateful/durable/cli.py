@@ -287,7 +287,7 @@ def recover(
     async def work(client: TopologyClient) -> None:
         if node not in client.book.sharded:
             others = ", ".join(client.book.sharded) or "none"
-            raise UserError(f"{one_line(node)} has no shards; the nodes with keys or copies are: {others}")
+            raise UserError(f"{one_line(node)} has no shards; the keyed or replicated nodes are: {others}")
         for line in await ask_any(client, node, RecoverShards(may_be_empty=may_be_empty, is_dry=is_dry), timeout_s):
             typer.echo(line)
 

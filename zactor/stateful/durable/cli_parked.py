@@ -30,7 +30,9 @@ async def give_back(client: TopologyClient, name: str, timeout_s: float, *, drop
         raise UserError(f"{name!r} {text}")
     if is_sharded != (node in client.book.sharded):
         client.ref(node)
-        raise UserError(f"a parked message of {node} has an id such as {node}{':' if is_sharded else '#'}{number}")
+        raise UserError(
+            f"wrong form of id for {node}; expected an id such as {node}{':' if is_sharded else '#'}{number}"
+        )
     if not is_sharded:
         check_durable(client, node)
     elif drops and workflow_runs.is_workflow(client, node):

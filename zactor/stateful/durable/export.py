@@ -74,7 +74,7 @@ def write_copy(entries: Entries) -> bytes:
 def read_copy(content: bytes) -> Entries:
     """Return the entries of an export. Raises `Corrupt`."""
     if not content.startswith(FIRST_LINE):
-        raise Corrupt("it is no state of a durable actor; expected a file that `zactor state save` wrote")
+        raise Corrupt("this is not the saved state of a durable actor; expected a file that `zactor state save` wrote")
     checksum = content[len(FIRST_LINE) : len(FIRST_LINE) + 4]
     body = content[len(FIRST_LINE) + 4 :]
     damaged = Corrupt("it is damaged or cut off; use another export")

@@ -86,11 +86,11 @@ def session_name(given: str | IdempotencyKey, wire: str, owner: str) -> str:
     """
     key, scope, fingerprint = given if isinstance(given, IdempotencyKey) else IdempotencyKey(given)
     if not isinstance(key, str):
-        raise UserError(f"an idempotency key is a text, not a {type(key).__name__}: write str(key)")
+        raise UserError(f"an idempotency key must be a string, not a {type(key).__name__}: write str(key)")
     own = key.encode("utf-8", "surrogatepass")
     around = scope.encode("utf-8", "surrogatepass")
     if not 0 < len(own) <= KEY_SIZE_MAX:
-        raise UserError(f"an idempotency key has 1 to {KEY_SIZE_MAX} bytes, and this one has {len(own):,}")
+        raise UserError(f"an idempotency key must have 1 to {KEY_SIZE_MAX} bytes, but this one has {len(own):,}")
     request = digest(own, wire.encode(), fingerprint).hex() if fingerprint else ""
     return f"{PREFIX}{owner} {digest(own, around).hex()} {request}"
 

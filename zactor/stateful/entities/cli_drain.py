@@ -30,7 +30,7 @@ def drain(
 
     patience_s = seconds(timeout)
     if is_check and is_undo:
-        raise UserError("give either --check or --undo")
+        raise UserError("give either --check or --undo, not both")
 
     async def work(client: TopologyClient) -> None:
         def replicas(node: str) -> dict[str, str]:
@@ -41,7 +41,7 @@ def drain(
             node = name.partition("/")[0]
             if node not in client.book.sharded or name not in replicas(node):
                 known = ", ".join(each for sharded in client.book.sharded for each in replicas(sharded)) or "none"
-                raise UserError(f"{name!r} is not a replica of a node with keys or copies; such replicas are: {known}")
+                raise UserError(f"{name!r} is not a replica of a keyed or replicated node; choose from: {known}")
             by_node[node] = (*by_node.get(node, ()), name)
         resizer = Resizer(lambda: client.book, replicas, say, patience_s, ())
         try:

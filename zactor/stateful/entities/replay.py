@@ -275,7 +275,7 @@ class EntityReplay(EntityTap, IdleTap):
                 "an input", what, "the message has other fields in the present code; replay with the recorded code"
             )
         if any(isinstance(piece, ElidedBytes | ElidedPiece) for piece in each.pieces):
-            raise _NotKept(f"the recording has only length and checksum of the arrays of {what}")
+            raise _NotKept(f"the recording lacks the arrays of {what}: only length and checksum were kept")
         try:
             message: Message[Any] = put_together(partial(read, handler.decode, handler.message), each.body, each.pieces)
         except Exception as problem:

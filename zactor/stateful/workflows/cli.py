@@ -418,7 +418,7 @@ def check(
         content = sys.stdin.buffer.read() if runs == STANDARD else runs.read_bytes()
         found = {each.node: each for each in verdicts_of_file(topology, content, name)}
         if not found:
-            raise UserError(f"{name} has no export of the workflows {', '.join(workflows)}")
+            raise UserError(f"{name} has no exported runs of the workflows {', '.join(workflows)}")
         verdicts = [found.get(node, RunsVerdict(node)) for node in workflows]
     elif home.running() is not None:
         verdicts = try_workflows(home, topology, timeout_s)
@@ -445,7 +445,7 @@ def check(
 
 def _all_workflows(client: TopologyClient) -> list[str]:
     if client.book.rights is not None:
-        raise UserError("a key file does not tell which nodes are workflows; name the nodes")
+        raise UserError("cannot list the workflows when you connect with a key file; name the nodes")
     return list(workflows_in(client.topology))
 
 

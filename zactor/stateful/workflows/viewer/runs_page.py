@@ -42,7 +42,7 @@ class RunReader:
         """Answer `workflows`, `list` or `run`, with the parameters of the request. Raises `ZactorError`."""
         lock = self._home.running()
         if lock is None:
-            raise NotRunning(f"{self._home.name} does not run. Start it to see its runs.")
+            raise NotRunning(f"{self._home.name} is not running. Start it to see its runs.")
         workflows = sorted(workflows_in(self._home.read_run(lock.run)))
         if question == "workflows":
             return {"name": self._home.name, "workflows": workflows}
