@@ -215,7 +215,7 @@ def _rows_of(
                 return _rows_in(folder, storage.table, own_first=own_first, only=only)
     if not copies:
         raise Corrupt("; ".join([f"shard {shard.number} has no copy", *unreadable]))
-    best = max(copies, key=lambda copy: copy.progress)
+    best = max(copies, key=lambda copy: (copy.progress, bool(copy.log.members.voters)))  # a new learner loses a tie
     others = [copy for copy in copies if copy is not best and copy.lineage == best.lineage]
     voters = best.log.members.voters
     # A commit needs no learner and no removed copy, so these do not show that `best` has all committed entries.

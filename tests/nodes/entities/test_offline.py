@@ -93,6 +93,13 @@ def test_rows_come_from_the_most_advanced_copy_of_a_majority_or_from_none(
         assert list(read_rows(folders, 1, is_keyed=True)) == [(b"e", read)]
 
 
+def test_a_shard_that_was_just_founded_is_read_from_its_founder(tmp_path: Path) -> None:
+    write_copy(tmp_path / "a", "", member=VOTERS[0], voters=())
+    write_copy(tmp_path / "b", "", member=VOTERS[1], voters=VOTERS[1:2])
+
+    assert list(read_rows([tmp_path / "a", tmp_path / "b"], 1, is_keyed=True)) == []
+
+
 def test_dealt_rows_are_read_back_before_the_founding_and_the_first_of_equal_keys_counts(tmp_path: Path) -> None:
     rows = [(b"e1", b"first"), (b"e1", b"second"), (b"e2", b""), (b"s", b"for all")]
     shards_of = {b"e1": [1], b"e2": [0], b"s": [0, 1]}
