@@ -89,14 +89,14 @@ class Address(msgspec.Struct, frozen=True, omit_defaults=True):
 class Tree(msgspec.Struct, frozen=True, array_like=True):
     low: int
     high: int
-    left: Tree | None = None
+    left: Tree | dict[str, Tree] | None = None
     more: tuple[Tree, ...] = ()
 
 
 class Mirrored(msgspec.Struct, frozen=True, array_like=True):
     high: int
     low: int
-    left: Mirrored | None = None
+    left: Mirrored | dict[str, Mirrored] | None = None
     more: tuple[Mirrored, ...] = ()
 
 
@@ -131,6 +131,7 @@ MONEY, COINS = Money("CHF", 3), Coins(3, "CHF")
         (list[int], list[float], [1], [1.0]),
         (tuple[list[int], dict[str, int]], tuple[Any, Any], ([1], {"a": 1}), ([1], {"a": 1})),
         (Tree, Mirrored, Tree(1, 2, Tree(3, 4), (Tree(5, 6),)), Mirrored(2, 1, Mirrored(4, 3), (Mirrored(6, 5),))),
+        (Tree, Mirrored, Tree(1, 2, {"a": Tree(3, 4)}), Mirrored(2, 1, {"a": Mirrored(4, 3)})),
         (int, float, 1, 1.0),
         (Place, Place, Place("Main"), Place("Main")),
         (Ref[Any], Ref[Any], Ref("a"), Ref("a")),
@@ -154,6 +155,11 @@ def test_values_within_values_are_mapped_too(before: Any, after: Any, value: Any
 def test_a_change_that_names_cannot_resolve_is_refused(before: Any, after: Any, text: str) -> None:
     with pytest.raises(LayoutMismatch, match=text):
         reading(after, layout_of(before).text)
+
+
+def test_a_key_that_names_its_fields_may_change_in_spite_of_a_tag() -> None:
+    old, new = (msgspec.defstruct("Key", list(names), tag=True, frozen=True) for names in ("ab", "ba"))
+    assert reading(dict[new, int], layout_of(dict[old, int]).text).map is None
 
 
 def test_a_misfit_is_found_deep_within_a_message() -> None:

@@ -331,7 +331,10 @@ def _each(plans: list[Mapper | None]) -> Mapper:
 
 def _plan_dict(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> Mapper | None:
     """Plan the keys and the values of a dict. Mappers return arrays as tuples, so that these can be keys."""
-    plans = [_plan(each, kind, within) for each, kind in zip(_parts(writer), kinds, strict=False)]
+    parts = _parts(writer)
+    if parts and _sort(parts[0]) == "object":  # such a key names its own fields
+        parts[0] = "Any"
+    plans = [_plan(each, kind, within) for each, kind in zip(parts, kinds, strict=False)]
     if not any(plans):
         return None
     map_item = _each([*plans, None])  # a `Counter` names only the type of its keys
@@ -343,7 +346,9 @@ def _plan_union(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> 
     arms = _parts(writer) if _sort(writer) == "union" else [writer]
     theirs = [arm for arm in arms if _has_fields(arm)]
     ours = [kind for kind in kinds if _has_fields(_node(kind, ()))]
-    if not theirs and len(ours) == 1:  # an arm may name an enclosing struct
+    if not theirs and len(ours) > 1:
+        return _plan_recursive_arms(writer, ours, within)
+    if not theirs and ours:  # an arm may name an enclosing struct
         theirs = [arm for arm in arms if _plan(arm, ours[0], within)]
     if not theirs or not ours:
         return None
@@ -355,8 +360,29 @@ def _plan_union(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> 
     if plan is None:
         return None
     # A value of another form belongs to another arm, as a list does in `Address | list[str]`.
-    form = dict if _sort(_node(ours[0], ())) in ("object", "dict") else (list, tuple)
+    form = dict if _is_map(ours[0]) else (list, tuple)
     return lambda value: plan(value) if isinstance(value, form) else value
+
+
+def _plan_recursive_arms(writer: Node, kinds: list[object], within: _Enclosing) -> Mapper | None:
+    """Plan a union such as `Tree | dict[str, Tree]` within `Tree`. The form of a value tells its arm."""
+    plans: dict[bool, Mapper] = {}  # by whether the arm is a map
+    for kind in kinds:
+        if plan := _plan_union(writer, (kind,), within):
+            if _is_map(kind) in plans:  # the values of such a union name their own fields
+                return None
+            plans[_is_map(kind)] = plan
+
+    def mapped(value: Any) -> Any:
+        plan = plans.get(isinstance(value, dict))
+        return value if plan is None else plan(value)
+
+    return mapped if plans else None
+
+
+def _is_map(kind: object) -> bool:
+    """Return whether a type is encoded as a map, and not as an array."""
+    return _sort(_node(kind, ())) in ("object", "dict")
 
 
 def _plan_struct(writer: Node, kind: Any, within: _Enclosing) -> Mapper:
