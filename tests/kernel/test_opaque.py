@@ -401,3 +401,24 @@ def test_a_relay_is_re_executed_from_its_record(placement: str) -> None:
 
     assert outcome.difference is None
     assert outcome.outputs >= 4  # two asks and their answers
+
+
+@pytest.mark.parametrize("message", [Work(name="late"), Opaque(name=Work.wire, body=msgspec.Raw(encode(["late"])))])
+def test_an_ask_that_has_expired_in_the_mailbox_is_not_handled(message: Any) -> None:
+    virtual = Virtual()
+
+    class Asker(Actor):
+        async def on_start(self) -> None:
+            answer = self.ask(Ref("worker"), message, 0.01)
+            virtual.now_ns += 20_000_000
+            with pytest.raises(Failure):
+                await answer
+
+    kernel = virtual.add("p")
+    kernel.life.add("worker", Worker)
+    virtual.start()
+    virtual.run()
+    kernel.life.spawn(Asker, "asker")
+    virtual.run(seconds=1.0)
+
+    assert kernel.cells["worker"].actor.got == []

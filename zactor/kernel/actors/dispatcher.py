@@ -362,6 +362,8 @@ def handler_raised(kernel: Kernel, cell: Cell, mail: Mail, error: BaseException)
         kernel.life.failed(cell, mail, error, "handler")
     elif not convert(cell, mail):
         unhandled(kernel, cell, mail)
+    elif mail.ask is not None and mail.ask.deadline_ns <= kernel.now_ns:
+        expired(kernel, cell, mail)
     else:
         try:
             call(kernel, cell, cell.handlers[type(mail.message)], mail)
