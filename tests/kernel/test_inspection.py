@@ -162,6 +162,22 @@ def test_a_slow_start_is_logged_as_such() -> None:
     assert slow(virtual) == [{"message": "on_start", "busy_ms": 70.0, "handled": 0}]
 
 
+def test_a_slow_async_stop_is_logged_as_such() -> None:
+    virtual, kernel, _ = started()
+
+    class Child(Actor):
+        async def on_stop(self) -> None:
+            await self.sleep(0.1)
+            virtual.now_ns += 70 * MS
+
+    child = kernel.cells["worker"].actor.spawn(Child)
+    virtual.run()
+    kernel.life.stop(child.name)
+    virtual.run(seconds=1.0)
+
+    assert [fields["message"] for fields in slow(virtual)] == ["on_stop"]
+
+
 # --- status
 def test_a_status_is_what_the_kind_says_and_nothing_without_one() -> None:
     assert about(started(line=lambda worker: f"{worker._done} done")[1])["status"] == "0 done"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor
 from zactor.classes.callables import check_result
-from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
+from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.reports import ActorReport, LinkReport, ProcessInspection, TotalsReport
 from zactor.message import BUILT_IN, format_id
@@ -285,6 +285,8 @@ class SlowHandlers:
         handler = type(mail.message).__name__
         if getattr(mail.message, "wire", "") == f"{BUILT_IN}Due":  # the timer of a durable actor names its message
             handler = mail.message.message
+        elif mail is ON_STOP:
+            handler = "on_stop"
         elif mail is NOTHING:
             handler = "on_stop" if cell.state == "stopped" else "on_start"
         last_ns = self._logged_ns.get((cell.kind, handler))
