@@ -115,7 +115,7 @@ class ShardStorage(RaftStorage):
             where = f"state/{self._folder}"
             if sort != wanted_sort:
                 was = "with keyed=True" if sort == "keyed" else "without keyed=True"
-                raise UserError(f"{where} was written by a class {was}; change the class back, or rename the node")
+                raise UserError(f"{where} was written by a class {was}; change it back, or give the node a new name")
             if shards != wanted:
                 raise UserError(
                     f"{where} was written with `shards: {shards}`, and the topology says {wanted}; set it back, or "

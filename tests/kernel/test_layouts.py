@@ -162,6 +162,14 @@ def test_a_key_that_names_its_fields_may_change_in_spite_of_a_tag() -> None:
     assert reading(dict[new, int], layout_of(dict[old, int]).text).map is None
 
 
+@pytest.mark.parametrize("tag", [None, "key"])
+def test_a_key_or_a_former_tuple_whose_names_do_not_match_goes_by_position(tag: str | None) -> None:
+    old, new = (msgspec.defstruct("Key", [(name, int)], tag=tag, frozen=True, array_like=True) for name in "ab")
+    sent = version(keys=dict[old, int], pair=tuple[old, old])(keys={old(1): 2}, pair=(old(3), old(4)))
+    got = read(sent, version(keys=dict[new, int], pair=list[new]))
+    assert (got.keys, got.pair) == ({new(1): 2}, [new(3), new(4)])
+
+
 def test_a_misfit_is_found_deep_within_a_message() -> None:
     old, new = (layout_of(version(value=dict[str, tuple[int, each | None]])) for each in (Floor, Place))
     assert misfit(old, new).startswith("Floor(floor) was sent, and Place(street) is known here")

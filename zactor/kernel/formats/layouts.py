@@ -308,9 +308,10 @@ def _plan(writer: Node, kind: Any, within: _Enclosing) -> Mapper | None:
         return within.get((writer, own))
     if sort in _STRUCTS:
         return _plan_struct(writer, own, within) if is_struct(own) else None
-    if sort == "tuple" and _sort(reader) == "many":
-        arguments = arguments[:1] * len(_parts(writer))
-    if sort == "tuple" and len(_parts(writer)) == len(arguments):
+    if sort == "tuple" and _sort(reader) == "many" and arguments:
+        plans = [_plan_or_positions(each, arguments[0], within) for each in _parts(writer)]
+        return _each(plans) if any(plans) else None
+    if sort == "tuple" and origin is tuple and len(_parts(writer)) == len(arguments):
         plans = [_plan(each, type_, within) for each, type_ in zip(_parts(writer), arguments, strict=True)]
         return _each(plans) if any(plans) else None
     if sort == "dict" and arguments:
@@ -318,6 +319,17 @@ def _plan(writer: Node, kind: Any, within: _Enclosing) -> Mapper | None:
     if sort == "many" and arguments and (plan := _plan(writer[-1], arguments[0], within)):
         return lambda value: value if isinstance(value, Ext) else tuple(map(plan, value))
     return None
+
+
+def _plan_or_positions(writer: Node, kind: Any, within: _Enclosing) -> Mapper | None:
+    """Do as `_plan`, but leave a value as it is if its fields cannot be matched by name.
+
+    Up to 0.6.0, the keys of a dict and a tuple that became a list went by position, so these are never refused.
+    """
+    try:
+        return _plan(writer, kind, within)
+    except LayoutMismatch:
+        return None
 
 
 def _each(plans: list[Mapper | None]) -> Mapper:
@@ -332,12 +344,15 @@ def _each(plans: list[Mapper | None]) -> Mapper:
 def _plan_dict(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> Mapper | None:
     """Plan the keys and the values of a dict. Mappers return arrays as tuples, so that these can be keys."""
     parts = _parts(writer)
-    if parts and _sort(parts[0]) == "object":  # such a key names its own fields
-        parts[0] = "Any"
-    plans = [_plan(each, kind, within) for each, kind in zip(parts, kinds, strict=False)]
-    if not any(plans):
+    if not parts:
         return None
-    map_item = _each([*plans, None])  # a `Counter` names only the type of its keys
+    names_own_fields = _sort(parts[0]) == "object"
+    key_plan = None if names_own_fields else _plan_or_positions(parts[0], kinds[0], within)
+    has_value_types = len(parts) == len(kinds) == 2  # a `Counter` names only the type of its keys
+    value_plan = _plan(parts[1], kinds[1], within) if has_value_types else None
+    if key_plan is None and value_plan is None:
+        return None
+    map_item = _each([key_plan, value_plan])
     return lambda value: value if isinstance(value, Ext) else dict(map(map_item, value.items()))
 
 
