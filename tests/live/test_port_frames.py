@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -77,6 +78,24 @@ def test_a_message_of_too_many_frames_is_left_to_the_port(frames, sockets) -> No
     found = receive(frames, router, {b"id": KnownSender(b"name", None, None)}, 2)
 
     assert found == ([[b"name", *[b"a"] * 3]], ([b"name", *[b"a"] * 4], None, ""))
+
+
+@pytest.mark.parametrize("last", [b"", b"small", bytearray(b"buffer"), b"large" * 100_000], ids=len)
+def test_a_mark_is_done_once_its_reader_has_it_and_arrives_even_if_its_flag_is_dropped(frames, last: bytes) -> None:
+    with zmq.Context() as context, context.socket(zmq.PAIR) as writer, context.socket(zmq.PAIR) as reader:
+        writer.bind("inproc://marks")  # inproc has no buffers, so libzmq keeps each frame until it is read
+        reader.connect("inproc://marks")
+        reader.set(zmq.RCVTIMEO, int(PATIENCE_S * 1000))
+        frames.send_mark(writer, last)
+        flag = frames.send_mark(writer, last)
+
+        assert reader.recv() == last
+        assert not flag.done
+        assert reader.recv() == last
+        deadline = time.monotonic() + PATIENCE_S
+        while not flag.done and time.monotonic() < deadline:
+            time.sleep(0.001)
+        assert flag.done
 
 
 @pytest.mark.parametrize("name", [b"id", b"key/id"])

@@ -11,6 +11,7 @@ import functools
 import os
 import sys
 from collections.abc import Callable, Sequence
+from types import ModuleType
 from typing import NamedTuple
 
 import zmq
@@ -18,6 +19,7 @@ import zmq
 from zactor.live.net.tcp import MORE, NOBLOCK, SNDMORE, Socket
 from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare
 from zactor.live.port_connections import KnownSender
+from zactor.live.port_readers import MARK_BYTES, WrittenFlag
 from zactor.recording.compile import compiled_path
 from zactor.recording.tape import load
 
@@ -102,14 +104,39 @@ def send(
     return max(start, len(messages))
 
 
+def send_mark(socket: Socket, last: bytes, /) -> WrittenFlag:
+    """Send the last frame of a message, and return a flag that says when libzmq has written it."""
+    frame = zmq.Frame(last, track=True, copy=False)
+    socket.send(frame, NOBLOCK, copy=False)
+    flag: WrittenFlag = frame.tracker
+    return flag
+
+
+class _FlagInC(NamedTuple):
+    module: ModuleType
+    mark: object
+
+    @property
+    def done(self) -> bool:
+        return bool(self.module.is_written(self.mark))
+
+
+def _send_mark_in_c(module: ModuleType, socket: Socket, last: bytes, /) -> WrittenFlag:
+    """Do as `send_mark`. pyzmq opens a socket and wakes a thread for each flag, which costs more than a small copy."""
+    if type(last) is not bytes or len(last) > MARK_BYTES:
+        return send_mark(socket, last)
+    return _FlagInC(module, module.send_mark(socket, last))
+
+
 class FrameFunctions(NamedTuple):
-    """`receive` and `send`, in C or in Python."""
+    """`receive`, `send` and `send_mark`, in C or in Python."""
 
     receive: Callable[[Socket, dict[bytes, KnownSender], list[list[bytes]], int, int], UnusualMessage | None]
     send: Callable[[Socket, list[Sequence[bytes]], int, dict[bytes, int], int, int, bool], int]
+    send_mark: Callable[[Socket, bytes], WrittenFlag]
 
 
-IN_PYTHON = FrameFunctions(receive, send)
+IN_PYTHON = FrameFunctions(receive, send, send_mark)
 
 
 @functools.cache
@@ -122,4 +149,4 @@ def best_functions() -> FrameFunctions:
         module.bind(sys.modules[Bare.__module__].__file__)
     except (ImportError, OSError):
         return IN_PYTHON
-    return FrameFunctions(module.receive, module.send)
+    return FrameFunctions(module.receive, module.send, functools.partial(_send_mark_in_c, module))

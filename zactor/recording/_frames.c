@@ -1,4 +1,4 @@
-/* Receives and sends many ZeroMQ messages in one call: the two functions of zactor/live/port_frames.py in C. That file
+/* Receives and sends many ZeroMQ messages in one call: the functions of zactor/live/port_frames.py in C. That file
    has the rules. The functions of libzmq come from the library that pyzmq has loaded, so no header of it is needed.
 
    No call blocks, so the GIL is kept. Each function stops at the first message that needs a decision of the port. */
@@ -18,6 +18,7 @@ typedef union {
 static struct {
     int (*init)(Frame *), (*close)(Frame *), (*recv)(Frame *, void *, int), (*more)(const Frame *);
     int (*get)(const Frame *, int), (*send)(void *, const void *, size_t, int);
+    int (*init_data)(Frame *, void *, size_t, void (*)(void *, void *), void *), (*send_frame)(Frame *, void *, int);
     const char *(*gets)(const Frame *, const char *);
     void *(*data)(Frame *);
     size_t (*size)(const Frame *);
@@ -35,6 +36,7 @@ static PyObject *bind_library(PyObject *Py_UNUSED(module), PyObject *arguments)
 #define FIND(field, name) (*(void **)&zmq.field = dlsym(library, name))
     if (!FIND(init, "zmq_msg_init") || !FIND(close, "zmq_msg_close") || !FIND(recv, "zmq_msg_recv")
         || !FIND(more, "zmq_msg_more") || !FIND(get, "zmq_msg_get") || !FIND(gets, "zmq_msg_gets")
+        || !FIND(init_data, "zmq_msg_init_data") || !FIND(send_frame, "zmq_msg_send")
         || !FIND(data, "zmq_msg_data") || !FIND(size, "zmq_msg_size") || !FIND(send, "zmq_send"))
         return PyErr_Format(PyExc_OSError, "%s does not show the functions of libzmq", path);
     Py_RETURN_NONE;
@@ -209,10 +211,64 @@ static PyObject *send_frames(PyObject *Py_UNUSED(module), PyObject *arguments)
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(at);
 }
 
+/* The copy of a frame that is sent as a mark. libzmq and Python both own it, and the last of them frees it. */
+typedef struct {
+    int owners;
+    char bytes[];
+} Mark;
+
+/* libzmq calls this in its own thread, without the GIL. */
+static void release_mark(void *Py_UNUSED(bytes), void *mark)
+{
+    if (__atomic_sub_fetch(&((Mark *)mark)->owners, 1, __ATOMIC_ACQ_REL) == 0)
+        free(mark);
+}
+
+static void release_capsule(PyObject *capsule)
+{
+    release_mark(NULL, PyCapsule_GetPointer(capsule, "mark"));
+}
+
+/* is_written(mark): whether libzmq has let go of the frame. */
+static PyObject *is_written(PyObject *Py_UNUSED(module), PyObject *capsule)
+{
+    Mark *mark = PyCapsule_GetPointer(capsule, "mark");
+    return mark == NULL ? NULL : PyBool_FromLong(__atomic_load_n(&mark->owners, __ATOMIC_ACQUIRE) == 1);
+}
+
+/* send_mark(socket, last): sends a copy of the last frame of a message, and returns the argument for `is_written`. */
+static PyObject *send_mark(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *socket_object, *last;
+    void *socket = PyArg_ParseTuple(arguments, "OS", &socket_object, &last) ? socket_of(socket_object) : NULL;
+    if (socket == NULL)
+        return NULL;
+    size_t size = (size_t)PyBytes_GET_SIZE(last);
+    Mark *mark = malloc(sizeof(Mark) + size);
+    Frame frame;
+    if (mark == NULL || zmq.init_data(&frame, mark->bytes, size, release_mark, mark) < 0) {
+        free(mark);
+        return PyErr_NoMemory();
+    }
+    mark->owners = 2;
+    memcpy(mark->bytes, PyBytes_AS_STRING(last), size);
+    int sent;
+    do
+        sent = zmq.send_frame(&frame, socket, DONTWAIT);
+    while (sent < 0 && errno == EINTR);
+    PyObject *capsule = sent < 0 ? PyErr_SetFromErrno(PyExc_OSError) : PyCapsule_New(mark, "mark", release_capsule);
+    zmq.close(&frame); /* a frame that was sent is empty */
+    if (capsule == NULL)
+        release_mark(NULL, mark);
+    return capsule;
+}
+
 static PyMethodDef frames_functions[] = {
     {"bind", bind_library, METH_VARARGS, NULL},
     {"receive", receive_frames, METH_VARARGS, NULL},
     {"send", send_frames, METH_VARARGS, NULL},
+    {"send_mark", send_mark, METH_VARARGS, NULL},
+    {"is_written", is_written, METH_O, NULL},
     {NULL, NULL, 0, NULL},
 };
 
