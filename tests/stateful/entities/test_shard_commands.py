@@ -72,7 +72,7 @@ def test_a_drain_asks_by_its_flags_and_reports_each_verdict(monkeypatch, capsys,
     assert [call.args[1] for call in resizer.poll.mock_calls] == asked
     assert capsys.readouterr() == (f"c/2: {word}\n", "zactor: mind\n")
     resizer.poll.side_effect = [ResizeVerdict("no", "too few")]
-    for name, says in (("c/2", f"not {word}\n  too few"), ("c/3", "are: c/0, c/1, c/2$"), ("front", "not a replica")):
+    for name, says in (("c/2", f"not {word}\n  too few"), ("c/3", ": c/0, c/1, c/2$"), ("front", "not a replica")):
         with pytest.raises(UserError, match=says):
             cli_drain.drain([name], **flags)
     with pytest.raises(UserError, match="either --check or --undo"):
