@@ -12,7 +12,7 @@ from tests.cli.terminal import Terminal
 from tests.cli.transcript import TIMEOUT_S
 from tests.live.running import eventually
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.costly, pytest.mark.live]
 
 SHOP = """
 import logging, signal, sys, time

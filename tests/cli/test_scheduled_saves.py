@@ -25,6 +25,8 @@ from zactor.launchers.backup.schedule import schedule_of
 from zactor.launchers.releases.store import ReleaseStore
 from zactor.live.http import listening, serving
 
+pytestmark = pytest.mark.costly
+
 GREETER = "name: t\nnodes: {greeter: {kind: hello.greeter}}"
 
 

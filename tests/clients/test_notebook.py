@@ -16,7 +16,7 @@ from tests.launchers.end_to_end.test_launched import GREETER
 from tests.live.running import PATIENCE_S, alive, eventually
 from tests.support.groups import installed_group
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.costly, pytest.mark.live]
 
 Cell = Callable[[str], str]
 

@@ -22,6 +22,8 @@ from zactor.testing import Simulated
 from zactor.topology.costs import without_effect
 from zactor.topology.read import load, read
 
+pytestmark = pytest.mark.costly
+
 PROTOCOLS = pytest.mark.parametrize("protocol", ["ntp", "ptp", "ptp with pi"])
 
 TRIAL = ROOT / "configs" / "trials" / "clock-slips-trial.yaml"
@@ -295,7 +297,6 @@ nemesis:
 """
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize(("mistake", "said"), [("", ""), ("refusal", "beyond its step_max")])
 def test_the_trial_finds_a_clock_that_ignores_its_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mistake: str, said: str

@@ -11,6 +11,8 @@ from nodes.balancer.policies import LeastRequest
 from zactor import Actor, AskTimeout, Message, Refused, on
 from zactor.testing import Stage
 
+pytestmark = pytest.mark.costly
+
 
 class Work(Message[str]):
     takes_s: float = 0.001

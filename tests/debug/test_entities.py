@@ -33,7 +33,7 @@ from zactor.topics import Interest
 from zactor.topology.model import Instance
 from zactor.view.diagram import related, steps_of
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
 KEY = "a:b/c é"
 ADA = f"carts:{KEY}"

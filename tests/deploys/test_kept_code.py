@@ -35,6 +35,8 @@ from zactor.tracing.variables import SETUP
 from zactor.upgrades.code_check import new_code_of
 from zactor.upgrades.reported_files import changed_files_of
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(autouse=True)
 def without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,7 +125,6 @@ def reported(folder: Path) -> list[str]:
     return [os.path.relpath(path, folder) for path, checksum in loaded_code.loaded_files(0).items() if checksum]
 
 
-@pytest.mark.costly
 def test_packages_of_an_editable_install_are_kept_and_count_as_changed_code(tmp_path: Path, monkeypatch) -> None:
     kept = {
         "../src/edited/__init__.py": "def late():\n    from edited_too.part import x",

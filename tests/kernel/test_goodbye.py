@@ -16,6 +16,8 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import Bulk, Message, Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual
 
+pytestmark = pytest.mark.costly
+
 FLOOD = 20_000
 """More than an outbox holds, so that senders wait."""
 
@@ -235,7 +237,6 @@ def test_mail_that_waits_for_the_first_greeting_arrives_before_the_goodbye() -> 
     assert_nothing_lost(virtual)
 
 
-@pytest.mark.costly
 @pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("when_ns", [0, 1, LATENCY_NS // 2, LATENCY_NS])
 @pytest.mark.parametrize("leaver", [0, 1])

@@ -16,6 +16,8 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual
 
+pytestmark = pytest.mark.costly
+
 TIMEOUT_NS = 1_000_000_000
 INTERVAL_NS = TIMEOUT_NS // BEATS
 

@@ -17,6 +17,8 @@ from zactor.message import MESSAGE_SIZE_MAX, Message, Ref
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
 
+pytestmark = pytest.mark.costly
+
 FLOOD = 20_000
 
 

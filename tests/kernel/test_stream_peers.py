@@ -26,6 +26,8 @@ from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.testing import Simulated, Stage
 
+pytestmark = pytest.mark.costly
+
 STREAM = (2 * ENDLESS_NS, (), False, False, 0, True)
 """The fields of an ask for a stream."""
 

@@ -28,6 +28,8 @@ from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.values.codec import encoded
 
+pytestmark = pytest.mark.costly
+
 ALL = (Interest(),)
 
 
@@ -242,7 +244,6 @@ def test_a_subscriber_that_has_stopped_is_sent_nothing(process: str) -> None:
     assert (world.kernels["p"].shipped, world.kernels["p"].dead) == (0, {})
 
 
-@pytest.mark.costly
 def test_a_process_that_hangs_leaves_room_for_a_tell_which_keeps_its_order(simulated: Simulated) -> None:
     simulated.subscribe(simulated.add("ear", Ear), simulated.add("sensor", Sensor))
     simulated.settle()

@@ -15,6 +15,8 @@ from zactor import Actor, AskTimeout, Down, Later, Message, Ref, Stream, Topic, 
 from zactor.kernel.queries import inspection
 from zactor.testing import Stage
 
+pytestmark = pytest.mark.costly
+
 user = ContextVar("user", default="nobody")
 seen: list[str] = []
 

@@ -24,6 +24,8 @@ from zactor.live.process import ProcessReport
 from zactor.live.stamps import Stamped
 from zactor.replication.resizing import ResizeVerdict
 
+pytestmark = pytest.mark.costly
+
 KEY = "n/0 n/0"
 FIRST = Book(0, "r", {}, {})
 

@@ -7,7 +7,11 @@ import subprocess
 import sys
 import threading
 
+import pytest
+
 from zactor.live import watchdog
+
+pytestmark = pytest.mark.costly
 
 READER = """
 import gc, runpy, sys, threading, time

@@ -18,6 +18,8 @@ from zactor.replication.regrouping import FollowNodes
 from zactor.replication.sessions import SKIPPED
 from zactor.storage.setbacks import SETBACK, Setback
 
+pytestmark = pytest.mark.costly
+
 OTHERS = {"kv/1": 1, "kv/2": 2}
 ALL = {ME: 9, **OTHERS}
 FOUNDERS = (ME, "kv/1")

@@ -24,6 +24,8 @@ from zactor.replication.messages import (
     Submit,
 )
 
+pytestmark = pytest.mark.costly
+
 Fault = Callable[[Message[Any]], Failure | None]
 
 
@@ -231,7 +233,6 @@ def test_coroutines_that_need_a_session_at_once_open_one() -> None:
     assert sorted(host.made) == [bytes([number]) for number in range(50)]
 
 
-@pytest.mark.costly
 def test_more_changes_than_a_window_wait_for_room_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("zactor.replication.client.CHANGES_MAX", 1)
     host = Host()

@@ -21,6 +21,8 @@ from zactor.replication.messages import Query, Recover
 from zactor.replication.regrouping import SILENT_TIMEOUTS
 from zactor.replication.saving import FULL_S, Full
 
+pytestmark = pytest.mark.costly
+
 MS = 10**6
 
 group_of = pytest.fixture(played_groups)

@@ -10,6 +10,8 @@ from zactor.topology.costs import without_effect
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.read import load, read
 
+pytestmark = pytest.mark.costly
+
 CONFIGS = Path(__file__).parents[2] / "configs"
 
 TWO_NODES = """name: two

@@ -29,6 +29,8 @@ from zactor.replication.log_comparison import COMMITTED, STORED, LogWindow, comp
 from zactor.replication.log_pages import PAGE_SIZE, ListedEntry, LogOutline, QuorumRule, ReadLog, page_of
 from zactor.topology.model import Instance
 
+pytestmark = pytest.mark.costly
+
 PEERS = ["kv/0", "kv/1", "kv/2"]
 
 ALGORITHMS = {

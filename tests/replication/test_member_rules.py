@@ -38,6 +38,8 @@ from zactor.replication.replica import PendingChange
 from zactor.replication.saving import FULL_S, Full
 from zactor.replication.sessions import encode_founding
 
+pytestmark = pytest.mark.costly
+
 show_of = puppets.show_of
 faulty_show_of = puppets.faulty_show_of
 

@@ -21,6 +21,8 @@ from zactor.sim.bundle import read_bundle
 from zactor.sim.search.short_runs import run_short
 from zactor.topology.read import read
 
+pytestmark = pytest.mark.costly
+
 NEEDED = "zactor.replication.inflight.INFLIGHT_MAX"
 BULK = "zactor.replication.batches.BULK_SIZE"
 OTHER = "zactor.storage.journal.READ_SIZE"
@@ -120,7 +122,6 @@ def test_values_that_are_no_whole_numbers_are_refused(values: str) -> None:
         topology(f"{{{NEEDED}: {values}}}")
 
 
-@pytest.mark.costly
 def test_a_failure_that_needs_a_bound_repeats_replays_and_shrinks_to_that_bound(tmp_path, capsys) -> None:
     file = tmp_path / "cramped.yaml"
     file.write_text(TEXT % BOUNDS + CALM)

@@ -11,6 +11,8 @@ from zactor.sim import runner
 from zactor.sim.bundle import Bundle, read_bundle
 from zactor.topology.read import load
 
+pytestmark = pytest.mark.costly
+
 
 def test_a_write_that_fails_leaves_the_earlier_bundle_whole(tmp_path):
     plan = runner.plan_of(load(Case("abd", "none").write(tmp_path)), 1)

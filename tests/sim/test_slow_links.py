@@ -17,6 +17,8 @@ from zactor.sim.network import INTRODUCED_NS
 from zactor.sim.world import Knobs
 from zactor.testing.faults import Simulated
 
+pytestmark = pytest.mark.costly
+
 MB = 1_000_000
 SLOWEST = 8 * RATE_MIN
 

@@ -15,6 +15,8 @@ from zactor.topology import compose, read
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.model import Topology
 
+pytestmark = pytest.mark.costly
+
 GOOD = """\
 # Two greeters and who calls them.
 name: quickstart

@@ -11,6 +11,8 @@ from zactor.plugins import registry
 from zactor.topology import schema
 from zactor.topology.trials import FAULTS
 
+pytestmark = pytest.mark.costly
+
 CONFIGS = sorted([*Path("configs").glob("*.yaml"), *Path("configs").glob("trials/*.yaml")])
 
 KINDS = """
@@ -54,7 +56,6 @@ def complaints(validator: Any, text: str) -> list[str]:
     return [each.json_path for each in validator.iter_errors(YAML(typ="safe", pure=True).load(text))]
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("path", CONFIGS, ids=[path.stem for path in CONFIGS])
 def test_what_ships_is_as_the_schema_has_it(validator: Any, path: Path) -> None:
     assert complaints(validator, path.read_text()) == []

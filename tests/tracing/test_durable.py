@@ -29,7 +29,7 @@ from zactor.stateful.durable.timers import Timer
 from zactor.stateful.entities import rows
 from zactor.testing import Simulated
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
 
 class Charged(Message[None]):

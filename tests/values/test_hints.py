@@ -20,7 +20,7 @@ from zactor.stateful.introspection.step_functions import RealCall
 from zactor.stateful.workflows.result_types import result_type_of
 from zactor.values.hints import known_type, type_hints, written_annotations
 
-pytestmark = pytest.mark.platform
+pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
 ROOT = Path(__file__).parents[2]
 

@@ -14,7 +14,7 @@ from tests.nodes.balancer.hanging import Break, CountThreads, Hang, Release
 from zactor import ActorFailed, AsyncClient, Failure
 from zactor.live.calls import SHARED_THREADS
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.costly, pytest.mark.live]
 
 TOPOLOGY = """\
 name: abandoned

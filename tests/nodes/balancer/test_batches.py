@@ -14,6 +14,8 @@ from nodes.balancer.messages import Status
 from tests.nodes.balancer.test_envelopes import Door, Hear, Heard
 from zactor import on
 
+pytestmark = pytest.mark.costly
+
 Frames = tuple[bytes, ...]
 
 CLIENTS = ((), (b"",), (b"\0hop", b""), (b"", b"MDPC01", b"plain"), (b"MDPC02", b"\1", b"other"))

@@ -24,6 +24,8 @@ from zactor import (
 from zactor.message import Stream
 from zactor.replication.resizing import LetGo, Welcome
 
+pytestmark = pytest.mark.costly
+
 
 class Fetch(Message[str]):
     seconds: float = 1.0

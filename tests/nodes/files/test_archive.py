@@ -23,6 +23,8 @@ from zactor.errors import UserError
 from zactor.message import Ref
 from zactor.version import VERSION
 
+pytestmark = pytest.mark.costly
+
 LARGE = random.Random(2).randbytes(3 * SMALL_SIZE_MAX + 5)
 
 

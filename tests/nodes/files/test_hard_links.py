@@ -27,6 +27,8 @@ from tests.nodes.files.test_archive import LARGE, saved, tar_of
 from tests.nodes.files.test_ranges import RangeMachine
 from zactor.message import Ref
 
+pytestmark = pytest.mark.costly
+
 ANY = op.Guard()
 PATHS = ("/a", "/b", "/d/a", "/d/b", "/d/e/a", "/d/e/b", "/d/z")
 

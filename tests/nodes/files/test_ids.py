@@ -34,6 +34,8 @@ from tests.nodes.files.test_snapshots import Busy
 from zactor.errors import Corrupt, Refused
 from zactor.message import encode
 
+pytestmark = pytest.mark.costly
+
 ANY = op.Guard()
 PLAIN = op.Settings()
 OTHER = 2

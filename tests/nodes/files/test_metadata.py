@@ -19,6 +19,8 @@ from zactor.message import Message, Refs, encode
 from zactor.replication.messages import EndSession, OpenSession, Query, Renew, Submit
 from zactor.sim.virtual import Virtual
 
+pytestmark = pytest.mark.costly
+
 
 class Store(Message[None]):
     """Have a small chunk stored on servers."""

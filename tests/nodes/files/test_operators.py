@@ -32,6 +32,8 @@ from zactor.storage.setbacks import Setback, marking
 from zactor.topology.costs import without_effect
 from zactor.topology.read import read
 
+pytestmark = pytest.mark.costly
+
 SIZES = (1, 5_000, 60_000, 70_000, 300_000)
 
 

@@ -25,6 +25,8 @@ from zactor.actor import on
 from zactor.errors import Unhandled
 from zactor.message import Message, encode
 
+pytestmark = pytest.mark.costly
+
 
 # --- which ranges
 def chosen(*pieces: tuple[str, int], size_max: int = 10_000, **chunk_sizes: int) -> list[tuple[int, int]]:
@@ -290,7 +292,6 @@ class SplicingTestUser(User):
         return await splice.store(self._files, await self._files.stat(message.path))
 
 
-@pytest.mark.costly
 def test_a_file_that_is_written_in_place_outlives_a_server_and_is_joined(monkeypatch) -> None:
     monkeypatch.setattr("tests.nodes.files.conftest.User", SplicingTestUser)
     system = System(repair_after=10**9)
@@ -315,7 +316,6 @@ def test_a_file_that_is_written_in_place_outlives_a_server_and_is_joined(monkeyp
     assert_whole(system)
 
 
-@pytest.mark.costly
 def test_ranges_wait_until_each_replica_has_shown_its_version(monkeypatch) -> None:
     with monkeypatch.context() as older:
         older.setattr("nodes.files.metaserver.upgrading.ASK_FORMAT", encode(("unknown",)))  # refused, as by 0.5

@@ -40,6 +40,8 @@ from zactor.errors import AskTimeout, Corrupt, Failure
 from zactor.message import encode
 from zactor.replication.statemachine import Entry
 
+pytestmark = pytest.mark.costly
+
 SECOND = 10**9
 SETTINGS = RepairSettings(repair_after_ns=30 * SECOND, repairs=4, survey_every_ns=2 * SECOND)
 PAGE = 3
@@ -726,7 +728,6 @@ def moves(yard: Yard) -> list[dict[str, Any]]:
     return [fields for fields in yard.events("chunk_copied") if fields["because"] == "server_was_fuller"]
 
 
-@pytest.mark.costly
 def test_a_server_that_was_added_fills_until_all_are_about_equally_full() -> None:
     yard = filled()
     assert yard.shares()[3] == 0.0

@@ -22,6 +22,8 @@ from tests.nodes.files.timed import changes_in
 from zactor.errors import Refused
 from zactor.replication.messages import Query
 
+pytestmark = pytest.mark.costly
+
 TREE: Tree = {"/f": b"f", "/d": None, "/d/x": b"x", "/d/s": None, "/d/s/y": b"y", "/e": None, "/ld": "d", "/no": "-"}
 DEEP = {"recursive": True}
 

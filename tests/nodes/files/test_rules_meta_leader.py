@@ -38,6 +38,8 @@ from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.sim import virtual as virtual_world
 from zactor.sim.virtual import Virtual
 
+pytestmark = pytest.mark.costly
+
 A, B, C = SERVERS = ("store/0", "store/1", "store/2")
 SECOND = 10**9
 CRC = 5

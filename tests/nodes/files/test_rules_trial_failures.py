@@ -17,6 +17,8 @@ from tests.nodes.files.test_rules_trial_users import Dice, Scripted
 from zactor.errors import OutcomeUnknown
 from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
 
+pytestmark = pytest.mark.costly
+
 APPEND, READ, STORY = 9, 13, 14
 LOWER, HIGHER = 1, 1 << 64  # the origins of a file system that begins again
 

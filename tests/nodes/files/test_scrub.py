@@ -11,6 +11,8 @@ from tests.nodes.files.servers import CHUNK, VOLUME, Stage, content_of
 from zactor.errors import Corrupt
 from zactor.world import Operation, Read
 
+pytestmark = pytest.mark.costly
+
 A, B = "store/0", "store/1"
 CONTENT = content_of(1_000_000)
 SMALL = chunk_id(6, 0)

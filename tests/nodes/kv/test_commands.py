@@ -17,6 +17,8 @@ from zactor.errors import AskTimeout, ConnectionLost, Unhandled
 from zactor.replication.messages import EndSession, Query, Rewind, Submit, Unavailable
 from zactor.testing.stage import Stage
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def terminal(virtual: Stage, monkeypatch: pytest.MonkeyPatch) -> Terminal:

@@ -22,6 +22,8 @@ from zactor.replication.messages import Submit
 from zactor.testing.loop import StageLoop
 from zactor.testing.stage import Stage
 
+pytestmark = pytest.mark.costly
+
 
 class Shell(Terminal):
     """A terminal with the command `run SECONDS`, and `deaf SECONDS`, which ignores SIGTERM. SIGHUP is ignored.

@@ -17,6 +17,8 @@ from zactor.replication.messages import NotLeader, Unavailable
 from zactor.replication.saving import Full
 from zactor.testing.stage import Stage
 
+pytestmark = pytest.mark.costly
+
 TWO = Reconfigure(acceptors=("kv/2", MEMBER))
 DEPOSED = BallotPreempted(promised=Ballot(9, "kv/1"))
 

@@ -20,6 +20,8 @@ from zactor.errors import Corrupt, DiskFull, UserError
 from zactor.message import decoder, encode
 from zactor.storage.length import EndDoubt
 
+pytestmark = pytest.mark.costly
+
 MACHINE = "test.ledger"
 LOW, HIGH = Ballot(1, "p1"), Ballot(2, "p2")
 _decode = decoder(dict[int, bytes])

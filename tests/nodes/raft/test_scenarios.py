@@ -20,6 +20,8 @@ from tests.nodes.raft.group import (
     unreliable,
 )
 
+pytestmark = pytest.mark.costly
+
 
 # --- elections
 def test_re_election() -> None:
@@ -284,7 +286,6 @@ def test_a_leader_and_a_follower_die_and_the_follower_returns_first() -> None:
     assert applied_by(group, other) == [b"101", b"102", b"103", b"104"]
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(5))
 def test_figure_8_at_random(seed: int) -> None:
     """Leaders take commands and die, with and without having told others; a majority is mostly up."""
@@ -306,7 +307,6 @@ def test_figure_8_at_random(seed: int) -> None:
     assert len(group.leaders) > 20
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(5))
 def test_figure_8_over_a_network_that_loses_and_delays(seed: int) -> None:
     group = Group(5, seed)

@@ -22,6 +22,8 @@ from zactor.stateful.durable.steps import StepDue
 from zactor.stateful.durable.stored_errors import stored_error
 from zactor.values.stored import dumps
 
+pytestmark = pytest.mark.costly
+
 
 class Strict(Message[None]):
     result: str | None

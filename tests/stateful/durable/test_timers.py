@@ -13,7 +13,7 @@ from zactor.sim.virtual import VirtualWorld
 from zactor.stateful.durable.export import pieces_of
 from zactor.stateful.durable.messages import GetCopy, ListAside
 
-pytestmark = pytest.mark.usefixtures("shape")
+pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("shape")]
 
 SECOND = 10**9
 
@@ -38,7 +38,6 @@ def change(ground: Ground, *ticks: tuple[float, str]) -> None:
     ground.restart()
 
 
-@pytest.mark.costly
 @only_in(*WITHOUT_KEYS)  # an entity that only has its `on_start` is not stored
 def test_it_begins_when_new_code_adds_it_never_doubles_and_ends_when_it_is_gone():
     ground = ticking((10, "x"), (10, "x"), (25, "y"))
@@ -66,7 +65,6 @@ def test_times_that_were_missed_count_as_one():
     assert ground.ask("self.seen") == ["x"] * 2
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("changed", [(2, "x"), (2, "y")])
 @only_in(*WITHOUT_KEYS)  # an entity that only has its `on_start` is not stored
 def test_a_changed_timer_keeps_its_number_and_a_cancelled_one_stays_so(changed):
@@ -108,7 +106,6 @@ def test_a_duration_in_the_state_is_one_after_a_restart():
     assert ground.ask("self.seen") == ["late"]
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("ahead_s", [5, 3600])
 @pytest.mark.parametrize("is_back_before", [False, True])
 def test_a_timer_that_is_due_fires_at_the_start_whatever_the_clock_did(monkeypatch, ahead_s, is_back_before):

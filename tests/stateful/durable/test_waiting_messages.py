@@ -12,7 +12,7 @@ from zactor import ActorFailed, Message, Refused, on
 from zactor.stateful.durable import outbox, parked
 from zactor.stateful.durable.messages import Due, GiveBack, ListAside
 
-pytestmark = pytest.mark.usefixtures("shape")
+pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("shape")]
 
 FAILING = "Do(code='self.seen.append(0); 1 / 0')"
 

@@ -15,6 +15,8 @@ from zactor.stateful.feeds.client import _POLLS
 from zactor.stateful.feeds.messages import ReadFeed
 from zactor.testing import Stage
 
+pytestmark = pytest.mark.costly
+
 
 def test_a_reader_gets_each_item_once_and_goes_on_after_any_offset(virtual: Stage, feed: str) -> None:
     items = [Token("a\nb"), None, {"done": 3}, 1 << 70]
@@ -104,7 +106,6 @@ def _restore(stage: Stage, feed: str, export: bytes) -> None:
         stage.ask(feed, piece)
 
 
-@pytest.mark.costly
 def test_after_a_restore_a_later_offset_is_an_error_however_far_the_feed_grows(virtual: Stage, feed: str) -> None:
     virtual.ask(feed, Say(items=["saved"]))
     export, _ = virtual.ask(feed, GetCopy(offset=0))

@@ -17,6 +17,8 @@ from zactor.stateful.workflows.awaiting import RACE_PARTS_MIN
 from zactor.stateful.workflows.messages import EraseRun, RetryRun
 from zactor.values.stored import dumps
 
+pytestmark = pytest.mark.costly
+
 
 async def wait(seconds: float) -> float:
     calls.append(("wait", seconds, ""))

@@ -12,6 +12,8 @@ from zactor.stateful.workflows import arrivals, driver, execution, turns
 from zactor.stateful.workflows.history import RunTurn, stored
 from zactor.stateful.workflows.messages import EraseRun
 
+pytestmark = pytest.mark.costly
+
 KIB = 1 << 10
 
 

@@ -32,6 +32,8 @@ from zactor import (
 )
 from zactor.stateful.entities.shard import Shard
 
+pytestmark = pytest.mark.costly
+
 queries = []
 replays = []
 

@@ -24,6 +24,8 @@ from zactor.stateful.workflows.stored_runs import described
 from zactor.stateful.workflows.viewer import runs_page
 from zactor.stateful.workflows.viewer.run_list import row_of
 
+pytestmark = pytest.mark.costly
+
 __all__ = ["jobs"]
 
 KEYS = ("fails", "parked", "waits")

@@ -45,6 +45,8 @@ from zactor import (
 from zactor.stateful.entities.messages import CountShard, EraseEntity, NoSuchEntity
 from zactor.stateful.workflows import execution
 
+pytestmark = pytest.mark.costly
+
 DAY = 86_400
 
 

@@ -30,6 +30,8 @@ from zactor import (
 )
 from zactor.testing import Simulated
 
+pytestmark = pytest.mark.costly
+
 
 def result_of(stage, key, **fields):
     stage.start(f"runs:{key}", Go(**fields), 30)

@@ -12,6 +12,8 @@ from zactor import Attempt, Cancelled, NoSuchEntity
 from zactor.stateful.workflows import driver
 from zactor.stateful.workflows.messages import RunCancelled, RunParked
 
+pytestmark = pytest.mark.costly
+
 
 async def by_a_step(self):
     await self.step(charge, 1)

@@ -33,6 +33,8 @@ from zactor.stateful.entities.replay import _break_where_run_goes_on
 from zactor.stateful.workflows import execution
 from zactor.stateful.workflows.loop import driven
 
+pytestmark = pytest.mark.costly
+
 
 def line_at(place):
     file, _, number = place.partition(":")

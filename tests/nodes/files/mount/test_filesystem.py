@@ -31,6 +31,8 @@ from tests.nodes.files.mount.mounts import (
 from zactor.errors import ConnectionLost
 from zactor.replication.messages import Query, Submit
 
+pytestmark = pytest.mark.costly
+
 LARGE = random.Random(1).randbytes(3 * BLOCK_SIZE + 5)
 
 

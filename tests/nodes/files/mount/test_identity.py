@@ -17,6 +17,8 @@ from tests.nodes.files.mount.mounts import APPEND, EXCLUSIVE, NEW, close, errno_
 from tests.nodes.files.mount.test_filesystem import LARGE, cut_off, reconnect
 from zactor.replication.messages import Query, Submit
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.mark.parametrize("seed", [*range(6), 31])
 @with_mounts

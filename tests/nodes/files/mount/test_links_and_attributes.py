@@ -28,7 +28,7 @@ from tests.nodes.files.mount.mounts import (
 )
 from tests.nodes.files.mount.test_binding import ROOT, Device
 
-pytestmark = pytest.mark.linux
+pytestmark = [pytest.mark.costly, pytest.mark.linux]
 
 PATHS = ("/a", "/b", "/c", "/d/a", "/d/b")
 

@@ -13,6 +13,8 @@ from nodes.files.mount import locking
 from nodes.files.operations import LOCK_END, FileLock
 from tests.nodes.files.mount.mounts import APPEND, EXCLUSIVE, NEW, close, errno_of, read, with_mounts, write, written
 
+pytestmark = pytest.mark.costly
+
 SHARED = os.O_RDWR | os.O_CREAT
 OWNER = 1 << 60  # which the kernel gives to one descriptor after the other
 

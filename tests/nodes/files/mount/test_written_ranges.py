@@ -36,6 +36,8 @@ from zactor.errors import Corrupt, Refused
 from zactor.message import encode
 from zactor.replication.messages import Query, Submit
 
+pytestmark = pytest.mark.costly
+
 LARGE = Random(1).randbytes(READ_SIZE + 3 * BLOCK_SIZE)
 GIB = 1 << 30
 
