@@ -702,7 +702,8 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     stays the same through puts, appends and renames, and is never reused. `origin` lets you detect appends: if two
     versions have the same `id` and `origin`, the file has only been appended to in between.
 
-    If a metadata server runs a version of zactor without file ids, `id` and all later fields have their default values.
+    If a metadata server runs a version of zactor without file ids, the fields from `id` to `xattrs` have their
+    default values.
 
     `ctime_ns` is the time of the last change of any kind. `owner` and `group` are None unless a mount has set them.
     `folders` is the number of subfolders of a folder. `is_read_only` is true within a snapshot. `hole_size` counts the
@@ -715,7 +716,7 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
 
     For other files, even small ones, the checksum also depends on how the file was made. This applies after an
     `append`, a `compose`, a write in place, or a restore of a file with holes. Equal bytes can then have different
-    checksums. After writes in place, different bytes can even have the same checksum, and not only by chance. So use
+    checksums. Some patterns of writes in place even give different bytes the same checksum. So use
     `inode` to notice that a file has changed, and compare the bytes to learn whether two files are equal.
     """
 

@@ -52,7 +52,7 @@ class ServerActor(Actor):
 
     def _on_news(self, news: News | None, error: Exception | None) -> None:
         if news is None:
-            raise error or AssertionError("a call has a result or an error")
+            raise error or AssertionError("the call ended with neither a result nor an error")
         requests, refused, _, _ = news
         requests_before, refused_before, _, _ = self._news
         self.count("requests", requests - requests_before)

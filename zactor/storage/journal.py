@@ -497,8 +497,8 @@ class Journal:
         Use this to write a record yourself into the space that the journal has preallocated (see `ahead`). Write the
         bytes at the offset `journal.size`, and then add their length to `journal.size`.
 
-        Return None if the record does not fit into that space, or if the journal has to store the version of zactor
-        with its next record. Use `append` in that case.
+        Return None if the record does not fit into that space. Also return None if the journal must first note which
+        version of zactor writes it. Use `append` in both cases.
         """
         fits = self._signed_at < self.size <= self._file_size - HEADER.size - len(payload)
         return record(payload, self._origin + self.size) if fits and not payload.startswith(SIGNED) else None

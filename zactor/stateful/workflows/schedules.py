@@ -67,7 +67,7 @@ class Schedule:
         nightly = Schedule(at, Night())
 
     If a run is repeated after `zactor restore`, its steps get the same idempotency keys as before. That is because
-    zactor derives these keys from the schedule's name, the scheduled time, the run's key and the run's calls. For the
+    zactor derives them from the schedule's name, the scheduled time, the key of the run, and its calls. For the
     same reason, two topologies with the same nodes and code get the same keys. However, a repeated run gets different
     random numbers from `self.rng`, and so do the runs that it starts.
 

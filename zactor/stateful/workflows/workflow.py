@@ -101,7 +101,7 @@ class _OwnLog:
 
 
 class _ShouldContinue:
-    """Whether the history is half full. Unlike a property, this yields to an attribute of the same name."""
+    """Whether the history is half full. If your class sets an attribute of this name, you get that instead."""
 
     def __get__(self, workflow: Workflow | None, kind: type | None = None) -> Any:
         return self if workflow is None else workflow._execution.should_continue_as_new
