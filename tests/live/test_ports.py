@@ -25,6 +25,7 @@ from zactor.kernel.connections.rights import Rights
 from zactor.live import ports
 from zactor.live.net.curve import KeyPair, new_secret, secure
 from zactor.live.port_connections import PortConnections
+from zactor.live.port_frames import IN_PYTHON
 from zactor.live.port_readers import PortReaders
 from zactor.live.port_sockets import SocketFile
 from zactor.live.ports import Ports
@@ -384,6 +385,7 @@ def test_an_overfull_port_says_so_reads_no_requests_and_logs_what_it_leaves(serv
     monkeypatch.setattr("zactor.live.port_readers.OVERFULL_BYTES", 0)
     monkeypatch.setattr("zactor.live.port_readers.FULL_BYTES", 1)
     monkeypatch.setattr("zactor.live.port_readers.SHARE_BYTES", 2)
+    monkeypatch.setattr(ports, "best_functions", lambda: IN_PYTHON)
     monkeypatch.setattr(zmq.MessageTracker, "done", False)
     mark = Say("actor", [[b"w", bytes(ports.MARK_BYTES - ports.MESSAGE_BYTES - 1)], [b"\0gone", b"lost"]])
 

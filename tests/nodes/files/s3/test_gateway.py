@@ -398,7 +398,7 @@ def test_the_command_reads_keys_and_certificate_from_pipes(doors: Doors, keys: s
 
 @pytest.mark.parametrize(
     ("content", "pem", "says"),
-    [(b"\n", None, "found nothing"), (b"a" * (2 << 20), None, "more than 1MiB"), (b"a", Path("-"), "not both")],
+    [(b"\n", None, "found nothing"), (b"a" * (2 << 20), None, "more than 1MiB"), (b"a", Path("-"), "read both")],
     ids=["empty", "too large", "twice"],
 )
 def test_bad_keys_on_standard_input_are_refused(
