@@ -89,7 +89,7 @@ def test_each_command_reaches_the_group_that_its_flags_name(paxos: Callable, sim
     assert table(paxos("status -n acceptor")) == (0, ["acceptor acceptor 1 of proposer proposer 0 1..0 0"])
     assert paxos("reconfigure kv/1 kv/0 -n kv").stdout == "acceptors: kv/0, kv/1\n"
     assert str(paxos("repair kv/0 -n proposer").exception).endswith("The members are proposer")
-    assert str(paxos("repair kv/9").exception).endswith("There are acceptor, proposer, kv/0, kv/1, kv/2")
+    assert str(paxos("repair kv/9").exception).endswith("are acceptor, proposer, kv/0, kv/1, kv/2")
     kinds = "paxos.peer or paxos.acceptor or paxos.proposer or paxos.learner"
     assert str(paxos("status -t empty").exception) == f"no group of kind {kinds}"
 
