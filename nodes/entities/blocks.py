@@ -111,7 +111,10 @@ def find_index(file: str, size: int) -> Generator[tuple[int, int], bytes, BlockI
             continue
         magic, offset, twin, index_size, checksum = _LOCATOR.unpack_from(locator)
         if magic != MAGIC:
-            raise Corrupt(f"{file} has format {magic[-1]}, this is {MAGIC[-1]}: start the version that wrote it")
+            raise Corrupt(
+                f"{file} has format {magic[-1]}, but this version reads format {MAGIC[-1]}; "
+                "use the version of zactor that wrote the file"
+            )
         for start in (twin, offset):
             content = yield start, index_size
             if len(content) == index_size and crc32c(content) == checksum:

@@ -443,7 +443,7 @@ class ShardCopy(CopyHost):
         await folder.mark(replace(folder.memory, state="member"))
         folder.damage = ""
         self.is_busy = False
-        self.log.warning("goes_on_alone", shard=self.shard, because="an operator gave up the other copies")
+        self.log.warning("goes_on_alone", shard=self.shard, because="an operator abandoned the other copies")
 
     def on_stop(self) -> None:
         """End the shard, if it runs."""
@@ -625,7 +625,7 @@ class ShardCopy(CopyHost):
         """Give another copy the rows of a block that is damaged there. Raises `Refused`."""
         source = self.parts.roster.source_of(message.lineage, envelope.sender)
         if not source:
-            raise Refused(f"{self.ref.name} has no copy of this group")
+            raise Refused(f"{self.ref.name} does not belong to the same replica group as the sender")
         return await self.repair.give(message, source)
 
     @on(interleave=True)

@@ -170,7 +170,7 @@ class ShardPlacement(PlacementHost):
                 memory = PlacementMemory(runtime.sharding.shards, new_token(self), is_open=True)
         if memory is not None and memory.genesis and memory.shards != runtime.sharding.shards:
             raise UserError(
-                f"{runtime.node} was stored with shards: {memory.shards}, "
+                f"{runtime.node} was stored with `shards: {memory.shards}`, "
                 f"and the topology says {runtime.sharding.shards}; "
                 "set it back, or spread the keys over the new shards with `zactor save` and `zactor restore`"
             )
@@ -575,7 +575,7 @@ class ShardPlacement(PlacementHost):
 
     def _check_running(self) -> None:
         if not self._is_running:
-            raise Refused(f"{self.runtime.name} is still reading its copies")
+            raise Refused(f"{self.runtime.name} is still loading its shards from disk")
 
     async def _refresh(self) -> None:
         self._check_running()
@@ -722,7 +722,7 @@ class ShardPlacement(PlacementHost):
         """Make a copy the only member of a new lineage. Raises `Refused`."""
         copy = self._living().get(message.shard)
         if copy is None or copy.is_busy:
-            raise Refused(f"shard {message.shard} is being changed in {self.runtime.name}; give the command again")
+            raise Refused(f"shard {message.shard} is busy in {self.runtime.name}; run the command again")
         self._order(copy, ContinueAlone(lineage=message.lineage))
 
     @on

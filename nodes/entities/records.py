@@ -93,7 +93,7 @@ class _NoClients:
         return 0
 
     def query(self, body: bytes) -> bytes:  # noqa: ARG002
-        raise Refused("a copy of a shard answers no queries; ask the entity")
+        raise Refused("a shard cannot be queried directly; send the request to the entity")
 
 
 class Confirmations(Reads):

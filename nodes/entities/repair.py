@@ -292,7 +292,7 @@ class BlockRepair:
         if not message.offset:
             kept = await self._read(span, message.index)
         elif kept is None or kept.span != span or kept.log_index != message.index:
-            raise Refused("the transfer cannot continue: the rows that were prepared for it were dropped")
+            raise Refused("cannot continue the transfer: the sender has discarded the prepared rows")
         _, index, content = kept
         end = message.offset + SLICE_SIZE
         if end < len(content):

@@ -115,13 +115,18 @@ class ShardStorage(RaftStorage):
             where = f"state/{self._folder}"
             if sort != wanted_sort:
                 was = "with keyed=True" if sort == "keyed" else "without keyed=True"
-                raise UserError(f"{where} was written by a class {was}; change it back, or give the node a new name")
+                raise UserError(
+                    f"{where} was written by a class {was}; change `keyed` back, or give the node a new name"
+                )
             if shards != wanted:
                 raise UserError(
                     f"{where} was written with `shards: {shards}`, and the topology says {wanted}; set it back, or "
                     "spread the keys over the new shards with `zactor save` and `zactor restore`"
                 )
-            raise UserError(f"{where} has the files of shard {shard}, not of shard {wanted_shard}; move them back")
+            raise UserError(
+                f"{where} should contain shard {wanted_shard}, but contains shard {shard}; "
+                "move the files back to their own folder"
+            )
         super()._check_origin(file, written_format, machine)
 
     # --- after a start

@@ -39,8 +39,8 @@ def test_a_process_that_reads_its_copies_leaves_the_answers_about_its_own_node_t
                 assert answer(cluster, message) == verdict
         assert answer(cluster, DrainProcesses(going=SECOND)) == ("pass", "it starts")
         assert answer(cluster, StepAside()) == YES
-        assert "still reading its copies" in str(cluster.ask(FIRST, DescribeShards()))
-        assert "is being changed" in str(cluster.ask(FIRST, GoOnAlone(shard=0, lineage=(1,))))
+        assert "still loading its shards" in str(cluster.ask(FIRST, DescribeShards()))
+        assert "is busy in" in str(cluster.ask(FIRST, GoOnAlone(shard=0, lineage=(1,))))
         starting = cluster.placement("carts/0")
         assert (starting.status(), starting.beginning) == ("reads its copies", "in progress")
         cluster.run(1)

@@ -283,12 +283,12 @@ def test_a_file_that_is_cut_or_random_is_corrupt_and_never_another_error():
     [
         (machine_name(0, 4, is_keyed=True), "written with `shards: 1`, and the topology says 4"),
         (machine_name(0, 1, is_keyed=False), "written by a class with keyed=True"),
-        (machine_name(1, 1, is_keyed=True), "the files of shard 0, not of shard 1"),
+        (machine_name(1, 1, is_keyed=True), "should contain shard 1, but contains shard 0"),
     ],
 )
 def test_the_files_of_another_sharding_are_refused_and_stay(machine, text):
     copy, rows = filled()
-    with pytest.raises(UserError, match=f"state/{FOLDER} (was|has) {text}"):
+    with pytest.raises(UserError, match=f"state/{FOLDER} (was )?{text}"):
         Copy(copy.disk, machine=machine)
     assert Copy(copy.disk).scan() == sorted(rows.items())
 
