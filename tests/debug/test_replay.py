@@ -693,4 +693,4 @@ def test_an_answer_of_another_version_is_named_and_not_misread(tmp_path: Path) -
         difference = replay(recording, kind).difference
         assert difference is not None
         assert difference.output.startswith("the answer to ")
-        assert f"it is another version of {fields}" in difference.replayed
+        assert f"uses a different version of {fields}" in difference.replayed

@@ -273,7 +273,7 @@ def test_the_limit_is_for_all_arrays_and_bulk_together() -> None:
 def test_a_body_keeps_its_limit_beside_large_arrays() -> None:
     virtual, _, _, outside = pair()
 
-    with pytest.raises(TooLarge, match=r"at most 8[0-9]{6} travel in one message, besides 1 GiB of arrays"):
+    with pytest.raises(TooLarge, match=r"the limit is 8[0-9]{6}, plus 1 GiB for arrays"):
         outside.say("keeper", Nested(several=[array_of(LARGE)], anything=bytes(LARGE)))
 
     assert_at_rest(virtual)

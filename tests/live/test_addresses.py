@@ -57,7 +57,7 @@ def test_with_keys_a_process_listens_at_the_number_of_its_address(address: str, 
 def test_without_keys_nothing_listens_to_other_computers(address: str) -> None:
     async def main() -> None:
         world = LiveWorld("one", number=1, incarnation=1, run="r")
-        with pytest.raises(UserError, match=rf"{address}.*has no key"):
+        with pytest.raises(UserError, match=rf"{address}.*has no encryption key"):
             world.bind(addresses.join(address, "*"))
         await world.close()
 

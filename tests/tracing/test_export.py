@@ -49,8 +49,8 @@ def test_a_wrong_exporter_stops_a_topology_that_names_it_and_only_warns_of_one_i
     [
         ("async def setup(): pass", "must be a plain function"),
         ("setup = 1", "must be a plain function"),
-        ("def setup(): 1 / 0", "has raised ZeroDivisionError"),
-        ("def setup(): raise SystemExit(0)", "has raised SystemExit"),
+        ("def setup(): 1 / 0", "raised ZeroDivisionError"),
+        ("def setup(): raise SystemExit(0)", "raised SystemExit"),
     ],
 )
 def test_a_setup_that_cannot_run_is_refused_at_each_start(tmp_path, source, said):

@@ -200,7 +200,7 @@ def test_a_collector_that_never_answers_delays_no_handler_and_no_stop():
 @pytest.mark.parametrize(
     ("keys", "said"),
     [
-        ({"setup": "./telemetry.py:broken"}, r"telemetry.py:\d+: the setup \S+ has raised KeyError: 'no DSN'"),
+        ({"setup": "./telemetry.py:broken"}, r"telemetry.py:\d+: the setup function \S+ raised KeyError: 'no DSN'"),
         ({"setup": "./telemetry.py:setpu"}, "Did you mean 'setup'"),
         ({"env": {"OTEL_TRACES_EXPORTER": "jeager"}}, "no exporter 'jeager' for spans is installed"),
     ],

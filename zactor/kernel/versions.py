@@ -94,7 +94,9 @@ def _handler_for_layout(own: Handler, layout: Layout | None) -> Handler:
     """Return the handler `own` with a decoder for another layout."""
     try:
         if layout is None:
-            raise LayoutMismatch(f"it is another version of {layout_of(own.message)}, whose fields nobody has told")
+            raise LayoutMismatch(
+                f"the sender uses a different version of {layout_of(own.message)}, and has not described its fields"
+            )
         how = reading(own.message, layout.text)
         decode = _decoder(own.message, how)
     except LayoutMismatch as problem:
@@ -143,7 +145,7 @@ def read_answer(
     own = answer_layout(kind) if mark else None
     if mark and (own is None or mark != own.mark):
         if layout is None:
-            raise LayoutMismatch(f"it is another version of {own}, whose fields nobody has told")
+            raise LayoutMismatch(f"the sender uses a different version of {own}, and has not described its fields")
         how = reading(kind.answer, layout.text)
         return put_together(_decoder(kind.answer, how), body, blobs, how.blobs, owns_blobs=owns_blobs)
     decode = answer_decoder(kind)

@@ -29,7 +29,7 @@ def read_note(folder: Path) -> StateNote | None:
     except FileNotFoundError:
         return None
     except OSError as problem:
-        raise UserError(f"{path}: it cannot be read: {problem.strerror}") from None
+        raise UserError(f"{path}: cannot be read: {problem.strerror}") from None
 
 
 def check_note(folder: Path, node: str, kind: str, cluster: str) -> None:

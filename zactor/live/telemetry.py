@@ -65,7 +65,7 @@ def run_setup(assignment: Assignment) -> None:
         function()
     except (Exception, SystemExit) as error:
         place = registry.place_of(error, Path(folder))
-        raise UserError(f"{place}the setup {name} has raised {type(error).__name__}: {error}") from None
+        raise UserError(f"{place}the setup function {name} raised {type(error).__name__}: {error}") from None
     _called.add((name, folder))
     note_package(Path(folder), getattr(function, "__module__", None) or "")  # `up` then notices a change of its code
 
@@ -145,7 +145,8 @@ def _exporter(topology: str, name: str) -> Any:
     command = f"{installer(sys.executable)} opentelemetry-exporter-{name.replace('_', '-')}"
     known = f"{EXPORTERS} may name {', '.join(sorted(installed.names))}"
     raise UserError(
-        f"no exporter {name!r} for spans is installed; {known}" + ("" if " " in name else f", or: {command}")
+        f"no exporter {name!r} for spans is installed; {known}"
+        + ("" if " " in name else f"; to install it, run: {command}")
     )
 
 

@@ -125,7 +125,7 @@ def test_new_code_needs_the_function_and_the_handler_of_an_unfinished_step(virtu
 
     assert [has_unfinished_steps(read_copy(each)) for each in (idle, waiting)] == [False, True]
     assert objections(Till) == ["", ""]
-    assert ["no handler for its Charged" in each for each in objections(Deaf)] == [False, True]
+    assert ["Charged, which no longer has a handler" in each for each in objections(Deaf)] == [False, True]
     monkeypatch.delattr(HERE, "charge")
     assert ["there is no function" in each for each in objections(Till)] == [False, True]
 

@@ -20,7 +20,7 @@ NODES = {
     "audits": {"kind": "./office.py:Audit", "shards": 1},
 }
 NO_FUNCTION = ("def post()", "def send()", "step(post", "step(send")
-ADVICE = 'the step post has not ended, and there is no function office:post any more: write @renamed(was="office.post")'
+ADVICE = 'the step post is unfinished, but there is no function office:post any more: write @renamed(was="office.post")'
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +68,7 @@ def test_a_durable_actor_is_not_started_again_without_the_function_of_its_step(o
     ("edit", "node", "text"),
     [
         (NO_FUNCTION, "clerk", ADVICE),
-        (("Posted", "Sent"), "clerk", "no handler for its Posted any more"),
+        (("Posted", "Sent"), "clerk", "Posted, which no longer has a handler"),
         (("def file()", "def keep()", "step(file", "step(keep"), "ledger", "no function office:file any more"),
         (("street", "road"), "ledger", "ledger keeps 1 message until clerk takes it"),
         (("cents", "amount"), "ledger", "ledger keeps 1 answer for idempotency keys"),

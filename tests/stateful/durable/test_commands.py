@@ -101,7 +101,7 @@ def test_runs_are_counted_unless_a_flag_asks_for_keys_and_a_long_history_is_shor
     state("list bells", "")
     state("get jobs:long --exact", 'zactor: --exact has no effect *"left_out"*')
     assert b"left_out" not in state("get jobs:long --all", '{ "*') + state("get jobs:long --json", '{"*')
-    state("timers jobs", "the timers of jobs belong to its runs*")
+    state("timers jobs", "jobs is a workflow; see what its runs wait for*")
 
 
 def test_timers_are_shown_with_their_schedules(virtual, state):
@@ -147,9 +147,9 @@ def test_an_export_goes_through_files_and_pipes_but_not_through_a_terminal(virtu
 
 
 def test_a_command_for_the_wrong_sort_of_node_says_what_to_write(state):
-    state("get bells", "bells is keyed: *")
-    state("get bells#0", "bells#0 is only a part of bells: write bells:KEY")
-    state("get copied/0", "copied/0 is only a part of copied: write copied")
+    state("get bells", "bells needs a key: *")
+    state("get bells#0", "bells#0 is only a part of bells: write bells:KEY instead")
+    state("get copied/0", "copied/0 is only a part of copied: write copied instead")
     state("get copied", "copied is stopped; *")
     state("get off", "off is stopped; *")
     state("get plain", "plain is not durable, * are: bells, jobs, copied, bell, clock, off, tills/0")

@@ -173,7 +173,7 @@ def test_the_limit_of_an_outbox_holds_within_one_handler(monkeypatch: pytest.Mon
 
     ground.ask(tell.format(3))
     ground.run()
-    with pytest.raises(ActorFailed, match=r"Overloaded: one handler of a(:k)? tells b(:k)? more than"):
+    with pytest.raises(ActorFailed, match=r"Overloaded: a handler of a(:k)? sent b(:k)? more than"):
         ground.ask(tell.format(4))
     ground.ask(f"self.after(0, Do(code={tell.format(4)!r}));")
     ground.run()

@@ -248,7 +248,7 @@ def test_another_class_of_the_same_version_does_not_take_a_state() -> None:
     ground.processes["p"]["a"] = Ticker
     ground.restart()
 
-    assert "the state is that of a Doer" in ground.cell("a").last_error
+    assert "the state was stored by the class Doer" in ground.cell("a").last_error
 
 
 @only_in(JOURNAL, KEYED)

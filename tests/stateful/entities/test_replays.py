@@ -112,7 +112,11 @@ def difference_in(stays):
         ("cancel", "log", "what it does | cancel 1 | log ('info', 'noted')"),
         ("log", "debug", "a log event | log ('info', 'noted') | it does not do so"),
         ("refuse", "refuse later", "its outcome | zactor.Refused: a.py:1 | zactor.Refused: a.py:2"),
-        ("rest", "clock", "a reading of the clock | it does not read the clock here | it reads the clock"),
+        (
+            "rest",
+            "clock",
+            "a reading of the clock | the entity does not read the clock here | the entity reads the clock",
+        ),
         ("rest", "step", f"the step pay | {NOTHING} | step pay, digest D"),
         ("clock", "clock", None),
     ],
@@ -132,7 +136,7 @@ def test_a_difference_names_the_output_and_shows_both_versions(record, monkeypat
         ("pieces", (ElidedBytes.of(1, 0),), "only length and checksum", 3),
         ("wire", "players.Other", "no handler for this message", 1),
         ("mark", "#0", "has other fields", 1),
-        ("timer", 9, "it is not set", 1),
+        ("timer", 9, "the timer is not set", 1),
     ],
 )
 def test_a_replay_goes_on_behind_a_gap_and_ends_at_an_input_that_does_not_fit(record, field, value, says, inputs):
@@ -208,7 +212,7 @@ SETS = "sets a timer of 0.01 s Act(deed='{}')".format
         (["total"], "refuse", [("raises zactor.Refused: a.py:1", "answers 0")], ""),
         (["tell"], "tell long", [("tells away players.Act, digest D", TELLS)], ""),
         (["timer"], "other timer", [(SETS("tell"), SETS("count")), (TELLS, NOTHING)], ""),
-        (["timer"], "tell", [(TELLS, NOTHING), ("leaves something out", SETS("count"))], "it is not set"),
+        (["timer"], "tell", [(TELLS, NOTHING), ("leaves something out", SETS("count"))], "the timer is not set"),
     ],
 )
 def test_each_output_after_a_changed_message_stands_beside_the_recorded_one(record, deeds, new, effects, ended):

@@ -554,9 +554,9 @@ def test_only_a_command_erases_an_entity_from_outside(virtual, world):
     virtual.add("meddler", Meddler)
     virtual.ask("carts:ada", Add(item="tea"))
 
-    with pytest.raises(Forbidden, match="only a command may ask that"):
+    with pytest.raises(Forbidden, match="only from the command line or a client"):
         virtual.ask("meddler", Clear())
-    with pytest.raises(Unhandled, match="carts is keyed"):
+    with pytest.raises(Unhandled, match="carts needs a key"):
         virtual.ask("carts#0", EraseEntity())
 
     assert virtual.ask("carts:ada", Items()) == ["tea"]

@@ -80,7 +80,7 @@ def test_a_sum_may_outgrow_its_terms(virtual):
 def test_a_number_without_a_place_is_refused(virtual):
     filled(virtual, n=[2**60, 2**60 + 1], a=[D(2**60) + D("0.5"), None])
 
-    with pytest.raises(Refused, match="too close for an exact result"):
+    with pytest.raises(Refused, match="too close for SQLite to tell apart"):
         virtual.query("select n < a from t")
 
 

@@ -202,7 +202,7 @@ async def forgets_a_step_that_fails(self, go):
         (lambda self, go: self.call(charge), "only by self.step"),
         (lambda self, go: self.after(1, Go()), "has no timers"),
         (lambda self, go: self.continue_as_new(Approve()), "takes a Go, not a Approve"),
-        (lambda self, go: self.step(lambda: self.tell(self.other, Go())), "not in the function of a step"),
+        (lambda self, go: self.step(lambda: self.tell(self.other, Go())), "a step cannot call the workflow's"),
         (lambda self, go: sys.exit(3), "SystemExit: 3"),
     ],
 )

@@ -39,7 +39,7 @@ def test_a_run_with_too_many_signals_refuses_all_but_the_one_for_which_it_waits(
     for letter in "ab":
         runs.stage.ask("runs:1", Note(text=letter * 1000))
 
-    with pytest.raises(ActorFailed, match="signals wait for runs:1 already"):
+    with pytest.raises(ActorFailed, match="signals are already queued for runs:1"):
         runs.stage.ask("runs:1", Note(text="c" * 1000))
     runs.stage.ask("runs:1", Approve(by="d" * 1000))
 
@@ -223,7 +223,7 @@ def test_no_stranger_ends_the_step_of_a_run_and_no_actor_erases_a_run(runs):
 
     with pytest.raises(Failure, match="only runs:1 itself"):
         runs.stage.ask("runs:1", StepEnded(step="charge", key=key, attempt=2, body=dumps("forged")))
-    with pytest.raises(Failure, match="only a command may erase"):
+    with pytest.raises(Failure, match="only the command line or a client may erase"):
         runs.stage.ask("meddler", Go())
 
     assert runs.result() == "receipt-1"

@@ -266,7 +266,7 @@ def test_bad_filters_are_refused_with_what_is_known(jobs):
             cli._names_runs(jobs, [], wanted(**flags), CANCEL, is_all=False)
     with pytest.raises(UserError, match="names a single run"):
         cli._names_runs(jobs, ["jobs:1"], wanted(), CANCEL, is_all=True)
-    with pytest.raises(UserError, match="retry is for runs that are parked"):
+    with pytest.raises(UserError, match="retry applies only to runs that are parked"):
         cli._names_runs(jobs, ["jobs"], wanted(status="done"), RETRY, is_all=False)
 
 

@@ -131,7 +131,7 @@ def test_only_a_step_that_names_ask_leaves_the_thread_of_the_test(virtual):
     assert virtual.result("runs:1")
 
     virtual.start("runs:2", Go(node="by_a_hidden_name"))
-    with pytest.raises(RunParked, match="in a stage, call it in the step's function"):
+    with pytest.raises(RunParked, match="in virtual time, call it from the step's function"):
         virtual.result("runs:2")
 
 
@@ -155,7 +155,7 @@ def test_a_stop_that_takes_the_asked_node_away_is_no_failure_of_the_step(is_asyn
 
 
 def test_an_attempt_of_a_test_has_no_topology():
-    with pytest.raises(RuntimeError, match="belongs to no topology"):
+    with pytest.raises(RuntimeError, match="cannot ask nodes"):
         Attempt().ask("plain", Add())
 
 
@@ -253,5 +253,5 @@ def test_an_ask_has_its_own_message_and_time_and_the_step_goes_on_after_its_erro
 
 @pytest.mark.parametrize(("node", "message"), [(17, Add()), ("plain", Add), ("plain", Numbers())])
 def test_an_ask_takes_a_name_and_a_message_that_is_no_stream(node, message):
-    with pytest.raises(TypeError, match="takes a name or a Ref, and a Message"):
+    with pytest.raises(TypeError, match=r"takes a target .* and a Message"):
         Attempt().ask(node, message)

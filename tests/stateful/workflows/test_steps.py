@@ -115,8 +115,8 @@ def test_a_step_that_fails_says_why(virtual, till, how, failures, error, count):
     ("how", "text"),
     [
         ("fail", "KeyError"),
-        ("lambda", "would not be found again after a crash"),
-        ("receipt", "Receipt.receipt would have no value: call it `result`"),
+        ("lambda", "must be importable"),
+        ("receipt", "Receipt.receipt is a required field, but nothing sets it: call it `result`"),
         ("unknown", "has no handler for Go"),
     ],
 )

@@ -79,7 +79,7 @@ def test_a_check_names_five_differences_and_none_that_has_parked_its_run_already
     unread = [((1, Go.wire), dumps(Go()))]
     assert not checked(paying, *olds, status="done", signals=unread).objection()
     text = checked(paying, paying, signals=unread).objection()
-    assert re.fullmatch(f".*the signal Go waits.* in Scripted; see.*\n{UPGRADE}.*\nor wait until.*", text)
+    assert re.fullmatch(f".*the signal Go is still queued.* in Scripted; see.*\n{UPGRADE}.*\nor wait until.*", text)
 
 
 def test_a_row_has_the_function_of_a_step_once_and_a_type_only_for_a_declared_result():

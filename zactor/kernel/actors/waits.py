@@ -515,5 +515,5 @@ def _callable(method: str, function: Any, values: tuple[object, ...], named: dic
         return given
     if not callable(function):
         hint = f"write self.{method}(function, arguments), and do not call the function yourself"
-        raise TypeError(f"self.{method} takes a function or a coroutine, and got a {type(function).__name__}: {hint}")
+        raise TypeError(f"self.{method} takes a function or a coroutine, but got a {type(function).__name__}: {hint}")
     return function

@@ -84,7 +84,7 @@ def accept(kernel: Kernel, cell: Cell, later: Later[Any]) -> bool:
         if not mail.ask.flags & ACCEPTANCE:  # another balancer has accepted it, and waits for its end
             return False
         if _is_stopping(kernel, cell):
-            raise Overloaded(f"{cell.name} stops, and accepts no more jobs")
+            raise Overloaded(f"{cell.name} is stopping, and accepts no more jobs")
         kernel.answer_later(cell, mail.ask, _NONE, None)
     flags = JOB | PATIENT | (SHIELDED if is_shielded(mail) else 0)
     job = JobAsk(JobAsk.NOBODY, mail.id, JOB_DEADLINE_NS, (), flags=flags, mail=mail)

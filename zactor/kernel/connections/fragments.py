@@ -143,12 +143,12 @@ def frame_of_message(content: bytes, piece_count: int) -> Frame:
     """Decode the frame within the head of a transfer. Raises one of `UNDECODABLE` unless it has one plain letter."""
     frame = decode_frame(frame_of(content))
     if len(frame.letters) != 1:
-        raise ValueError("the head of a large message must describe exactly one message")
+        raise ValueError("invalid header of a large message: expected exactly one message in the header")
     letter = frame.letters[0]
     if letter.count or letter.calls is not None or letter.answers is not None or letter.blobs != piece_count:
-        raise ValueError("the head of a large message does not match its parts")
+        raise ValueError("the header of a large message does not match the message's parts")
     if max(letter.kind, letter.target, letter.sender) >= len(frame.names):
-        raise ValueError("the message refers to a name that its frame does not have")
+        raise ValueError("invalid frame: a message refers to a name that is missing from the frame's name table")
     return frame
 
 

@@ -136,7 +136,9 @@ class Sharing:
     def _message_in(self, link: PeerLink, frame: Frame) -> tuple[Frame, list[Any], list[int]] | None:
         """Return frame, pieces and checksums of the message in a block, if it has one. Raises one of `UNDECODABLE`."""
         if len(frame.letters) != 1 or link.rights is not None:
-            raise ValueError("the frame must have exactly one message, and must not come from a restricted client")
+            raise ValueError(
+                "invalid frame in shared memory: expected exactly one message, from a peer with full rights"
+            )
         head: SharedHead = _head(frame.letters[0].body)
         memory = self._kernel.hooks.shared_memory
         on_gone = partial(self._on_gone, link, link.session, head.block_id)

@@ -28,7 +28,7 @@ class IterationHandle:
             source = Given(source)
         elif not callable(source):
             hint = "write self.iterate(function, arguments)"
-            raise TypeError(f"self.iterate takes a function or an iterable, and got a {type(source).__name__}: {hint}")
+            raise TypeError(f"self.iterate takes a function or an iterable, but got a {type(source).__name__}: {hint}")
         self._kernel: Kernel = cell.kernel
         self._cell = cell
         iteration = Iteration(self._kernel.waits.threads_of(cell))

@@ -105,7 +105,9 @@ class Streams:
     def read(self, cell: Cell, target: Ref[Any], message: Any, timeout_ns: int) -> ActorStream[Any]:
         """Open a stream for an actor's `async for`."""
         if cell.durable is not None:
-            raise TypeError(f"{cell.kind.__name__} is durable, so it reads no stream: let a plain actor read it")
+            raise TypeError(
+                f"{cell.kind.__name__} is durable, so it cannot read a stream: use a non-durable actor for that"
+            )
         return ActorStream(self.open(cell, target, message, timeout_ns))
 
     def write(self, cell: Cell, generator: AsyncGenerator[object, None]) -> Coroutine[Any, Any, int]:

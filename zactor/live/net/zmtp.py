@@ -132,7 +132,7 @@ class Decoder:
         """Check the greeting as far as it has come. Return its size once it is complete, else 0."""
         # A byte that has not come yet gives an empty slice, which is `in` any bytes.
         if data[:1] not in b"\xff" or data[9:10] not in b"\x7f" or (len(data) > 10 and data[10] < 3):
-            raise Broken("no handshake", "it does not speak ZMTP 3; use ZeroMQ 4 or newer")
+            raise Broken("no handshake", "the peer does not speak ZMTP 3; use ZeroMQ 4 or newer")
         if len(data) < len(GREETING):
             return 0
         if data[MECHANISM] != GREETING[MECHANISM]:
@@ -142,10 +142,10 @@ class Decoder:
 
     def _check(self, flags: int, size: int) -> None:
         if self.identity is None and not flags & COMMAND:
-            raise Broken("no handshake", "it sent a message before its READY")
+            raise Broken("no handshake", "the peer sent a message before its READY command")
         most = COMMAND_SIZE_MAX if flags & COMMAND else self._size_max
         if size > most:
-            raise Broken("too large", f"it announced {size:,} bytes; the limit is {most:,}")
+            raise Broken("too large", f"the peer announced {size:,} bytes; the limit is {most:,}")
 
     def _frame(self, flags: int, content: bytes, messages: list[list[bytes]]) -> None:
         if flags & COMMAND:
@@ -166,7 +166,7 @@ class Decoder:
                 self.pong = command(b"PONG", body[at + 2 : at + 2 + CONTEXT_SIZE_MAX])
             return
         if name != b"READY":
-            raise Broken("no handshake", f"it sent {name[:20]!r} instead of READY")
+            raise Broken("no handshake", f"the peer sent {name[:20]!r} instead of READY")
         properties = {}
         while at < len(body):
             key, at = _field(body, at, 1)
@@ -174,9 +174,9 @@ class Decoder:
         kind = properties.get(b"socket-type", b"")
         identity = properties.get(b"identity", b"")
         if kind not in PARTNERS[self._kind]:
-            raise Broken("no handshake", f"its socket type {kind[:20]!r} cannot talk to a {self._kind.decode()}")
+            raise Broken("no handshake", f"the peer's socket type {kind[:20]!r} cannot talk to a {self._kind.decode()}")
         if len(identity) > IDENTITY_SIZE_MAX:
-            raise Broken("no handshake", f"its identity has more than {IDENTITY_SIZE_MAX} bytes")
+            raise Broken("no handshake", f"the peer's identity has more than {IDENTITY_SIZE_MAX} bytes")
         self.identity = identity
         self.partner = kind
 
@@ -185,5 +185,5 @@ def _field(body: bytes, at: int, width: int) -> tuple[bytes, int]:
     """Read a field of a command: a size of `width` bytes at `at`, then the content. Return the content and its end."""
     end = at + width + int.from_bytes(body[at : at + width])
     if end > len(body):
-        raise Broken("no handshake", "one of its commands is cut off")
+        raise Broken("no handshake", "the peer sent a truncated ZMTP command")
     return body[at + width : end], end

@@ -105,7 +105,7 @@ def stored_folders(
     for key, place in places.items():
         try:
             if key in in_pods:
-                raise UserError("the files are in the volumes of Kubernetes pods")
+                raise UserError("the state files cannot be read from here: they are in the volumes of Kubernetes pods")
             survey = surveys[key].result().survey
             for name, found in survey.plain.items() if survey else ():
                 is_current = name not in known or known[name].key == key  # else the state has moved elsewhere

@@ -90,20 +90,20 @@ class Attempt:
     def key(self) -> str:
         """The step's idempotency key: a string that is unique to this step, and the same in all its attempts.
 
-        It has 32 characters. A deploy, `renamed` and `zactor restore` do not change it.
+        It has 32 characters. It stays the same if you deploy new code, use `@renamed`, or restore a backup.
 
         When you restore a backup (made with `zactor save`), a workflow run loses its progress since the backup, and
         repeats those steps. A repeated step gets the same idempotency key as before if all of this is true:
 
         - The run had started before the backup.
         - The step has the same function and the same arguments. Arguments that are times may differ.
-        - The run still has the same key in its address, such as `17` in `checkouts:17`.
+        - The key in the run's address, such as `17` in `checkouts:17`, has not changed.
         """
         return self._key
 
     @property
     def is_cancelled(self) -> bool:
-        """Whether nobody waits for the result any more: the step was cancelled or erased, or has timed out."""
+        """Whether the result is no longer needed, because the step was cancelled or erased, or has timed out."""
         return self._is_cancelled
 
     @property
@@ -124,11 +124,12 @@ class Attempt:
         If you emit faster than zactor can commit, the items queue up. In a plain `def`, this call blocks once the queue
         holds 1 MiB or 2,048 items. In an `async def`, write `await attempt.emit(item)` to get the same effect.
 
-        Cancelling a step does not stop it from emitting, because the run may still await the step's result. The same is
-        true of a step that has lost the race in `Workflow.first`. To end early, call `attempt.check()` in your loop.
+        Cancelling a step does not stop it from emitting, because the run may still await the step's result. A step also
+        keeps emitting after `Workflow.first` has stopped waiting for it. To end early, call `attempt.check()` in your
+        loop.
 
         Raises:
-            NotStorable: The item cannot be stored. One with more than 900 KiB raises `TooLarge`.
+            NotStorable: The item cannot be stored. An item larger than 900 KiB raises `TooLarge` instead.
             Cancelled: The attempt is over, and another one may have replaced it. Do not catch the exception.
             Overloaded: The queue has grown to 128 MiB or 260,000 items, because an `async def` did not await its calls.
         """
@@ -184,14 +185,16 @@ class Attempt:
             return typing.cast("A", wait(ask))
         if threading.get_ident() == self._inline_thread:
             fix = "in an `async def`, write `await attempt.ask_async(...)`"
-            in_stage = "in a stage, call it in the step's function, or in a function that its code names"
+            in_stage = (
+                "in virtual time, call it from the step's function, or from a function that the step calls by name"
+            )
             raise RuntimeError(f"attempt.ask cannot wait here; {fix}; {in_stage}")
         answer: concurrent.futures.Future[A] = concurrent.futures.Future()
         self._begin_ask(node, message, timeout_s, idempotency_key, functools.partial(_settle, answer))
         patience_s = min(to_seconds(timeout_s) + STOPPED_S, threading.TIMEOUT_MAX)
         with self._giving_up_in_a_stop():
             if not concurrent.futures.wait((answer,), patience_s).done:
-                raise AskTimeout(f"{type(message).__name__}: no answer, since the process of the step has stopped")
+                raise AskTimeout(f"{type(message).__name__}: no answer, because the step's process has stopped")
             return answer.result()
 
     async def ask_async(
@@ -223,7 +226,7 @@ class Attempt:
             yield
         except (ActorStopped, AskTimeout, ConnectionLost) as error:
             if self._is_stopping:
-                raise Cancelled("the node of the step stops") from error
+                raise Cancelled("the step's node is stopping") from error
             raise
 
     def _begin_ask(
@@ -231,23 +234,25 @@ class Attempt:
     ) -> None:
         if not isinstance(node, str | Ref) or not isinstance(message, Message) or is_stream(message):
             found = f"a {type(node).__name__} and a {type(message).__name__}"
-            raise TypeError(f"attempt.ask takes a name or a Ref, and a Message, and got {found}")
+            raise TypeError(f"attempt.ask takes a target (a name or a Ref) and a Message, but got {found}")
         if self._asker is None:
-            raise RuntimeError("this Attempt belongs to no topology; run the step in a stage, or give it a mock")
+            raise RuntimeError(
+                "an Attempt that a test has created cannot ask nodes; run the step with self.step, or mock the Attempt"
+            )
         target: Ref[Any] = Ref(node if isinstance(node, str) else node.name)
         self._asker(StepAsk(target, detached(message), to_ns(timeout_s), key, settle))
 
     def check(self) -> None:
         """Raise `Cancelled` if the step is cancelled or the node is stopping.
 
-        An attempt that ends in this way has not failed, and uses none of the `retries`. After a stop the step runs
-        again.
+        An attempt that ends with this exception does not count against the step's `retries`. If the node was stopping,
+        the step runs again later.
 
         Raises:
             Cancelled: `is_cancelled` or `is_stopping` is true. Do not catch the exception.
         """
         if self._event.is_set():
-            raise Cancelled("the step was cancelled" if self._is_cancelled else "the node of the step stops")
+            raise Cancelled("the step was cancelled" if self._is_cancelled else "the step's node is stopping")
 
     def wait(self, timeout_s: TimeSpan) -> bool:
         """Sleep for `timeout_s`, but wake early if the step is cancelled or the node is stopping.

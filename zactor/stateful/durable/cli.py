@@ -322,7 +322,9 @@ def timers(
 
     async def work(client: TopologyClient) -> None:
         if workflow_runs.is_workflow(client, node_of(node)):
-            raise UserError(f"the timers of {node_of(node)} belong to its runs; see: {command_name()} workflow list")
+            raise UserError(
+                f"{node_of(node)} is a workflow; see what its runs wait for with: {command_name()} workflow list"
+            )
         damage: list[str] = []
         found = [each async for each in _stored_timers(client, node, timeout_s, damage)]
         if remove is None:

@@ -31,7 +31,7 @@ async def give_back(client: TopologyClient, name: str, timeout_s: float, *, drop
     if is_sharded != (node in client.book.sharded):
         client.ref(node)
         raise UserError(
-            f"wrong form of id for {node}; expected an id such as {node}{':' if is_sharded else '#'}{number}"
+            f"invalid message id for {node}; expected an id such as {node}{':' if is_sharded else '#'}{number}"
         )
     if not is_sharded:
         check_durable(client, node)
@@ -43,7 +43,7 @@ async def give_back(client: TopologyClient, name: str, timeout_s: float, *, drop
         raise Refused(f"{name} stays parked: {problem}") from None
     except ConnectionLost as problem:
         raise Refused(
-            f"{node} stopped during the request; {name} stays parked unless it was handled: {problem}"
+            f"{node} stopped during the request, so {name} may have been handled, or may still be parked: {problem}"
         ) from None
 
 

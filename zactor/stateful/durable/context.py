@@ -188,9 +188,13 @@ class DurableContext:
         own_name = self.cell.kind.__name__
         own_version = self._about.version
         if version > own_version:
-            raise UserError(f"the state has version {version}, and {own_name} has {own_version}: run the newer code")
+            raise UserError(
+                f"the state has version {version}, but {own_name} has version {own_version}: run the newer code"
+            )
         if name != own_name and version == own_version:
-            raise UserError(f"the state is that of a {name}; for {own_name} to take it, give it version={version + 1}")
+            raise UserError(
+                f"the state was stored by the class {name}; to load it, declare {own_name} with version={version + 1}"
+            )
         self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
         self._forget_transaction()
         if not has_current_items(source):
@@ -377,7 +381,9 @@ class DurableContext:
             self._effects.append((lose, (self.cell, "full", target.name, message)))
         elif is_too_much(count, size):  # no `NoRoom`: it would be the same if the message came again
             most = f"{MESSAGES_MAX:,} messages or {SIZE_MAX >> 20} MiB"
-            raise Overloaded(f"one handler of {self.name} tells {target.name} more than {most}; tell it in parts")
+            raise Overloaded(
+                f"a handler of {self.name} sent {target.name} more than {most}; spread them over several handler calls"
+            )
         else:
             raise NoRoom(f"the outbox of {self.name} for {target.name} is full")
 

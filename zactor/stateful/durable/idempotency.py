@@ -24,7 +24,7 @@ DIGEST_SIZE = 16
 
 
 class IdempotencyKey(NamedTuple):
-    """An idempotency key for a gateway that sends the requests of many callers. Other code can use a `str`.
+    """An idempotency key that also names its caller. Gateways need this; other code can pass a plain `str`.
 
     Set `scope` to the name of the caller, so that two callers can use the same key without a conflict. `fingerprint` is
     the request as the caller sent it. zactor compares fingerprints to recognize a retry with the same key. This works
@@ -32,21 +32,21 @@ class IdempotencyKey(NamedTuple):
 
     These rules hold for every idempotency key, also for a `str` and for the header `Idempotency-Key`:
 
-    - It has 1 to 255 bytes, and expires by the wall clock of the node.
+    - A key is 1 to 255 bytes long. The node's wall clock decides when it expires.
     - A key applies only to one node or entity, and only to one caller. Callers are identified by their token or key
       file. All callers that have neither a token nor a key file share their idempotency keys.
-    - The node stores the key together with the answer and a hash of the message. All three go into the same record as
-      the changes of the handler.
+    - The node stores the key together with the answer and a hash of the message. They are written atomically with the
+      state changes that the handler made.
     - `Refused` and `ActorFailed` count as answers, so a repeated ask gets them again. `Overloaded` does not use up the
       idempotency key.
     - If the key was used for another message, the ask raises `IdempotencyKeyReused`, and a gateway answers 422.
-      Messages are compared by their class and their fields. The order within a dict does not count, and neither does a
-      new field with its default.
+      Messages are compared by their class and their fields. The comparison ignores the order of a dict's items, and any
+      newly added field that has its default value.
     - If an entity is erased, its stored answers are erased some time later. A repeated ask then raises `AnswerErased`.
     - Balancers, and nodes that are not durable, store no idempotency keys. If you pass a key to them, `ask` raises
       `UserError`, and a gateway answers 400. There is no error if the message is `idempotent`.
     - Idempotency keys are stored with the node's state. So they move with it, and are included in each backup
-      (`zactor save`). They also add to the size of the state, which must stay below a limit for replays to work.
+      (`zactor save`). They also make the state larger, and a very large state cannot be replayed.
       `zactor state restore` does not change the stored keys.
     """
 

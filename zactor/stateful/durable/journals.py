@@ -306,7 +306,7 @@ def read_parts(states: States, parts: Iterable[bytes], where: str) -> None:
         for part in parts:
             flags = part[0]
             if flags > IS_FIRST | IS_LAST:
-                raise ValueError("it has a newer format")
+                raise ValueError("the record has a newer format than this zactor can read")
             if flags & IS_FIRST:
                 begun = []  # a crash came before the last part of that one
             begun.append(part[1:])

@@ -425,7 +425,7 @@ def _check_messages(kind: type[Actor]) -> None:
 def _check_message(kind: type, message: Any) -> None:
     if message is Opaque:
         raise TypeError(
-            f"{kind.__name__} has Opaque messages, but a durable actor cannot forward messages without decoding them; "
+            f"{kind.__name__} handles Opaque (undecoded) messages, but a durable actor must decode every message; "
             f"{BESIDE}"
         )
     for each in (message, *arms_of(getattr(message, "answer", None))):

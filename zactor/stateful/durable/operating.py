@@ -77,7 +77,7 @@ def check_is_command(request: DurableRequest, node: str) -> None:
     """Raise `Forbidden` unless a request comes straight from a command or a client."""
     sender = sender_name(request.mail) or ""
     if sender[:1] != "@":
-        raise Forbidden(f"only a command may ask that of {node}, and not through {sender}")
+        raise Forbidden(f"{node} accepts this request only from the command line or a client, not from {sender}")
 
 
 class Operating:

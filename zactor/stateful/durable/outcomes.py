@@ -16,7 +16,7 @@ VALUE_SIZE_MAX = 900 << 10
 
 
 class NotStorable(Failure):
-    """The result of a step, or an item of `emit`, cannot be stored.
+    """The return value of a step, or an item that was passed to `emit`, cannot be stored.
 
     If a step's result caused this error, the step's function has already run, and is not retried.
     """

@@ -42,8 +42,8 @@ class RetryAfter(Exception):
         if response.status_code == 429:
             raise RetryAfter(response.headers.get("Retry-After"), "the CRM is busy", hold_key=True)
 
-    The current attempt counts as failed, and uses one of the step's `retries`. The step then waits as `when` says,
-    instead of making its usual pause. Random jitter can lengthen this wait, but never shortens it.
+    The current attempt counts as failed, and uses one of the step's `retries`. `when` replaces the usual pause before
+    the next attempt. Random jitter can lengthen this wait, but never shortens it.
 
     If `when` is in the past, the wait is 0. A wait of more than 24 hours is cut to 24 hours. If `when` is None, or a
     text that cannot be read as a time, the usual pause applies. zactor logs the warning `retry_after_changed` if it has
@@ -53,7 +53,7 @@ class RetryAfter(Exception):
         when: Seconds, a `timedelta`, a `datetime` (without a zone: UTC), or the text of the HTTP header `Retry-After`.
         reason: The text of the error. By default, this is the text of the exception that caused this one.
         hold_key: If true, also delay all other attempts that use the same key of the step's `Limit`. They wait until
-            `when`, or for 1 s if no time is given. The delay begins when the limit is told of it, and affects all
+            `when`, or for 1 s if no time is given. The delay begins once the limit's node is notified, and affects all
             workers. It applies even if this was the step's last attempt.
     """
 

@@ -260,18 +260,18 @@ def check_steps(actor: Any) -> None:
         try:
             function = _function_at(row["function"])
         except Exception as problem:  # only the step imports its module
-            raise Refused(f"the step {name} has not ended, and its file cannot be imported: {problem}") from None
+            raise Refused(f"cannot import the module of the unfinished step {name}: {problem}") from None
         if isinstance(function, functools.partial) and function.func is _gone:
-            raise Refused(f"the step {name} has not ended, and {_text_of_loss(row['function'])}")
+            raise Refused(f"the step {name} is unfinished, but {_text_of_loss(row['function'])}")
         limit = _limit_in(actor._cell, row)
         if limit is not None and limit.node not in linked_limits(actor._cell).values():
             link, *_ = row["limit"]
             hint = f"keep the link {link}, or another link to {limit.node}, until the step has ended"
-            raise Refused(f"the step {name} has not ended, and waits for a limit: {hint}")
+            raise Refused(f"the unfinished step {name} uses a limit that the actor no longer links to: {hint}")
         if _handler_of(actor._cell, row) is None:
             _, _, then = row["then"].rpartition(".")
             hint = f"keep the handler until the step has ended; if the class has a new name, write {then} = NewName"
-            raise Refused(f"the step {name} has not ended, and there is no handler for its {then} any more: {hint}")
+            raise Refused(f"the unfinished step {name} will send {then}, which no longer has a handler: {hint}")
 
 
 def may_have_steps(kind: type) -> bool:
@@ -297,7 +297,7 @@ def own_context(actor: Actor) -> DurableContext:
     """Return the context for a message that only an actor itself may send."""
     context = transaction_of(actor)
     if sender_name(context.cell.kernel.current) != context.name:
-        raise Forbidden(f"only {context.name} itself sends that message")
+        raise Forbidden(f"this message is internal: only {context.name} itself may send it")
     return context
 
 
@@ -334,7 +334,7 @@ def _path_of(function: object, name: str) -> str:
     path = f"{getattr(function, '__module__', '')}:{getattr(function, '__qualname__', '')}"
     if _function_at(path) != function:
         hint = "define it at the top of a file, and give it what it needs as arguments"
-        raise TypeError(f"the function {name} of a step would not be found again after a crash: {hint}")
+        raise TypeError(f"the step function {name} must be importable, so that it can run again after a crash: {hint}")
     return path
 
 
@@ -369,13 +369,15 @@ def _message_of(actor: Actor, then: Any) -> tuple[Any, dict[str, Any]]:
     for each in declared:
         if each.required and each.name not in (*fields, RESULT, ERROR):
             hint = f"call it `{RESULT}` if the step is to fill it, or write then={kind.__name__}({each.name}=...)"
-            raise TypeError(f"{kind.__name__}.{each.name} would have no value: {hint}")
+            raise TypeError(f"{kind.__name__}.{each.name} is a required field, but nothing sets it: {hint}")
     if any(each.name == ERROR for each in declared):
         try:
             _filled(kind, fields, ERROR, "text")
         except TypeError as problem:
             hint = f"let `{ERROR}` be a str, and give `{RESULT}` a default"
-            raise TypeError(f"{kind.__name__} cannot say that its step has failed ({problem}): {hint}") from None
+            raise TypeError(
+                f"the message {kind.__name__} cannot hold the error of a failed step ({problem}): {hint}"
+            ) from None
     return kind, fields
 
 

@@ -105,7 +105,7 @@ class ShardOperating:
                 return self._shard.shell.operating.serve(request)
         check_is_command(request, node)
         if isinstance(message, _FOR_ONE_ENTITY) and self._runtime.is_keyed and not request.key:
-            raise Unhandled(f"{node} is keyed: write {node}:KEY")
+            raise Unhandled(f"{node} needs a key: write {node}:KEY")
         match message:
             case ReadEntities():
                 return _narrowed(self._read(message), message.only)

@@ -256,7 +256,7 @@ class EntityReplay(EntityTap, IdleTap):
             raise Differs("the entity", "it exists when this message arrives", "it was erased, or nothing was stored")
         if each.timer:
             if f"{TIMER}{each.timer}" not in entity.entries.values:
-                raise Differs(f"the timer {format_id(each.id)}", text_of(message), "it is not set")
+                raise Differs(f"the timer {format_id(each.id)}", text_of(message), "the timer is not set")
             entity.timers.take(each.timer)
         self._look_at(message, each)
         handler = entity.cell.kind._durability.handlers[message.__class__]
@@ -382,7 +382,9 @@ class EntityReplay(EntityTap, IdleTap):
         if not self._readings:
             if self._input.outputs is None:  # the recording ends here, or only the replay starts an object here
                 return value
-            raise Differs("a reading of the clock", "it does not read the clock here", "it reads the clock")
+            raise Differs(
+                "a reading of the clock", "the entity does not read the clock here", "the entity reads the clock"
+            )
         told = self._readings.popleft()
         if told.__class__ is int:
             return told

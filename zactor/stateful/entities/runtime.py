@@ -339,7 +339,9 @@ class EntityRuntime:
                 raise UserError(self._without_key())
             _, key, slot = parse_address(f"{self.node}{numbering.place}")
             if key and not self.is_keyed:
-                raise UserError(f"{self.node} has no keys: write {self.node}, or keyed=True at its class")
+                raise UserError(
+                    f"{self.node} has no keys: write {self.node} without a key, or declare its class with keyed=True"
+                )
             if handler is not None and not key and (self.is_keyed or slot):
                 raise UserError(self._without_key())
         except UserError as problem:
@@ -444,7 +446,7 @@ class EntityRuntime:
 
     def replace_timer_message(self, _message: Message[object], _replacement: Message[Any], /) -> NoReturn:
         """Fail, since `timer_message` finds no timer here."""
-        raise AssertionError("the timer messages of entities are stored as rows, and cannot be replaced here")
+        raise AssertionError("replace_timer_message is not supported for the timers of entities")
 
     def is_sync(self, _wait: Wait, /) -> bool:
         """Return False: the stores of the shards sync, and this runtime has no journal."""
@@ -611,4 +613,4 @@ class EntityRuntime:
 
     def checkpoint(self) -> NoReturn:
         """Raise ValueError: each entity is replayed by itself."""
-        raise ValueError(f"the entities of {self.node} have no common checkpoint")
+        raise ValueError(f"cannot take a checkpoint of {self.node}: each of its entities is recorded separately")

@@ -19,7 +19,7 @@ class Erasure(msgspec.Struct, frozen=True):
     """The places outside the nodes, such as older backups, that may still have the entities' data after a purge."""
 
     remaining: tuple[str, ...] = ()
-    """The places inside the nodes that may still have the data, if `PurgeIncomplete` was raised.
+    """After `PurgeIncomplete`, this lists where the nodes may still store the erased data.
 
     Each item is a sentence that describes a place.
     """

@@ -90,7 +90,7 @@ class FeedCursor:
         if book.sharded.get(address):
             raise without_key(address)
         if address not in book.durable and not is_routed(book, address):
-            raise UserError(f"{address} has no feed: only a run, an entity or a durable actor has one")
+            raise UserError(f"{address} has no feed: only workflow runs, entities and durable actors can be followed")
         self._client = client
         self._polls = _POLLS.setdefault(client, FeedPolls())
         self._place = _Place(address, after or 0, 0)  # from 0, the items that were dropped are `Missed`

@@ -66,7 +66,7 @@ class Emitter:
             if self._add_waiter(room.set):
                 room.wait()
         elif self._size >= UNAWAITED_SIZE_MAX:
-            raise Overloaded("the step emits faster than the disk takes its items: write `await attempt.emit(item)`")
+            raise Overloaded("the step emits items faster than they can be stored: write `await attempt.emit(item)`")
 
     def __await__(self) -> Generator[Any, None, None]:
         if self._size >= WINDOW_SIZE:

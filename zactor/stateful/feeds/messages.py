@@ -29,7 +29,7 @@ class WrongOffset(Refused):
 class Missed:
     """A notice that `Client.follow` yields in place of `count` items that were dropped before you could read them.
 
-    If an item that you have already read must be discarded, you still get the `Reset` notice that says so. It may
+    You never miss a `Reset` notice that tells you to discard items which you have already read. Such a `Reset` may
     arrive between two `Missed` notices.
     """
 
@@ -38,7 +38,7 @@ class Missed:
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """Tells a reader of `Client.follow` to discard the items that a failed or lost attempt of `step` has emitted.
+    """A notice from `Client.follow`: an attempt of `step` failed or was lost, so discard the items that it emitted.
 
         shown = {offset: item for offset, item in shown.items() if not reset.takes_back(offset)}
 
@@ -84,7 +84,9 @@ class FeedItem(msgspec.Struct, frozen=True, array_like=True, gc=False):
         try:
             return reader_of(Any).loose(self.body)
         except ValueError as problem:
-            raise Unhandled(f"this program cannot read the {self.class_name()} at {self.offset}: {problem}") from None
+            raise Unhandled(
+                f"this program cannot read the {self.class_name()} at offset {self.offset}: {problem}"
+            ) from None
 
     def plain(self) -> Any:
         """Return the item as dicts and lists. That needs none of the user's classes."""

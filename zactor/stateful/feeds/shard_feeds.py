@@ -69,7 +69,7 @@ class ShardFeeds:
         assert ask is not None, "it came from a router"
         try:
             if not request.key and shard.runtime.is_keyed:
-                raise Unhandled(f"{shard.node} is keyed: write {shard.node}:KEY")
+                raise Unhandled(f"{shard.node} needs a key: write {shard.node}:KEY")
             entity = self._opened(request.key)
         except Failure as error:
             shard.hold(shard.shell.answer, ask, None, error)

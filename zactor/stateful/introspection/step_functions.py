@@ -61,7 +61,7 @@ def renamed(*, was: str) -> Callable[[F], F]:
     it, and decorate that with `@renamed`.
 
     Args:
-        was: The former module and name. A name alone means the same module.
+        was: The former module and name. Leave out the module if it has not changed.
 
     Raises:
         TypeError: `was` is not a dotted name, or the decorated object is not a function.

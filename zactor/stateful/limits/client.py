@@ -41,8 +41,7 @@ def next_look(limit: str, key: str | None, pause: LimitPause, left_s: float) -> 
     if left_s <= 0:
         workers = ", ".join(pause.unrecalled)
         raise AskTimeout(
-            f"{limit} is paused, but {workers} may still use a permit; repeat the pause to wait until all permits are "
-            "returned"
+            f"{limit} is paused, but {workers} may still be running steps; pause it again to keep waiting for them"
         )
     return GetLimitPause(key=key)
 

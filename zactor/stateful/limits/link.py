@@ -29,11 +29,11 @@ class Limit(Ref[Any]):
 
     A step that uses this limit needs a permit from it before each attempt. You can call the link, as in the example, to
     give the step a key (such as a tenant) and a `priority`. Both are optional. Steps with a higher priority get their
-    permits first. At equal priority, each key gets a permit in turn. To give each key a limit of its own, use the
-    setting `each_key` of the limit's node. See `zactor help jobs`.
+    permits first. Among steps of equal priority, the keys take turns (round robin). To give each key a limit of its
+    own, use the setting `each_key` of the limit's node. See `zactor help jobs`.
 
-    All steps without a key are treated as if they had the same key. The default priority is 0. Attempts of one key and
-    priority get their permits in the order in which they began to wait.
+    All steps without a key are treated as if they had the same key. The default priority is 0. Attempts with the same
+    key and priority get their permits in the order in which they began to wait.
 
     If the limit has the setting `at_once: 1` and no `rate`, the attempts also start in that order. Only an attempt that
     needs over 2 s to get ready can be overtaken. With other settings, the order can change in two ways:
@@ -54,8 +54,9 @@ class Limit(Ref[Any]):
     `thread_pool_size`, a step with a priority above 0 also gets the next free thread, ahead of the steps without a
     limit.
 
-    A running step keeps its permit when its workflow run is cancelled, erased or parked (suspended). A waiting step
-    never starts after a cancellation or an erasure, unless the run awaits that step again.
+    A running step keeps its permit when its workflow run is cancelled, erased or parked (suspended). If the run is
+    cancelled or erased, a step that is still waiting for its permit does not start, unless the run awaits that step
+    again.
 
     After a step has waited for one second, zactor stores its place in the queue on disk. That costs one write, and lets
     zactor unload the run from memory if its history is short. Deploying new code cannot move such a step forward in the
@@ -70,9 +71,10 @@ class Limit(Ref[Any]):
     - A worker (a process that runs steps) is unreachable or paused for over 30 s, or zactor considers its host lost.
       The limit then gives the worker's permits to other workers, although the worker's functions may still be running.
       The limit logs `permits_expired` or `permits_freed`.
-    - A busy worker starts an attempt late, and so too close to the next attempt. The allowed delay is a quarter of the
-      interval between two starts, but at least 20 ms. If the limit runs on another computer, the time for one round
-      trip and one disk write is added. After a longer delay, the attempt gives its permit back instead of starting.
+    - A busy worker starts an attempt late, which shortens the gap before the next attempt. The allowed delay is a
+      quarter of the interval between two starts, but at least 20 ms. If the limit runs on another computer, the time
+      for one round trip and one disk write is added. After a longer delay, the attempt gives its permit back instead of
+      starting.
     - An `async def` reaches its `timeout_s` while it awaits `asyncio.to_thread`. That thread goes on without the
       permit, so write such a step as a `def`.
     - The state of the limit is lost or restored. The limit then forgets when the last attempts began. It learns of

@@ -211,8 +211,8 @@ class QueryDatabase:
             elif not self._functions.lacks_limbs:
                 return
         raise Refused(
-            "sums of more than 15 digits need several passes, but each pass of this query gives other values; leave "
-            "out random() and the current time"
+            "this query must run several times to compute sums of more than 15 digits, but its values change each "
+            "time; remove random() and the current time from the query"
         )
 
     def rows(self) -> Iterator[tuple[object, ...]]:

@@ -125,7 +125,9 @@ class StandIns:
                 place = min(place, _next_float(above, -math.inf))
             elif place >= above and text_above:
                 hint = "ask for fewer columns, and compare in Python"
-                raise Refused(f"{text:.60} and {text_above:.60} are too close for an exact result in SQLite; {hint}")
+                raise Refused(
+                    f"the numbers {text:.60} and {text_above:.60} are too close for SQLite to tell apart; {hint}"
+                )
             database.execute("insert into arranged values (?, ?, ?, ?)", (key, text, fixed, place))
             above = place
             text_above = text if fixed is None else ""

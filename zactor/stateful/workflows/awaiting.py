@@ -40,8 +40,8 @@ class StepHandle(Awaitable[Result_co], Protocol[Result_co]):
         """Cancel the step: ask its running attempt to stop, and do not retry it.
 
         To wait until the step has ended, await this handle. If the function finishes in spite of the cancellation, the
-        await returns its result or raises its exception. The await raises `StepCancelled` if the function gave up,
-        never began, or was interrupted by a crash.
+        await returns its result or raises its exception. The await raises `StepCancelled` if the function stopped
+        because of the cancellation, never started, or was interrupted by a crash.
         """
 
 

@@ -89,7 +89,7 @@ class WithNewArguments(NamedTuple):
 
 
 def new_arguments(subject: T) -> T:
-    """Allow a step's arguments to differ from those that unfinished workflow runs used with your old code.
+    """Mark a step whose arguments you have changed, so that you can deploy while older workflow runs are unfinished.
 
         receipt = await self.step(new_arguments(charge), order.cents + fee)
 
@@ -99,7 +99,7 @@ def new_arguments(subject: T) -> T:
 
     The history of a run stores a fingerprint (a hash) of each argument, and `zactor state upgrade` updates these
     fingerprints. A deploy checks the new code against the stored histories. That check skips a step that is marked with
-    `new_arguments`. A step in flight makes its next attempt with the new arguments, and its old idempotency key.
+    `new_arguments`. An unfinished step uses the new arguments for its next attempt, but keeps its idempotency key.
 
     Arguments are compared only during that check. For a step without `new_arguments`, these rules decide what counts as
     a change:
@@ -112,11 +112,11 @@ def new_arguments(subject: T) -> T:
     - Values that a `partial`, a lambda or a closure has captured count as arguments. So does the `self` of a bound
       method.
     - A global object is compared by its name, and not by its content. The content of a generator is ignored, too.
-    - An API client or a similar object that is not a global is compared by where it is stored, such as `clients["eu"]`,
-      or else by its class. The check also compares texts and ids that were passed to its constructor, so
-      `Deployer("eu")` differs from `Deployer("us")`. For this, the object must keep each value in an attribute with the
-      parameter's name. Names like `api_key` or `password` are ignored. If none of this tells two clients apart, give
-      the step a further argument that does, such as the region.
+    - An object such as an API client, unless it is a global, is identified by its location, such as `clients["eu"]`. If
+      it has no such location, it is identified by its class. The check also compares texts and ids that were passed to
+      its constructor, so `Deployer("eu")` differs from `Deployer("us")`. For this, the object must keep each value in
+      an attribute with the parameter's name. Names like `api_key` or `password` are ignored. If none of this tells two
+      clients apart, give the step a further argument that does, such as the region.
     - You may freely change the body of a `def`, the defaults of its parameters, and the settings that it reads.
     """
     return typing.cast("T", subject if subject.__class__ is WithNewArguments else WithNewArguments(subject))

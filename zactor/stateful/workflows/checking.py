@@ -95,7 +95,7 @@ class RunCheck:
                 name = wire.rpartition(".")[2]
                 kind = type(self._entity).__name__
                 hint = f"receive it; or, to leave it unread, write `signals = ({name},)` in {kind}"
-                raise UnreadableRun(f"the signal {name} waits, and {kind} takes no such signal any more: {hint}")
+                raise UnreadableRun(f"the signal {name} is still queued, but {kind} no longer accepts it: {hint}")
 
     def _replay(self, run: StoredRun, tables: RunTables) -> None:
         """Raise `RunDiffers`. An argument counts as changed only if a second replay computes the same new value."""

@@ -300,7 +300,7 @@ def _names_runs(
 ) -> bool:
     """Return whether a command names its runs one by one, and not by a filter or `--all`. Raises `UserError`."""
     if not set(wanted.statuses) & set(action.statuses):
-        raise UserError(f"{action.verb} is for runs that are {' or '.join(action.statuses)}; change --status")
+        raise UserError(f"{action.verb} applies only to runs that are {' or '.join(action.statuses)}; change --status")
     if wanted.is_given or is_all:
         for each in addresses:
             if ":" in each:

@@ -161,8 +161,10 @@ class RunDriver:
             expected = " or ".join(each.__name__ for each in run.entity._first) or "no message, since it has no `run`"
             raise Refused(f"a run of {type(run.entity).__name__} begins with {expected}, not {type(message).__name__}")
         if again and run.header.status == PARKED and run.header.is_cancelled and not self._has_rules_of_0_4():
-            ways = "correct it and retry it, or give it up with `zactor state erase`"
-            raise RunParked(f"nothing was started: the cancelled run {run.context.name} cannot end; {ways}")
+            raise RunParked(
+                f"nothing was started: the cancelled run {run.context.name} failed before it could end; "
+                "fix the code and retry that run, or discard it with `zactor state erase`"
+            )
         if run.header.status != UNSTARTED and not (again and run.header.status in ENDED):
             return False
         body = stored_value(message, type(message).__name__)
@@ -196,7 +198,7 @@ class RunDriver:
         is_awaited = execution is not None and any(message.wire in each.details for each in execution.receiving)
         if (len(waiting) >= SIGNALS_MAX or is_full) and not is_awaited:  # else the run could never take the others
             amount = f"{SIGNALS_SIZE_MAX >> 20} MiB of" if is_full else f"{SIGNALS_MAX:,}"
-            raise Overloaded(f"{amount} signals wait for {run.context.name} already")
+            raise Overloaded(f"{amount} signals are already queued for {run.context.name}, which is the limit")
         run.values.note_signal(body)
         header.signals = max(header.signals + 1, run.now_ns)  # its number is its time: see `arrivals.py`
         run.table(SIGNALS)[header.signals, message.wire] = body
@@ -233,7 +235,7 @@ class RunDriver:
         run = self.run
         context = run.context
         if (sender_name(context.cell.kernel.current) or "")[:1] != "@":
-            raise Forbidden(f"only a command may erase {context.name}")
+            raise Forbidden(f"only the command line or a client may erase {context.name}")
         for asker, key in run.attributes.get(ASKERS, ()):
             context.tell(Ref(asker), failure_of(key, NoSuchEntity(f"{context.name} was erased before its end")))
         if run.header.status == PARKED:

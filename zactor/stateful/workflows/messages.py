@@ -50,8 +50,8 @@ class RunStatus:
 
     While the run is running, `waits_for` says what it awaits, and `place` names the line, such as `shop.py:41`. A
     parked run has failed, and waits for a retry. `error` says why a run is parked or was refused. Times are nanoseconds
-    since 1970; `ended_ns` is 0 until the end. In the answer of `start`, `is_new` says whether that call has started the
-    run; elsewhere `is_new` is None.
+    since 1970; `ended_ns` is 0 until the end. If this status was returned by `start`, `is_new` says whether that call
+    started a new run. Otherwise, `is_new` is None.
 
     Three fields describe a step that is being retried. They are 0 or "" if there is no such step. If there are several,
     they describe the step with the most attempts.
@@ -60,7 +60,7 @@ class RunStatus:
     - `last_error` is the error of the previous attempt.
     - `next_attempt_ns` is the time at which the pause before the attempt ends. A `Limit` may delay the attempt further.
 
-    `is_cancelled` says that the run was cancelled, even if it is parked or is still undoing its work.
+    `is_cancelled` is true once the run has been cancelled, even while the run is parked or is still cleaning up.
     """
 
     status: str
@@ -85,7 +85,8 @@ class GetStatus(Message[RunStatus], wire="zactor.GetStatus", idempotent=True):
 class GetResult(Message[Any], wire="zactor.GetResult", idempotent=True):
     """Asks a workflow run for its result, and waits until it has one.
 
-    The ask raises the `Refused` that has ended the run, or `RunCancelled`, `RunParked` or `NoSuchEntity`.
+    If the run ended by raising `Refused`, the ask raises that exception. It can also raise `RunCancelled`, `RunParked`
+    or `NoSuchEntity`.
     """
 
 

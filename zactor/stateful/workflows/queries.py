@@ -92,7 +92,9 @@ def _load(entity: Any, context: Any) -> Execution:
         rows = readable_history(list(vars(entity)[HISTORY].values()), shapes, is_current=is_current)
         execution = _replay_ended(make, rows, header.status) if header.status in ENDED else _replay(make(), rows, [])
     except RunDiffers as differs:
-        raise RunNotReplayable(f"today's code cannot replay {context.name} for a query: the run {differs}") from None
+        raise RunNotReplayable(
+            f"the current code cannot replay {context.name} for a query: the run {differs}"
+        ) from None
     execution.is_for_queries = True
     if is_current:
         context.memory = execution
@@ -114,8 +116,8 @@ def _begin(entity: Actor, context: Entity) -> RunHeader:
     if attributes[HISTORY]:
         return header
     if header.status == PARKED:
-        raise RunParked(f"{context.name} is parked before its first await, so it has set nothing: {header.error}")
-    raise Refused(f"{context.name} keeps continuing as new, and does not wait: ask again")
+        raise RunParked(f"{context.name} failed before its first await, so it has no state to query: {header.error}")
+    raise Refused(f"{context.name} cannot answer while it keeps calling continue_as_new; try again")
 
 
 def _replay(execution: Execution, rows: list[bytes], last_rows: list[bytes]) -> Execution:

@@ -200,7 +200,7 @@ class _ReadOnlyExecution:
     def __getattr__(self, name: str) -> NoReturn:
         hint = "do that in `run`, after a signal"
         raise TypeError(
-            f"a query only reads the attributes of its run, and cannot send, wait, draw, emit or patch: {hint}"
+            f"a query is read-only, so it cannot send messages, wait, or use `rng`, `emit` or `patched`: {hint}"
         )
 
 
@@ -224,4 +224,4 @@ class _FutureView:
     def __getattr__(self, name: str) -> Any:
         if name in ("done", "cancelled", "cancelling", "get_name"):
             return getattr(self._future, name)
-        raise AttributeError(f"a query only reads its run, so a task or a future has no `{name}` there")
+        raise AttributeError(f"a query is read-only, so it cannot use `{name}` of a task or a future")

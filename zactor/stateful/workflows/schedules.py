@@ -67,9 +67,9 @@ class Schedule:
         nightly = Schedule(at, Night())
 
     If a run is repeated after `zactor restore`, its steps get the same idempotency keys as before. That is because
-    zactor derives them from the schedule's name, the scheduled time, the key of the run, and its calls. For the
-    same reason, two topologies with the same nodes and code get the same keys. However, a repeated run gets different
-    random numbers from `self.rng`, and so do the runs that it starts.
+    zactor derives them from the schedule's name, the scheduled time, the key of the run, and the calls that the run
+    makes. For the same reason, two topologies with the same nodes and code get the same keys. However, a repeated run
+    gets different random numbers from `self.rng`, and so do the runs that it starts.
 
     If you rename a schedule, it counts as a new schedule, and starts its first run at the next scheduled time.
 
@@ -90,14 +90,14 @@ class Schedule:
     def __init__(self, cron: Cron | None, message: Message[Any]) -> None:
         if not isinstance(cron, Cron) or not isinstance(message, Message):
             found = f"{cron!r:.60} and {message!r:.60}"
-            raise TypeError(f"Schedule takes a Cron and a message, and got {found}; write: {_EXAMPLE}")
+            raise TypeError(f"Schedule takes a Cron and a message, but got {found}; write: {_EXAMPLE}")
         self.cron = cron
         self.message = message
 
     def __set_name__(self, owner: type, name: str) -> None:
         if issubclass(owner, Actor) and not hasattr(owner, "_schedules_in"):
             fix = "in another actor, call self.every(Cron(...), message) in on_start"
-            raise TypeError(f"{owner.__name__}.{name} is a Schedule, which starts the runs of a Workflow; {fix}")
+            raise TypeError(f"{owner.__name__}.{name} is a Schedule, which only a Workflow can have; {fix}")
 
     def __repr__(self) -> str:
         return f"Schedule({self.cron!r}, {self.message!r})"

@@ -118,7 +118,7 @@ class _Refusal:
 
 
 class Workflow(Actor):
-    """The base class of workflows: coroutines that survive crashes. Each key has one *run* of the method `run`.
+    """The base class of workflows: coroutines that survive crashes. Each execution (a *run*) has its own key.
 
         class Checkout(Workflow):
             stock: Keyed[Reserve]
@@ -148,8 +148,8 @@ class Workflow(Actor):
     - The constants of your modules are not copied, so `self.state is IDLE` holds. Do not change them in a query.
       However, a global list, tuple or dict is copied. An object that is kept only in a function's cache is copied, too.
       Compare such values with `==`, and not with `is`.
-    - If a run is parked, has ended or is not in memory, its first query replays it from its history. A parked run shows
-      the state at its last await before the failure.
+    - If a run is parked, has ended or is not in memory, its first query replays it from its history. For a parked run,
+      the query sees the attributes as they were at the last await before the failure.
     - If a query fails, zactor has to replay the run afterwards. The same is true if the query reads an object that
       cannot be copied, such as a generator or a client.
     """
@@ -237,14 +237,15 @@ class Workflow(Actor):
 
         The function runs at least once, and only after the run's progress so far is committed. A `def` runs in a
         thread, and an `async def` on the event loop of the process. If the function has a parameter `idempotency_key`,
-        that parameter gets a text which is the same in all attempts of this step, and in no other step. A parameter of
+        that parameter gets a string that is unique to this step, and the same in all its attempts. A parameter of
         the type `Attempt` has that key, too, and shows whether the step is cancelled or the node is stopping. Each
         attempt gets its own copy of the arguments, except for resources such as clients.
 
-        After `timeout_s` a coroutine is cancelled, while a thread keeps running and its result is ignored. The pause
-        between two attempts outlives crashes. An attempt that a crash interrupts does not count against `retries`. It
-        begins again within 1 s, or within 10 s if it had run for a long time. Before a run ends, it waits for the steps
-        that it has not awaited. If some of them fail, the run ends with the error of the step that was called first.
+        After `timeout_s` a coroutine is cancelled, while a thread keeps running and its result is ignored. A crash does
+        not reset the pause between two attempts. An attempt that a crash interrupts does not count against `retries`.
+        It begins again within 1 s, or within 10 s if it had run for a long time. Before a run ends, it waits for the
+        steps that it has not awaited. If some of them fail, the run ends with the error of the step that was called
+        first.
 
         The arguments that an attempt gets:
 
@@ -339,14 +340,14 @@ class Workflow(Actor):
     def receive(self, kind: Any, timeout_s: TimeSpan | None = None) -> Awaitable[Any]:
         """Wait for a message to this run (a signal) of the given classes: `await self.receive(Approve | Reject)`.
 
-        The result is the oldest waiting signal, even if it came before this call.
+        Signals are queued, so this returns the oldest matching signal, even if it arrived before the call.
 
-        If a signal is sent to a run that never starts, it is erased after the time `retention`. The warning
+        If a signal is sent to a run that never starts, it is erased when the `retention` period ends. The warning
         `signals_not_received` names the signals that were never received. If you pass a variable as `kind`, list its
         possible classes in your workflow class: `signals = (Approve, Reject)`.
 
         Raises:
-            TimeoutError: At the await, if none has come after `timeout_s`.
+            TimeoutError: No signal arrived within `timeout_s`. The `await` raises this.
         """
         kinds = message_classes(kind)
         for each in kinds:
@@ -412,8 +413,8 @@ class Workflow(Actor):
                 await self.step(fee, order)
 
         Within a run, the same `name` always gives the same answer. Give each code change its own name. Do not remove or
-        rename the call while runs from before the change exist. zactor detects that error only if the old and the new
-        branch make different calls.
+        rename the call while runs from before the change exist. If you do, zactor notices the mistake only if the old
+        and the new branch make different calls.
         """
         return self._execution.patched(str(name), _caller(self))
 
@@ -533,7 +534,9 @@ def _check_members(kind: type, own: list[type]) -> None:
         for name, field in own_fields(base).items():
             if field.factory is not None and (name[0] == "_" or not field.parameter):
                 where = f"{place_of_class(base)}: {kind.__name__}.{name}"
-                raise TypeError(f"{where} has a factory, but no `__init__` is called for a run; set it in `run`")
+                raise TypeError(
+                    f"{where} has a default factory, which a workflow never calls; set the attribute in `run`"
+                )
     if any(name in annotated and name[0] != "_" for name in slots_of(kind)):
         fix = "remove them, or write slots=False at @dataclass or @define"
         raise TypeError(
@@ -555,7 +558,7 @@ def _check_query(kind: type, handler: Handler, *, is_taken: bool) -> None:
     else:
         return
     where = f"{place_of(handler.function)}: {kind.__name__}.{handler.function.__name__}"
-    raise TypeError(f"{where}: a handler of a workflow is a query, which only reads and answers, but {problem}")
+    raise TypeError(f"{where}: a workflow's handler must be a read-only query, but {problem}")
 
 
 def _first_messages(kind: Any) -> tuple[Any, ...]:

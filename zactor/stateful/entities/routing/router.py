@@ -94,7 +94,7 @@ class ShardRouter:
         try:
             name, _, slot = parse_address(target.name)
             if is_stream(message):
-                raise UserError(f"{target.name} is durable, so it gives one answer; stream from a plain actor")
+                raise UserError(f"{target.name} is durable, so it cannot answer with a stream; use a non-durable actor")
         except UserError as problem:
             kernel.dead_letter("unhandled", mail, target.name.partition(":")[0], Unhandled(str(problem)))
             return None

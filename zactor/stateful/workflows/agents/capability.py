@@ -72,15 +72,15 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
 
     Each request to the model and each call of a tool is a workflow step, whose result is stored. The run's feed, which
     clients read with `Client.follow`, gets `TextDelta`, `TextRejected` and `ToolEnded`. If the workflow has
-    `signals = (Approval,)`, a tool that needs approval emits `ApprovalNeeded`, and waits. Outside of a run the agent
-    works as without this capability. See `zactor help agents`.
+    `signals = (Approval,)`, a tool that needs approval emits `ApprovalNeeded`, and waits. Outside a workflow, this
+    capability has no effect. See `zactor help agents`.
 
     Args:
         emits: Whether the feed gets the model's text and the calls of tools. If False, the model need not stream. Pass
             False if your hooks must see a text before any reader does. Also pass False if a `FallbackModel` checks
             responses, because it cannot check streamed ones.
         models: Further models by their names, for `agent.run(model=...)`.
-        event_stream_handler: A handler of pydantic-ai. It runs in steps, so it sees each event at least once.
+        event_stream_handler: pydantic-ai's event handler. It runs inside steps, so it gets each event at least once.
         name: The name under which workflow histories store the agent's steps. The default is the agent's name. Give the
             old one here when you rename an agent.
     """
@@ -199,7 +199,7 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
 
     # --- signals
     def external_event_waiter(self) -> SignalWaiter:
-        """Return the object with which pydantic-ai waits until the workflow run gets an `ExternalEvent` message."""
+        """Return the object that pydantic-ai uses to wait for an `ExternalEvent` message."""
         return SignalWaiter(self.name)
 
     async def handle_deferred_tool_calls(

@@ -23,7 +23,7 @@ class TextDelta(Message[None]):
 
 
 class TextRejected(Message[None]):
-    """Tells a reader to discard the `TextDelta` items with this `response` id: a validator or a hook rejected them.
+    """A validator or a hook has rejected the model's text. Discard all `TextDelta` items with this `response` id.
 
     Another answer follows. If a hook has changed the response, the new text comes with the same `response` id.
     """
@@ -41,8 +41,7 @@ class ApprovalNeeded(Message[None]):
 
     - The default comes from a `default_factory`.
     - The argument's type is a union, and the model's value fits several of its types.
-    - The default is for a field of an object, and the model gave that object a key that is not in the schema, such as
-      an alternative name (alias) of a field.
+    - The default belongs to an object in which the model used a key that the schema does not list, such as an alias.
 
     The tool runs with the arguments that were approved, even if you deploy code with other defaults meanwhile. If the
     new code makes that impossible, the tool does not run, and the call fails with pydantic-ai's `UserError`.

@@ -71,7 +71,7 @@ def tool_steps(*tools: str, **options: Unpack[AgentStepOptions]) -> contextlib.A
     The options are those of `model_steps`, but `retries` is 0 by default. If no agent in the block has a tool that you
     name, zactor logs the warning `tool_not_found`.
 
-    After you deploy new code, a tool call may get other arguments than those that were approved. Such a call normally
+    After you deploy new code, a tool call may get arguments that differ from the approved ones. Such a call normally
     fails. Pass `new_arguments=True` to let it run.
     """
     for each in tools:
