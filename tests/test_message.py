@@ -321,13 +321,13 @@ def test_bytes_alone_are_split_when_they_are_many() -> None:
 
 @pytest.mark.parametrize("blobs", [(), (b"a",), (b"a", b"b", b"c")])
 def test_too_few_or_too_many_pieces_are_refused_by_number(blobs: tuple[bytes, ...]) -> None:
-    with pytest.raises(ValueError, match=f"{len(blobs)} pieces of bulk came for Image, which has 2"):
+    with pytest.raises(ValueError, match=f"Image has 2 Bulk fields, but data for {len(blobs)} arrived"):
         unsplit(Image(name="a", pixels=b""), blobs)
 
 
 @pytest.mark.parametrize("bad", ["text", bytearray(b"x"), memoryview(b"x"), None, 7])
 def test_bulk_that_is_no_bytes_is_refused_with_its_field(bad: Any) -> None:
-    with pytest.raises(TypeError, match=rf"Image\.mask is Bulk, so it is bytes, not {type(bad).__name__}"):
+    with pytest.raises(TypeError, match=rf"Image\.mask is Bulk, so it must be bytes, not {type(bad).__name__}"):
         split(Image(name="a", pixels=b"", mask=bad))
 
 

@@ -351,10 +351,10 @@ class Actor:
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterable[Need]:  # noqa: ARG003
-        """Override this to declare how many of which actors must be running for the node to work.
+        """Override this to declare the quorums that this node depends on.
 
-        Return a `Need` for each such group of actors (a quorum). `zactor check` warns if the loss of one host or zone
-        would leave too few of these actors.
+        Return a `Need` for each quorum. It names a group of actors, and how many of them must be running. `zactor
+        check` warns if the loss of one host or zone would leave too few of these actors.
         """
         return ()
 
@@ -371,7 +371,7 @@ class Actor:
         """
 
     def on_turn_end(self) -> None:
-        """Override this to do work once for many messages.
+        """Override this to run code after each batch of messages, for example to flush a buffer.
 
         An actor handles its waiting messages and other inputs in batches, called turns. zactor calls this method after
         each turn in which the actor has handled something.
@@ -423,10 +423,11 @@ class Actor:
         raise error
 
     def checkpoint(self) -> Any:
-        """Return the actor's state for `from_checkpoint`. The state may contain plain values, messages and refs.
+        """Override this to return a snapshot of the actor's state, made of plain values, messages and refs.
 
         zactor records the inputs of actors, so that you can replay them. A recording may overwrite its oldest inputs,
-        so a replay cannot always begin at the actor's start. It then begins from a state that this method has returned.
+        so a replay cannot always begin at the actor's start. In that case, the replay passes one of these snapshots to
+        `from_checkpoint`, and begins there.
         """
         slots = {name: getattr(self, name) for name in slots_of(type(self)) if hasattr(self, name)}
         return {name: value for name, value in (vars(self) | slots).items() if name != "_cell"}
@@ -457,7 +458,7 @@ class Actor:
 
         Raises:
             Overloaded: The target's mailbox or the connection is full. A link with `overflow="drop"` drops instead.
-            TooLarge: The arrays and `Bulk` of the message exceed 1 GiB, or the rest exceeds 8 MiB.
+            TooLarge: The message has more than 1 GiB of arrays and `Bulk` fields, or more than 8 MiB of other data.
         """
         sender = self._cell
         kernel = sender.kernel
@@ -521,8 +522,8 @@ class Actor:
         Args:
             timeout_s: How long to wait. The wait also ends at the deadline of the request that this actor is currently
                 handling.
-            later: The `Later` of a deferred request on whose behalf you ask. The deadline of that request then applies,
-                instead of the deadline of the current message.
+            later: If you ask in order to answer a request that you deferred with `self.later()`, pass its `Later`. The
+                deadline of that request then applies, instead of the deadline of the current message.
             retry: Ask again within `timeout_s` while the target restarts or moves. The message must be `idempotent`.
 
         Raises:
@@ -557,7 +558,7 @@ class Actor:
             If a subscriber's mailbox is full, that subscriber does not get the message.
 
             Raises:
-                TooLarge: The arrays and `Bulk` of the message exceed 1 GiB, or the rest exceeds 8 MiB.
+                TooLarge: The message has more than 1 GiB of arrays and `Bulk` fields, or more than 8 MiB of other data.
                 TypeError: The class of the message is not among those declared in `Topic[...]`.
             """
             cell = self._cell
@@ -618,7 +619,7 @@ class Actor:
                     permit.
 
             Returns:
-                The key of the step: a text that is the same in all its attempts, and in no other step.
+                The step's idempotency key: a string that is unique to this step, and the same in all its attempts.
 
             Raises:
                 TypeError: The actor is not durable, or the function or `then` does not fit.
@@ -728,7 +729,9 @@ class Actor:
                 TypeError: The actor is not durable.
             """
             if self._durability is None:
-                raise TypeError(f"{type(self).__name__} has no feed: add durable=True to its class, or use a topic")
+                raise TypeError(
+                    f"{type(self).__name__} is not durable, so it cannot emit; add durable=True, or use a topic"
+                )
             self._durability.emit(self, item)
 
         def count(self, name: str, by: float = 1) -> None:
@@ -777,7 +780,7 @@ class Actor:
         """Send a message as `tell` does, but wait while the target's mailbox or the connection is full.
 
         Raises:
-            Overloaded: At the await, if the target is still full after `timeout_s`.
+            Overloaded: The target is still full after `timeout_s`. You get this error when you await the result.
         """
         sender = self._cell
         cell = target.cell
@@ -862,12 +865,12 @@ class Actor:
 
     @property
     def disk(self) -> Disk:
-        """The files in this actor's own folder, which outlive its restarts."""
+        """Access to the files in this actor's own folder. The files survive restarts."""
         return Disk(self._cell)
 
     @property
     def zeromq(self) -> ZeroMQPort:
-        """A socket for programs that speak plain ZeroMQ to this actor."""
+        """A socket through which this actor talks to ZeroMQ programs that do not use zactor."""
         return ZeroMQPort(self._cell)
 
     @property
@@ -907,7 +910,7 @@ class Actor:
                 on the event loop of the process, so use `in_thread` for a function that blocks.
 
         Raises:
-            Exception: At the await, the exception that the function has raised.
+            Exception: Awaiting the result raises any exception that the function has raised.
         """
         return self._cell.kernel.waits.call(self._cell, function, values, named)
 
@@ -928,7 +931,7 @@ class Actor:
         in the same thread. The result is recorded, so a replay does not run the function again.
 
         Raises:
-            Exception: At the await, the function's exception. `StopIteration` comes as a `RuntimeError`.
+            Exception: Awaiting the result raises the function's exception. `StopIteration` becomes `RuntimeError`.
         """
         return self._cell.kernel.waits.in_thread(self._cell, function, values, named)
 
@@ -947,7 +950,7 @@ class Actor:
 
         Raises:
             TypeError: A setting is unknown or missing, or the kind is durable.
-            ValueError: The name is taken, or has other characters than a-z, 0-9, - and _.
+            ValueError: The name is taken, or contains characters other than a-z, 0-9, - and _.
         """
         # The keywords `kind` and `name` are the parameters, unless those were given by position. Then they are
         # settings.
@@ -963,7 +966,7 @@ class Actor:
         self._cell.kernel.life.watch(self._cell, target)
 
     def unwatch(self, target: Ref[Any]) -> None:
-        """End a `watch`: no further `Down` or `Up` of that actor comes."""
+        """Stop watching an actor. You get no more `Down` or `Up` messages about it."""
         self._cell.kernel.life.unwatch(self._cell, target)
 
     def stop(self, child: Ref[Any] | None = None) -> None:

@@ -88,7 +88,7 @@ class Later(Generic[A]):
         return ask is None or bool(ask.flags & 4)  # `zactor.kernel.formats.wire.JOB`
 
     def accept(self) -> bool:
-        """Take responsibility for a job: a message whose sender does not wait for the result (see `is_job`).
+        """Confirm that this actor will finish a job, that is, a message whose sender does not wait for the result.
 
         If the job came through a gateway, the gateway now answers HTTP 202. From here on the job has no deadline, and a
         graceful stop waits for it. Call `reply` when the job is done. The job becomes a dead letter if you call `fail`,
@@ -99,7 +99,7 @@ class Later(Generic[A]):
             responsible: the balancer waits for the job to finish, and reports it if it is lost.
 
         Raises:
-            Overloaded: The node is stopping. Give that error to `fail`.
+            Overloaded: The node is stopping. Pass this exception to `fail`.
         """
         cell = self._cell or self._take()
         is_accepted: bool = cell.kernel.accept_job(cell, self)
@@ -107,7 +107,7 @@ class Later(Generic[A]):
 
     @property
     def has_parts(self) -> bool:
-        """Whether this request is for a stream, and `Actor.forward` has already passed items back to the asker.
+        """Whether `Actor.forward` has already passed some items of the requested stream back to the sender.
 
         If so, do not retry the stream at another actor.
         """
@@ -115,7 +115,7 @@ class Later(Generic[A]):
         return relay is not None and bool(relay.reading())
 
     def reply(self, value: A) -> None:
-        """Send the answer. An asker that has given up by now gets nothing.
+        """Send the answer. It is discarded if the sender is no longer waiting.
 
         Raises:
             ReplyDropped: This `Later` was answered before.

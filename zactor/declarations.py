@@ -132,7 +132,7 @@ class NodeConfig(msgspec.Struct):
 
 
 class Need(msgspec.Struct, frozen=True):
-    """A quorum that a node needs in order to work: `least` or more of the given `actors` must be running.
+    """A quorum that a node needs: a group of `actors`, and the minimum number of them that must run (`least`).
 
     `zactor check` warns if the loss of one host would leave too few. `who` and `otherwise` are phrases for that
     warning. `who` says what the actors are, such as "peers". `otherwise` describes the consequence of the loss, such as

@@ -199,7 +199,8 @@ class ActorStopped(Failure):
 class ConnectionLost(Failure):
     """The target's process has died, or the connection to that process has broken.
 
-    `sent` is False if the message never left, so that it is safe to ask again. Else the message may have been handled.
+    If `sent` is False, the message was never sent, and it is safe to ask again. Otherwise the message may have been
+    handled.
     """
 
     def __init__(self, text: str = "", detail: str = "sent") -> None:
@@ -265,7 +266,7 @@ class ReplyDropped(ZactorError):
 
 
 class Cancelled(BaseException):
-    """The exception that is raised in a waiting handler when its asker has gone away, or its deadline has passed.
+    """Raised at a handler's `await` when the request's sender has gone away, or the request's deadline has passed.
 
     As in asyncio and trio, it is a `BaseException`, so that `except Exception` does not keep a cancelled handler alive.
     """

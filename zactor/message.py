@@ -85,16 +85,16 @@ KEY_SIZE_MAX = 200
 def check_key(node: str, key: str) -> None:
     """Raise `InvalidKey` unless `key` is a text of 1 to 200 bytes, which can name an entity of `node`."""
     if not isinstance(key, str):
-        raise InvalidKey(f"a key of {node} is a text, not a {type(key).__name__}: write str(key)")
+        raise InvalidKey(f"a key of {node} must be a string, not a {type(key).__name__}: write str(key)")
     if not key:
         raise InvalidKey(f"the key of an entity of {node} is empty; write {node}:KEY")
     try:
         size = len(key) if key.isascii() else len(key.encode())
     except UnicodeEncodeError:
-        raise InvalidKey(f"the key {key[:40]!r} of {node} is no valid Unicode; decode it as UTF-8") from None
+        raise InvalidKey(f"the key {key[:40]!r} of {node} is not valid Unicode; decode it as UTF-8") from None
     if size > KEY_SIZE_MAX:
         found = f"{key[:40]!r}... of {node} has {size:,} bytes"
-        raise InvalidKey(f"the key {found}, and at most {KEY_SIZE_MAX} are allowed: use a hash of it")
+        raise InvalidKey(f"the key {found}, but at most {KEY_SIZE_MAX} are allowed: use a hash of it")
 
 
 class Keyed(Ref[M_contra]):
@@ -274,7 +274,7 @@ else:
 
         def __setattr__(cls, name, value):  # noqa: N805
             if name == "__match_args__":  # `@dataclass` sets this, and msgspec would say only "readonly attribute"
-                raise TypeError(f"{cls.__name__} is a Message, which makes its own fields; remove @dataclass")
+                raise TypeError(f"{cls.__name__} is a Message, so it cannot also be a dataclass; remove @dataclass")
             super().__setattr__(name, value)
 
     class Message(msgspec.Struct, Generic[A_co], metaclass=MessageType):
@@ -385,8 +385,8 @@ def item_type(kind: Any) -> Any:
 class Envelope(msgspec.Struct, frozen=True):
     """The metadata of a message, which a handler gets if it has a second parameter `envelope`.
 
-    `id` is the id of the message. `cause` is the id of the input, such as another message, that the sender was handling
-    when it sent this one. `root` is the id of the first message in this chain of causes.
+    `id` is the id of the message. `cause` is the id of the message (or other input) that caused the sender to send it.
+    `root` is the id of the first message in this chain of causes.
     """
 
     sender: Ref[Any] | None
@@ -473,8 +473,8 @@ def check_sendable(kind: type[Message[Any]]) -> None:
     """Raise TypeError if a field or the answer of a message's class has a type that can never be sent."""
     if bulk_fields(kind) and hasattr(kind, "__post_init__"):
         raise TypeError(
-            f"{kind.__name__} has Bulk and __post_init__, which would see the Bulk field empty; check that field in "
-            "the handler"
+            f"{kind.__name__} has Bulk and __post_init__, which runs before the Bulk data is filled in; check "
+            "that field in the handler"
         )
     for name, part in types_of(kind).items():
         _check_type(f"{kind.__name__}.{name}", part, (kind,))

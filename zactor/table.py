@@ -38,7 +38,7 @@ class Table(MutableMapping[K, V]):
     stored. A row (a key with its value) may have at most 1 MiB, and cannot contain another table.
 
     You may change a value in place, as the example does. But get the value from the table each time that your handler
-    runs. If you change it through a reference that an earlier call has kept, the change is not stored.
+    runs. If you keep a reference to the value and change it in a later handler call, the change is not stored.
 
     Example:
         class Shop(Actor, durable=True):
@@ -141,7 +141,7 @@ def changed_rows(table: Table[K, Any], dumps: Callable[[Any], bytes] = dumps) ->
             encoded_key = encoded(key) if key.__class__ is int else dumps(key)  # a fast path, with the same bytes
         content = encoded(value) if value.__class__ is bytes else dumps(value)
         if (size := len(encoded_key) + len(content)) > ROW_SIZE_MAX:
-            raise TooLarge(f"the row {key!r:.60} has {size:,} bytes, and at most {ROW_SIZE_MAX:,} are kept: split it")
+            raise TooLarge(f"the row {key!r:.60} has {size:,} bytes, but the limit is {ROW_SIZE_MAX:,}: split it")
         if content != before:
             changed[key] = number, encoded_key, content
     return changed

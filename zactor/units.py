@@ -65,7 +65,7 @@ _QUANTITY = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,19})?) ?([A-Za-zµ/]+)")
 
 
 class Nanoseconds(int):
-    """The value of a `Duration` setting: an `int` that timers and timeouts read as nanoseconds, and not as seconds.
+    """The value of a `Duration` setting: a subclass of `int` that timers and timeouts interpret as nanoseconds.
 
     Adding or subtracting two `Nanoseconds`, or multiplying one by an integer, gives `Nanoseconds` again. All other
     arithmetic gives plain numbers.

@@ -287,7 +287,7 @@ REFUSED = {
         "overrides Counter.add, so it handles the same message; write `def add"
     ),
     "def add(self, amount: int = 1) -> str: ...": "overrides Counter.add",
-    "def add(self, amount: int = 2) -> int: ...": "use the same defaults as Counter.add",
+    "def add(self, amount: int = 2) -> int: ...": "the same defaults as those of Counter.add",
     "@staticmethod\ndef f(a: int) -> int: ...": "a `def` that takes `self`",
     "def f(self, a: int = None) -> int: ...": r"`a` has the default None; add `\| None`",
     "def f(self, a: object = object()) -> int: ...": "the default of `a` is of the class object",
@@ -316,10 +316,10 @@ def test_a_wrong_method_is_refused_with_its_line_and_a_fix(definition: str, expe
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
-        ("@doubled\n@method\ndef f(self) -> int: ...", "write @method first"),
+        ("@doubled\n@method\ndef f(self) -> int: ...", "must be the outermost decorator"),
         ("@on\n@method\ndef f(self) -> int: ...", "has both @method and @on"),
         ("@method(interleave=True)\ndef f(self) -> int: ...", "only an async handler"),
-        ("@method(idempotent=True)\ndef add(self, amount: int = 1) -> int: ...", "belong to Counter.add"),
+        ("@method(idempotent=True)\ndef add(self, amount: int = 1) -> int: ...", "inherited from Counter.add"),
         ("@on\ndef f(self, amount: int) -> int: ...", "for plain parameters write @method"),
         ("class Sign(Message[None]):\n    signed: bool", "Sign has the field `signed`"),
     ],
@@ -555,7 +555,7 @@ def test_an_override_may_repeat_the_options_of_its_base() -> None:
         ("@method\ndef f(self, a: Envelope | None) -> int: ...", "takes an Envelope"),
         ("@method\n@classmethod\ndef f(cls) -> int: ...", "a `def` that takes `self`"),
         ("@method\n@property\ndef f(self) -> int: ...", "cannot be a property"),
-        ("@method('shop.F')\ndef f(self) -> int: ...", "takes options by keyword"),
+        ("@method('shop.F')\ndef f(self) -> int: ...", "takes only keyword options"),
         ("@method(concurrency=2)\ndef f(self) -> int: ...", "a plain def handles one message at a time"),
     ],
     ids=range(10),

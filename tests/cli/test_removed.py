@@ -141,7 +141,7 @@ def test_a_stopped_launcher_gets_no_request_to_carry_out_later(home: Home, monke
         launcher.bind(str(home.sockets / control.SOCKET))
         launcher.listen()
 
-        with pytest.raises(Unreachable, match="nothing was done: the launcher of hello is stopped"):
+        with pytest.raises(Unreachable, match="nothing was done: the launcher of hello is suspended"):
             control.ask_launcher(home, control.Nodes("stop", ("greeter",), 1.0))
 
         with launcher.accept()[0] as connection:

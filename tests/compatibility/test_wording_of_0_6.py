@@ -12,7 +12,7 @@ from tests.support.older import python_with
 pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.platform]
 
 SHOP = """
-from zactor import Actor, Failure, Keyed, Message, Ref, Refused, Workflow, Workload, on
+from zactor import Actor, Failure, Keyed, Message, Ref, Refused, Table, Workflow, Workload, on
 from zactor.stateful.workflows.messages import CancelFoundRun
 
 class Do(Message[int]):
@@ -25,6 +25,17 @@ class Desk(Actor):
             self.spawn(Desk, name="No Name")
         raise Refused("closed today")
 
+class Shelf(Actor, durable=True):
+    rows: Table[str, bytes]
+
+    @on
+    def do(self, message: Do) -> int:
+        self.rows["tea"] = bytes(2_000_000)
+        return 1
+
+class Cart(Shelf, durable=True, keyed=True):
+    pass
+
 class Trip(Workflow):
     async def run(self, message: Do) -> int:
         raise Refused("sold out")
@@ -32,10 +43,13 @@ class Trip(Workflow):
 class Users(Workload):
     desk: Ref[Do]
     trips: Keyed[Do]
+    shelf: Ref[Do]
+    carts: Keyed[Do]
 
     async def run(self) -> None:
         trip = self.trips["a"]
         asks = [(self.desk, Do(what="buy")), (self.desk, Do(what="misuse"))]  # the misuse ends the simulation
+        asks = [(self.shelf, Do(what="put")), (self.carts["a"], Do(what="put")), *asks]
         for target, message in [(trip, Do(what="go")), (trip, CancelFoundRun(started_us=1)), *asks]:
             try:
                 await self.ask(target, message)
@@ -47,7 +61,14 @@ name: old
 nodes:
   desk: {kind: ./shop.py:Desk}
   trips: {kind: ./shop.py:Trip, shards: 1}
-sim: {workload: ./shop.py:Users, links: {desk: desk, trips: trips}, clients: 1, for: 3s, heal: 1s}
+  shelf: {kind: ./shop.py:Shelf}
+  carts: {kind: ./shop.py:Cart, shards: 1}
+sim:
+  workload: ./shop.py:Users
+  links: {desk: desk, trips: trips, shelf: shelf, carts: carts}
+  clients: 1
+  for: 3s
+  heal: 1s
 nemesis: [{at: 2s, do: kill, node: desk}]
 """
 
@@ -69,7 +90,13 @@ def zactor(folder, source, *words):
 
 
 @pytest.mark.parametrize(
-    ("node", "old_words"), [("desk", "is no name for a child"), ("trips:a", "that was found has been erased")]
+    ("node", "old_words"),
+    [
+        ("desk", "is no name for a child"),
+        ("trips:a", "that was found has been erased"),
+        ("shelf", "are kept: split it"),
+        ("carts:a", "are kept: split it"),
+    ],
 )
 def test_an_error_that_zactor_has_reworded_is_as_recorded(recorded, node, old_words):
     assert old_words in zactor(recorded, SHOP, "logs").stdout
@@ -86,8 +113,9 @@ def test_an_error_that_zactor_has_reworded_is_as_recorded(recorded, node, old_wo
         ("desk", "No Name", "Another Name", "is not a valid name"),
         ("desk", 'self.spawn(Desk, name="No Name")', "self.emit(1)", "TypeError"),
         ("trips:a", "sold out", "full", "sold out"),
+        ("carts:a", "tea", "milk", "milk"),
     ],
-    ids=["the user's text", "a quoted value", "another class", "the text of a run"],
+    ids=["the user's text", "a quoted value", "another class", "the text of a run", "a value in a wrapped error"],
 )
 def test_a_change_by_the_user_differs(recorded, node, old, new, shown):
     done = zactor(recorded, SHOP.replace(old, new), "replay", node)

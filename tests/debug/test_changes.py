@@ -344,7 +344,7 @@ class Owner:
         (Owner(), "its type Owner cannot be copied"),
         (Placeholder("a connection"), "its type Placeholder cannot be copied"),
         (np.array([[], 1], object), "its type ndarray cannot be copied"),
-        (np.zeros((8 << 20) + 1, np.uint8), "it has more than 8 MiB"),
+        (np.zeros((8 << 20) + 1, np.uint8), "it is larger than 8 MiB"),
         (range(100_001), "its attribute has more than 100,000 values"),
         (lambda: 0, "a replay does not look inside <<lambda>>"),
         ({Room("a")}, "its keys or members are mutable objects"),

@@ -377,7 +377,7 @@ def test_a_call_from_the_middle_of_a_bundle_is_traced_and_replayed_alone(open_sh
 def test_a_run_is_traced_by_its_address(shop, traced):
     names = [row[1] for row in traced(shop, f"checkouts:{KEY}") if row[1] != "RunAlarm"]
     assert names == ["Buy", "Place", "Approve", "StepEnded", "Add", "AskAnswered", "GetResult"]
-    with pytest.raises(UserError, match="have no message of"):
+    with pytest.raises(UserError, match="have no message to or from"):
         traced(shop, "checkouts:nobody")
 
 

@@ -236,7 +236,7 @@ def test_a_recording_that_cannot_be_read_is_said_and_the_others_are_shown(tmp_pa
 
     assert drawn(traces, "Say") == ["Say a"]
     assert len(traces.problems) == 1
-    assert "x.1.rec: is not a recording" in traces.problems[0]
+    assert "x.1.rec is not a recording" in traces.problems[0]
 
 
 def test_a_handler_that_failed_is_marked_though_nobody_asked(tmp_path: Path) -> None:

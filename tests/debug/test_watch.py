@@ -388,7 +388,7 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
         (["--stop-when", "self.payments > 2 and self.acounts"], 1, "at times: the actor has no attribute acounts. Did"),
         (["--stop-when", "self.payments > 2 and self.accounts['eve']"], 1, "made it false at times: KeyError: 'eve'"),
         (["--stop-when", "payments"], 1, "write self.NAME or old.NAME"),
-        (["--stop-when", "self.lock.locked()"], 1, "lock is not followed"),
+        (["--stop-when", "self.lock.locked()"], 1, "lock cannot be tracked"),
         (["--stop-when", "self.payments.size"], 1, "'int' object has no attribute 'size'"),
         (["--stop-when", "self.now_ns()"], 1, "the expression raised each time"),
         (["--stop-when", "self.a ="], 2, "invalid syntax at column 8"),

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import weakref
+from collections import defaultdict
+
 import pytest
 
-from zactor import Refused
+from zactor import Message, Refused
 from zactor.debug.wording import is_reworded
+from zactor.kernel.asking.asks import unsendable_answer
 from zactor.storage.journal import RECORD_SIZE_MAX, record
+from zactor.values.stored import dumps
 from zactor.world import List, check_file_name
 
 OLD = "ValueError: 'a//b' is no name for a file here"
@@ -47,3 +52,73 @@ def test_the_words_of_a_user_always_count():
 
     assert not is_reworded(raised_by(refuse), "closed today", "0.6.0")
     assert not is_reworded(Refused("closed"), "closed today", "0.6.0")
+
+
+class Basket(Message[None]):
+    content: object
+
+
+def wrapped_twice() -> Exception:
+    """Return an error with the text `Basket.content: Basket.content: a defaultdict ...: FACTORIES`."""
+    return raised_by(dumps, Basket(content=Basket(content=defaultdict(print))))
+
+
+@pytest.mark.parametrize(
+    ("recorded", "is_accepted"),
+    [
+        ("Unkeepable: Basket.content: Basket.content: old words: {factories}", True),
+        ("Unkeepable: in content of Basket, old words for {factories}", True),
+        ("Unkeepable: in content of Box, old words for {factories}", False),
+        ("Unkeepable: Basket.content: Basket.content: old words: list", False),
+        ("Unkeepable: Basket.content: Basket.other: old words: {factories}", False),
+        ("Unkeepable: Box.content: Basket.content: old words: {factories}", False),
+        ("Unkeepable: Basket.content: {today}", False),
+        ("TypeError: Basket.content: Basket.content: old words: {factories}", False),
+    ],
+)
+def test_wrapped_errors_may_have_other_words_but_no_other_values(recorded, is_accepted):
+    error = wrapped_twice()
+    recorded = recorded.format(factories=str(error).rpartition(": ")[2], today=error)
+
+    assert is_reworded(error, recorded, "0.6.0") == is_accepted
+
+
+def test_an_error_within_an_actor_failed_may_have_other_words_and_is_not_kept_alive():
+    error = wrapped_twice()
+    failure = unsendable_answer("desk", error)
+    recorded = str(failure).replace("a defaultdict", "old words")
+    reference = weakref.ref(error)
+    del error
+
+    assert reference() is None
+    assert is_reworded(failure, recorded, "0.6.0")
+    assert not is_reworded(failure, recorded.replace("desk", "till"), "0.6.0")
+
+
+def test_the_words_of_a_user_count_around_an_error_of_zactor():
+    def wrap() -> None:
+        try:
+            dumps(defaultdict(print))
+        except TypeError as problem:
+            raise Refused(f"closed {problem}") from None
+
+    error = raised_by(wrap)
+
+    assert not is_reworded(error, str(error).replace("closed", "closed today"), "0.6.0")
+
+
+class Checked(Message[None]):
+    items: list[int]
+
+    def __post_init__(self) -> None:
+        if self.items:
+            raise ValueError("closed")
+
+
+def test_the_words_of_a_user_count_within_an_error_of_zactor():
+    checked = Checked(items=[])
+    checked.items.append(1)
+    error = raised_by(dumps, Basket(content=checked))
+
+    assert "(closed)" in str(error)
+    assert not is_reworded(error, f"Unkeepable: {error}".replace("closed", "closed today"), "0.6.0")

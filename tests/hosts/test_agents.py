@@ -34,7 +34,7 @@ def test_another_launcher_goes_on_with_the_same_processes_when_the_first_is_kill
 
     assert zactor("kv", "get", "greeting", folder=two.folder).stdout == "hello\n"
     refused = zactor("up", "-d", str(two.file), folder=two.folder, code=2).stderr
-    assert "two runs already, on a, b. It has no launcher. Take it over with: zactor up --take" in refused
+    assert "two is already running on a, b. It has no launcher. Take it over with: zactor up --take" in refused
     zactor("up", "--take", "-d", str(two.file), folder=two.folder)
     assert two.pids() == before
     assert "greeter: restarted" in zactor("restart", "greeter", folder=two.folder).stdout

@@ -173,7 +173,7 @@ def test_after_a_rotation_the_old_key_and_its_key_files_open_nothing_and_tokens_
         stores / ".zactor", stores / "elsewhere", ignore=shutil.ignore_patterns("runs", "sockets", "hand", "*lock")
     )
     without_launcher = tried("key", "rotate", "--yes", "-t", "t.yaml", "--dir", "elsewhere", folder=stores)
-    assert "stores runs already, on b" in without_launcher.stderr
+    assert "stores is already running on b" in without_launcher.stderr
     run(stores, "down")
 
     assert "accept that with --yes" in tried("key", "rotate", "-t", "t.yaml", folder=stores).stderr

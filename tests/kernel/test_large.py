@@ -253,7 +253,7 @@ def test_above_the_limit_the_sender_gets_too_large_before_anything_is_copied(sha
     ask(virtual, outside, "keeper", Nested())  # opens the fast path
     endless = np.broadcast_to(np.int32(1), (1 << 24, 1 << 24))
 
-    with pytest.raises(TooLarge, match=r"1,125,899,906,842,624 bytes; at most 1,073,741,824 \(1 GiB\)"):
+    with pytest.raises(TooLarge, match=r"1,125,899,906,842,624 bytes, but the limit .* is 1,073,741,824 \(1 GiB\)"):
         outside.say("keeper", SHAPES[shape](endless))
 
     assert len(got(back)) == 1
@@ -638,7 +638,7 @@ def test_an_item_of_a_stream_keeps_its_limit(virtual: Stage) -> None:
     virtual.add("table", Table, process="back")
     virtual.allow_failures()
 
-    with pytest.raises(ActorFailed, match="TooLarge: an array has 9437208 bytes; at most 8388608 travel here"):
+    with pytest.raises(ActorFailed, match="TooLarge: an array has 9437208 bytes, but the limit is 8388608"):
         list(virtual.stream("table", Rows(size=LARGE)))
 
 

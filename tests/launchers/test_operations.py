@@ -381,7 +381,7 @@ def test_a_node_that_keeps_something_is_not_moved_to_another_host(tmp_path: Path
         b = story.engine.last("b")
         b.on_report(ProcessReport("life", node="b", state="ready", keeps=True))
 
-        with pytest.raises(UserError, match=r"does not move with it: b \(x -> y\)"):
+        with pytest.raises(UserError, match=r"would stay behind: b \(x -> y\)"):
             await story.run.change(on("y"), unseen, FULL_S)
         assert not b.stopped
 

@@ -52,7 +52,7 @@ async def test_a_refusal_changes_nothing_unless_the_state_is_discarded(operator:
     await operator.up(shards(2))
     kinds.Shard.script["MayGo"] = [ResizeVerdict("no", "it has the last copy")]
 
-    with pytest.raises(UserError, match=r"(?s)refuses to let shard/1 go.*the last copy.*--discard-state shard/1"):
+    with pytest.raises(UserError, match=r"(?s)refuses to remove shard/1.*the last copy.*--discard-state shard/1"):
         await operator.up(shards(1))
     assert await operator.add("shard/1") == 1
 

@@ -252,7 +252,7 @@ async def test_a_refusal_is_overridden_only_for_actors_that_are_all_discarded() 
 @pytest.mark.parametrize(("because", "seconds"), [(STOPPED, 0), ("it is not ready", 5)])
 @virtual
 async def test_a_node_that_cannot_be_asked_has_not_agreed(because: str, seconds: int) -> None:
-    with pytest.raises(UserError, match="does not say whether"):
+    with pytest.raises(UserError, match="has not confirmed"):
         await resizer(because=because).may_go({"kv": Resize(("kv/1",), ())}, "up")
 
     assert (EVENTS, round(now_s())) == ([], seconds)

@@ -166,7 +166,9 @@ def test_only_a_save_does_without_hosts_and_only_if_no_needed_state_is_there(
     monkeypatch.setattr(takeover, "end_all", lambda *given: ended.append(given))
 
     with (
-        pytest.raises(UserError, match="runs already" if running else "no route") if left_out is None else nullcontext()
+        pytest.raises(UserError, match="is already running" if running else "no route")
+        if left_out is None
+        else nullcontext()
     ):
         assert list(takeover.free_hosts(SPREAD, home_with(Path(), {}), with_state)) == left_out
 

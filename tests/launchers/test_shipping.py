@@ -176,7 +176,7 @@ def test_an_older_hand_is_not_given_what_it_would_ignore(tmp_path: Path, monkeyp
         assignment = msgspec.structs.replace(assigned(tmp_path, launched._instance), environment={"A": "1"})
         await launched._engine.start(assignment, tmp_path / "out", lambda _report: None, lambda _code: None)
 
-    with pytest.raises(UserError, match="host x has zactor 0, which supports no `env`"):
+    with pytest.raises(UserError, match="host x has zactor 0, which does not support `env`"):
         asyncio.run(main())
 
 

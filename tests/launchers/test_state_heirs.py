@@ -257,5 +257,5 @@ def test_a_saved_durable_state_goes_only_to_its_class_or_to_a_later_version(
     monkeypatch.setattr(forms, "durable_states", lambda: SimpleNamespace(stored_class=lambda *_given: ("Cart", 2)))
     wanted = built(node("first"), node("n", kind=f"./b.py:{name}", durable=version))
 
-    with nullcontext() if fits else pytest.raises(UserError, match="give the durable class version=3"):
+    with nullcontext() if fits else pytest.raises(UserError, match="set version=3 on the durable class"):
         check_kinds(head({"n": "./a.py:Cart"}), tmp_path, wanted)

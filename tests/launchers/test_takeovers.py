@@ -62,7 +62,7 @@ async def test_a_launcher_that_takes_over_keeps_the_processes_and_the_replaced_o
     async with computers(tmp_path, "ab") as hosts, contextlib.AsyncExitStack() as earlier:
         first = await earlier.enter_async_context(launched(tmp_path / "one", spread(hosts)))
         await first.run.use_programs({"public": Rights("ann")})
-        with pytest.raises(UserError, match="t runs already, on a, b"):
+        with pytest.raises(UserError, match="t is already running on a, b"):
             async with launched(tmp_path / "two", spread(hosts)):
                 pass
         assert not first.replaced

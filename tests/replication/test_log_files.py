@@ -75,7 +75,7 @@ def test_files_of_another_format_are_refused(written: int) -> None:
     disk = StepDisk()
     begun(disk, format=written)
 
-    with pytest.raises(Corrupt, match=f"journal.1 has format {written}, this is {FORMAT + 1}"):
+    with pytest.raises(Corrupt, match=f"journal.1 has format {written}, but .* format {FORMAT + 1}"):
         recovered(disk)
 
 

@@ -189,7 +189,7 @@ def test_a_topology_that_is_down_is_listed_from_its_folders_and_a_missing_one_is
     file = Path(__file__).parents[2] / "configs/raft-kv.yaml"
     topology = read.load(file)
     home = home_of(topology, tmp_path)
-    with pytest.raises(UserError, match="has no run yet"):
+    with pytest.raises(UserError, match="has not run yet"):
         listed()
     (home.run_folder(home.new_run()) / "run.json").write_bytes(msgspec.json.encode(topology))
     begin(virtual, "raft.peer", "a")

@@ -231,7 +231,7 @@ def test_a_full_member_promises_nothing_until_its_saves_are_repeated(faulty_show
 
     show.peer.on_disk_failed(DiskFull("a later save of the same turn"))
     show.hears(show.second, CANDIDACY)
-    with pytest.raises(DiskFull, match="what was saved before"):
+    with pytest.raises(DiskFull, match="an earlier write to the log failed"):
         show.ask(Hold())
     with pytest.raises(Refused, match="is full"):
         show.ask(raft.TakeSnapshotNow())
@@ -430,7 +430,7 @@ def test_a_leader_that_differs_from_most_peers_repairs_nobody(show_of) -> None:
     show.hears(show.first, raft.HeartbeatReply(term=1, round=1, digests=reports))
     show.stage.run(0.6)
 
-    with pytest.raises(Refused, match="the leader kv/0 also has a state that differs from the majority"):
+    with pytest.raises(Refused, match="the leader kv/0 has also diverged from the majority"):
         show.ask(PrepareRepair(node="kv/2"))
 
 

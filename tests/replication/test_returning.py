@@ -236,7 +236,7 @@ def test_a_recovery_stores_its_lineage_first_and_votes_for_nobody_until_it_is_do
         await founding.remember_followed(("a", "b", "c"))
         with pytest.raises(Refused, match="is being recovered"):
             await founding.recover(stand_alone)
-        with pytest.raises(Unavailable, match="is asking its peers"):
+        with pytest.raises(Unavailable, match="is checking with its peers"):
             await founding.start_over("it differs")
 
     with pytest.raises(Refused, match="stop b to give it up"):

@@ -163,7 +163,7 @@ def test_a_member_hears_nobody_while_it_installs_a_snapshot(show_of, monkeypatch
 def test_damage_is_reported_to_the_next_attempt_too_and_other_refusals_are_no_damage(show_of, monkeypatch) -> None:
     show = show_of().following()
     for chunk in (chunk_of_all(is_damaged=True), chunk_of_all()):
-        with pytest.raises(DamagedSnapshot, match="is not whole"):
+        with pytest.raises(DamagedSnapshot, match="is incomplete"):
             show.asked_by(show.first, chunk).result()
 
     def refuse(_files: object) -> None:

@@ -278,7 +278,7 @@ def test_what_was_only_misread_is_neither_cut_off_nor_written_over(misread_as: b
 
     bench.virtual.disk.perform = misread  # type: ignore[method-assign]
 
-    with pytest.raises(Corrupt, match="reads otherwise each time; start again"):
+    with pytest.raises(Corrupt, match="returned different data; restart the node"):
         bench.ask(Recover())
 
     assert bench.file() == whole

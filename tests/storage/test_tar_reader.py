@@ -89,10 +89,10 @@ def test_a_whole_archive_gives_its_members(archive, found):
 @pytest.mark.parametrize(
     ("archive", "error"),
     [
-        (FILE[:100], "the archive ends after 100 bytes, without an end mark"),
-        (FILE[:-1], "the archive ends after 1023 bytes, without an end mark"),
-        (FILE + END[: BLOCK - 1], "the archive ends after 1535 bytes, without an end mark"),
-        (FILE + END[:-1], "its end mark is incomplete: the archive stops after 2047 bytes"),
+        (FILE[:100], "the archive ends after 100 bytes, without an end-of-archive marker"),
+        (FILE[:-1], "the archive ends after 1023 bytes, without an end-of-archive marker"),
+        (FILE + END[: BLOCK - 1], "the archive ends after 1535 bytes, without an end-of-archive marker"),
+        (FILE + END[:-1], "the end-of-archive marker is incomplete: the archive stops after 2047 bytes"),
         (FILE + b"F" + FILE[1:] + END, "the header at byte 1024 is damaged"),
         (FILE + member("file", size=-1) + END, "the header at byte 1024 is damaged"),
         (FILE + pax(b"6 a=b\n") + END, "the header at byte 1024 is damaged"),

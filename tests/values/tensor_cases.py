@@ -503,7 +503,7 @@ print(stored.loads(stored.dumps(stored.loads(content).T)).tolist())
 """
     refusal, values = output_of(code).splitlines()
 
-    assert "without torch: install it" in refusal
+    assert "torch is not loaded: install it" in refusal
     assert values == str(GRID.tolist())
 
 

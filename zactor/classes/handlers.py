@@ -215,7 +215,7 @@ def read_own_handlers(owner: type, known: OwnHandlers) -> OwnHandlers:
 def _is_marked(method: ClassMethod) -> bool:
     """Return whether a method has `@on`. Raises TypeError if it has `@method` below another decorator."""
     if any(type(each) is MessageMethod and each.name == method.name for each in method.layers):
-        raise TypeError(f"{method.where} has a decorator above @method, which hides its message; write @method first")
+        raise TypeError(f"{method.where} has a decorator above @method; @method must be the outermost decorator")
     return method.marked is not None
 
 
@@ -455,7 +455,7 @@ def _check_form(where: str, method: ClassMethod, kind: type[Message[Any]]) -> No
     for outer, inner in itertools.pairwise(method.layers):
         if isinstance(outer, functools._lru_cache_wrapper) and is_async(inner):
             fix = "remove the cache, and keep the answers in an attribute"
-            raise TypeError(f"{where} is async, so its cache would keep a coroutine, which runs only once; {fix}")
+            raise TypeError(f"{where} is async, so it cannot be cached (a coroutine runs only once); {fix}")
 
 
 def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:

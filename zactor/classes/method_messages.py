@@ -196,7 +196,7 @@ class _Signature:
             )
         if Envelope in arms_of(self.hints[name]):
             fix = "write @on and a class for the message"
-            raise TypeError(f"{self.where} takes an Envelope, but each parameter is a field of its message; {fix}")
+            raise TypeError(f"{self.where} takes an Envelope, which @method does not support; {fix}")
 
     def check_default(self, name: str, default: Any) -> None:
         """Raise TypeError for a default that a caller could not send, and that a gateway would give to the method."""
@@ -331,9 +331,11 @@ def _inherited(
         wanted = f"def {signature.name}{signature_of(theirs.written)}"
         raise TypeError(f"{first}; write `{wanted}`, or choose another name")
     if not all(map(_have_one_default, signature.parameters, theirs.parameters)):
-        raise TypeError(f"{first}, and the caller fills in the defaults; use the same defaults as {kind.__qualname__}")
+        raise TypeError(f"{first}; its parameters must have the same defaults as those of {kind.__qualname__}")
     if options not in (MessageOptions(), overridden.options):
-        raise TypeError(f"{first}; remove `wire`, `idempotent` and `repeated`, which belong to {kind.__qualname__}")
+        raise TypeError(
+            f"{first}; remove `wire`, `idempotent` and `repeated`: they are inherited from {kind.__qualname__}"
+        )
     return kind
 
 

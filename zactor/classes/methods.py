@@ -216,4 +216,6 @@ def check_super_calls(kind: type, names: Iterable[str]) -> None:
             if line := line_of_dropped_super_call(written, name):
                 where = f"{written.__code__.co_filename}:{line}: {owner.__name__}.{name}"
                 fix = f"write `async def {name}` and `await super().{name}(...)`"
-                raise TypeError(f"{where} does not await {base.__name__}.{name}, so that body would not run; {fix}")
+                raise TypeError(
+                    f"{where} does not await {base.__name__}.{name}, so the base method would not run; {fix}"
+                )

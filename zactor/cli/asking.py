@@ -131,7 +131,7 @@ class NodeAsker:
         else:
             await self._taken(self._left_s())
         if stopped is not None and not self._is_routed:
-            raise ActorStopped(f"{self._node} is stopped ({stopped}), so the message is a dead letter")
+            raise ActorStopped(f"{self._node} is stopped ({stopped}), so the message was not delivered (a dead letter)")
 
     async def _taken(self, timeout_s: float) -> None:
         try:

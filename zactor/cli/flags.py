@@ -22,7 +22,7 @@ class TopologyFlags(NamedTuple):
 
 
 ONLY = TopologyFlags()
-"""The default value for a `TopologyFlags` parameter. It sets no flag, so the command uses the only running topology."""
+"""The default for a `TopologyFlags` parameter. With no flags set, a command uses the one topology that is running."""
 
 
 class Commands(typer.Typer):

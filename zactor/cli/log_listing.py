@@ -224,7 +224,7 @@ async def _list_of_topology(algorithm: LogAlgorithm, query: LogQuery) -> int:
     lock = home.running()
     runs = home.runs() if lock is None else [lock.run]
     if not runs:
-        raise UserError(f"{home.name} has no run yet; you can also name the folder of a peer")
+        raise UserError(f"{home.name} has not run yet; start it, or name the log folder of a peer")
     instances = [each for process in home.read_run(runs[-1]).processes for each in process.instances]
     node = query.node or next(iter(query.peers), None)
     has_own = any(each.kind in algorithm.kinds for each in instances)

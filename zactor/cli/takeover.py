@@ -33,7 +33,7 @@ def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Orpha
     """Find the run of a topology on its hosts. If there is none, return None with `may_start`, or raise `UserError`."""
     if not wanted.hosts:
         raise UserError(
-            f"there is nothing to take over: {wanted.name} has no hosts, so it cannot outlive its launcher; "
+            f"there is nothing to take over: {wanted.name} does not run on remote hosts; "
             f"start it with {command_name()} up"
         )
     found = asyncio.run(survey(wanted, home.folder.parent))

@@ -85,7 +85,7 @@ class MissingTell:
     """Stands for `tell` in a client's class. The attribute stays missing, but its error names `send`."""
 
     def __get__(self, _client: object, kind: type) -> NoReturn:
-        raise AttributeError(f"{kind.__name__} has no `tell`, which is for actors; use client.send(node, message)")
+        raise AttributeError(f"{kind.__name__} has no `tell` (only actors do); use client.send(node, message)")
 
 
 class AsyncClient(AsyncRunCalls):
@@ -605,7 +605,7 @@ class AsyncClient(AsyncRunCalls):
     def replicas(self, what: str, mark: str, is_one: Callable[[Instance], bool], node: str | None) -> list[Ref[Any]]:
         """Return refs to all replicas of a node.
 
-        If `node` is None, search the topology for the node whose instances satisfy the predicate `is_one`.
+        If `node` is None, use the node for which `is_one(instance)` returns True.
 
         Raises `UserError` if no node matches, or if several do. `what` and `mark` are only used in the error message:
         "the topology has no {what}: no node {mark}".
@@ -657,8 +657,8 @@ class AsyncClient(AsyncRunCalls):
     def layouts(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[dict[str, bytes]]:
         """Return a dict that describes the fields of each message class that a process handles.
 
-        Each key is the name under which a class is serialized. Each value is an encoded description of its fields (a
-        layout), in the format that `zactor.kernel.formats.layouts` defines.
+        The dict maps the serialized name of each class to an encoded list of its fields, in the format that
+        `zactor.kernel.formats.layouts` defines.
         """
         return self._ask_kernel(process, Layouts(), timeout_s)
 

@@ -76,9 +76,9 @@ class RunCalls:
         and later calls of `result` wait for the new run.
 
         If you replace a run while a call of `result` is waiting for it, that call still returns the old result. If the
-        old result is already gone, the call raises `NoSuchEntity`. The two runs can be mistaken for each other only if
-        the node's clock did not advance while the run was started, erased and started again. The call may then return
-        the new result.
+        old result is already gone, the call raises `NoSuchEntity`. zactor tells the two runs apart by their start
+        times. In the rare case that these are equal, because the node's clock did not advance, the call may return the
+        new result.
 
         Args:
             again: If True, start a new run even if an earlier run at this address has ended. The old result is

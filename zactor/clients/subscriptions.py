@@ -47,7 +47,7 @@ class AsyncSubscription(Generic[M]):
         if not (isinstance(given, type) and issubclass(given, Message)):
             raise TypeError(f"{kind!r} is not a message class; name one, as in subscribe('sensor', Reading)")
         if len(key) > PATTERN_LENGTH_MAX:
-            raise UserError(f"a pattern of keys may have at most {PATTERN_LENGTH_MAX} characters, not {len(key)}")
+            raise UserError(f"a key pattern may have at most {PATTERN_LENGTH_MAX} characters, not {len(key)}")
         if key != "*" and not hasattr(kind, "key"):
             raise UserError(f"{kind.__name__} has no field `key`, so nothing matches {key!r}")
         self._publishers = publishers

@@ -28,7 +28,7 @@ CONNECT_S = 5.0
 
 
 class TopologyClient(AsyncClient):
-    """An `AsyncClient` that can read its topology, and finds nodes by their kind or by a message that they handle."""
+    """An `AsyncClient` that also knows its topology, and can look up nodes by kind or by message class."""
 
     def __init__(self, home: Home) -> None:
         super().__init__(home)
@@ -82,8 +82,8 @@ class TopologyClient(AsyncClient):
     def answer_s(self, near_s: float) -> float:
         """Return a timeout in seconds that allows for a slow network.
 
-        Pass the timeout that is enough on a fast network as `near_s`. The result is `near_s` plus the longest time that
-        `reach` has needed to connect so far, in whole seconds.
+        `near_s` is the timeout that you would use on a fast network. This method adds the duration of the slowest
+        `reach` call so far, in whole seconds.
         """
         return near_s + int(self._slowest_s)
 

@@ -116,7 +116,7 @@ class RecordedInputs(deque[Any]):
             name = format_id(number) if number >> 42 else str(number)
             raise Differs(
                 f"the result of {name}",
-                "an ask or an operation with this id gets its result",
+                "the actor receives the result for this id",
                 "the actor does not wait for that id",
             )
         wait.cell.outstanding -= 1

@@ -99,7 +99,9 @@ def parse_path(text: str) -> ValuePath:
                 steps.append(ast.get_source_segment(text, node.slice))
         node = node.value
     if not isinstance(node, ast.Name):
-        raise UserError(f"--changes takes a name or a path such as accounts['ada'], not {text}; or use --stop-when")
+        raise UserError(
+            f"--changes takes a name or a path such as accounts['ada'], not {text}; for an expression, use --stop-when"
+        )
     return (node.id, *reversed(steps))
 
 
@@ -153,7 +155,7 @@ class _ActorView:
     def __getattr__(self, name: str) -> Any:
         snapshot = value_at(self.__snapshot, (name,))
         if type(snapshot) is HandleMark and snapshot.because:
-            raise ValueError(f"{name} is not followed: {snapshot.because}")
+            raise ValueError(f"changes of {name} cannot be tracked: {snapshot.because}")
         if snapshot is not MISSING:
             return vars(self).setdefault(name, self.__restorer.restored(snapshot))
         member: Any = inspect.getattr_static(self.__kind, name, MISSING)

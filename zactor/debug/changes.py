@@ -269,7 +269,7 @@ class ChangeFinder:
             return {key: self._copy(each, _inside(path, key, are_fields=are_fields)) for key, each in live.items()}
         if kind is bytearray or is_dense_array(live):
             if (len(live) if kind is bytearray else live.nbytes) > ARRAY_BYTES_MAX:
-                raise _NotFollowed(f"it has more than {ARRAY_BYTES_MAX >> 20} MiB")
+                raise _NotFollowed(f"it is larger than {ARRAY_BYTES_MAX >> 20} MiB")
             return live.copy() if kind is bytearray else ArrayCopy(live)
         if reader_of(kind) is None:
             raise _NotFollowed(f"its type {kind.__name__} cannot be copied")

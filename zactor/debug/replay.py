@@ -404,7 +404,7 @@ class Replay(IdleTap):
             raise Differs(
                 "the number of handled messages",
                 text,
-                f"only {len(turn.mail) - left}, since a handler then waits or the actor has failed",
+                f"only {len(turn.mail) - left}, because a handler is still waiting or the actor has failed",
             )
 
     def _queue(self, what: str, values: list[Any]) -> None:

@@ -188,7 +188,7 @@ class WhatIf(Replay):
         if wait.id in self._comparison.unanswerable:
             raise Differs(
                 f"the answer to {format_id(wait.id)}",
-                "the answer to a different request",
+                "the actor sent a different request",
                 "the recording has no answer to this request",
             )
         return super()._result_of(wait, row)

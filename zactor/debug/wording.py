@@ -6,6 +6,9 @@ change in the user's program. Comparing only the classes would hide such changes
 
 So the replay reads the `raise` statement of the replayed error. If that statement is zactor's, its literal words may
 differ from the recording. Each value that the statement has put between those words must be in the recorded text.
+
+One such value may be another error of zactor, as in `raise TooLarge(f"{name}: {problem}")`. The same rule then applies
+to that inner error. It does not apply to an error that the user's code has raised or wrapped.
 """
 
 from __future__ import annotations
@@ -14,16 +17,15 @@ import ast
 import functools
 import linecache
 import re
-import traceback
 
-from zactor.errors import ActorFailed, Failure, is_own_file
+from zactor.errors import Failure
+from zactor.kernel.actors.raised import raised_errors
 
 LAST_RELEASE_WITH_OLD_WORDING = (0, 6)
 """The errors in recordings of later releases are compared letter for letter. Raise this when you reword errors."""
 
-_FRAME = re.compile(r'^  File "(.+)", line (\d+), in ', re.MULTILINE)
-_ACTOR_AND_CLASS = re.compile(r".*?: \w+: ")
-"""Matches the beginning of the text of an `ActorFailed`, such as `cart: TypeError: `."""
+_Layer = tuple[str, re.Pattern[str]]
+"""The text of one of several nested errors, and the pattern of its `raise` statement."""
 
 
 def is_reworded(error: BaseException, recorded: str, version: str) -> bool:
@@ -34,39 +36,45 @@ def is_reworded(error: BaseException, recorded: str, version: str) -> bool:
     release = tuple(int(number) for number in re.findall(r"\d+", version)[:2])
     if release > LAST_RELEASE_WITH_OLD_WORDING:
         return False
-    wording = _wording_of(error)
-    prefix = _prefix_of(error)
-    if wording is None or not recorded.startswith(prefix):
-        return False
-    recorded = recorded.removeprefix(prefix)
-    if wording.fullmatch(recorded):  # the words are the same, so a value differs
-        return False
-    replayed = wording.fullmatch(str(error).removeprefix(prefix))
-    return replayed is not None and all(_contains(recorded, value) for value in replayed.groups())
+    replayed = str(error) if isinstance(error, Failure) else f"{type(error).__name__}: {error}"
+    layers = _layers_of(error)
+    for depth in reversed(range(len(layers))):  # find the innermost error around which nothing has changed
+        text, wording = layers[depth]
+        before, _, after = replayed.rpartition(text)
+        if old := re.fullmatch(f"{re.escape(before)}(.+){re.escape(after)}", recorded, re.DOTALL):
+            if wording.fullmatch(old[1]) or old[1].endswith(f": {text}"):  # the words are the same, so a value differs
+                return False
+            return _has_values(old[1], layers[depth:])
+    return False
 
 
-def _prefix_of(error: BaseException) -> str:
-    """Return the words that name the class of an exception in an answer, unless the exception is a `Failure`."""
-    if isinstance(error, ActorFailed):
-        found = _ACTOR_AND_CLASS.match(str(error))
-        return found[0] if found else ""
-    return "" if isinstance(error, Failure) else f"{type(error).__name__}: "
+def _layers_of(error: BaseException) -> list[_Layer]:
+    """Return zactor's errors that make up the text of `error`. The text of each contains the text of the next."""
+    layers = []
+    outer = str(error)
+    for text, file, line in raised_errors(error):
+        wording = _wordings_in(file).get(line)
+        if wording is not None and text and text in outer:
+            layers.append((text, wording))
+            outer = text
+    return layers
+
+
+def _has_values(recorded: str, layers: list[_Layer]) -> bool:
+    """Return whether `recorded` has all values of the nested errors. The text of an inner error is not a value."""
+    inner = ""
+    for text, wording in reversed(layers):
+        found = wording.fullmatch(text.replace(inner, ""))
+        if found is None or not all(_contains(recorded, value) for value in found.groups()):
+            return False
+        inner = text
+    return True
 
 
 def _contains(text: str, value: str) -> bool:
     """Return whether `value` is in `text`, and not merely as a part of a longer word or number."""
     within_word = r"(?<=\w)(?=\w)"
     return re.search(f"(?!{within_word}){re.escape(value)}(?!{within_word})", text) is not None
-
-
-def _wording_of(error: BaseException) -> re.Pattern[str] | None:
-    """Return the pattern of the statement that has raised `error`, or None unless that statement is zactor's."""
-    frames = error.detail if isinstance(error, ActorFailed) else "".join(traceback.format_tb(error.__traceback__))
-    places = _FRAME.findall(frames)
-    if not places:
-        return None
-    file, line = places[-1]
-    return _wordings_in(file).get(int(line)) if is_own_file(file) else None
 
 
 @functools.cache

@@ -207,9 +207,7 @@ class Home:
         if self.folder.parent.name != ".zactor":  # a folder that the user has named may hold other things
             hide_from_git(self.folder)
         if (self.state / UNFINISHED).exists():
-            raise UserError(
-                f"{self.folder}: the last restore has reached only some hosts of {self.name}; restore it again"
-            )
+            raise UserError(f"{self.folder}: the last restore has reached only some hosts of {self.name}; repeat it")
 
     def has_free_space(self) -> bool:
         """Return whether the home's disk has `FREE_BYTES_MIN` free, by allocating a temporary file."""

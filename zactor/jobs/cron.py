@@ -145,7 +145,7 @@ def check_due_field(message: Message[Any], cron: Cron) -> None:
         hint = next(each.type for each in msgspec.structs.fields(kind) if each.name == DUE)
         if not any(getattr(each, "__name__", "") == "datetime" for each in (hint, *typing.get_args(hint))):
             raise TypeError(
-                f"{kind.__name__}.{DUE} has the wrong type, since Cron sets it to the scheduled time: "
+                f"{kind.__name__}.{DUE} has the wrong type; Cron stores the scheduled time in it: "
                 f"write `{DUE}: datetime | None = None`"
             )
         if getattr(message, DUE) is not None:

@@ -41,9 +41,8 @@ class Call(msgspec.Struct, frozen=True):
 
     If the call got no answer, `known` is False and `result` has no meaning.
 
-    A `Call` does not record which client made it, or when. So calls with the same function, key and arguments are
-    interchangeable. If a model needs to know the client, for example as the owner of a lock, pass the client as an
-    argument.
+    A `Call` does not record which client made it, or when. A model therefore cannot tell who made a call. If a model
+    needs to know the client, for example as the owner of a lock, pass the client as an argument.
     """
 
     function: str

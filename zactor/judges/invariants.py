@@ -92,5 +92,5 @@ def checked_invariant(found: Any, name: str) -> Invariant:
     for method in roles.INVARIANT_METHODS:
         roles.check_plain(getattr(invariant, method, None), f"`{method}` of the invariant {name}")
     if roles.declared_role(invariant, name) == "judge":
-        raise UserError(f"{name!r} is a judge of operations, but an invariant is expected here; {roles.FORMS}")
+        raise UserError(f"{name!r} is a judge of operations (a history checker), not an invariant; {roles.FORMS}")
     return invariant

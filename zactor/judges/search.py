@@ -90,8 +90,8 @@ class SearchItem(NamedTuple):
     are the earliest and the latest time at which the call can have taken effect.
 
     If `end` is `NEVER`, the call may not have happened at all. If `only_reads` is true, the call never changes the
-    state. No time occurs twice among the items of a history, except for the special values -1 (for `start`) and `NEVER`
-    (for `end`).
+    state. All `start` and `end` values in a history are distinct, except for the special values -1 (for `start`) and
+    `NEVER` (for `end`).
     """
 
     id: int

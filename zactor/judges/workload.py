@@ -37,7 +37,7 @@ class Workload(Actor):
     In your subclass, declare links to the nodes under test, and implement `run`. Call `invoke` before each request.
     Afterwards, record the outcome with `answered`, `failed` or `unknown`.
 
-    A test runs several instances of the workload at once; its option `clients` says how many. Each instance has a
+    The test option `clients` sets how many instances of the workload run at once. Each instance has a
     different `number`, starting from 0.
     """
 

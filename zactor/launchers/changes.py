@@ -154,8 +154,8 @@ def check_moves(running: Topology, wanted: Topology, keeping: Collection[str]) -
     }
     if moves:
         raise UserError(
-            f"the state of a node does not move with it: {', '.join(moves.values())}; leave it where it is, or bring "
-            f"{running.name} down and move its state folder first"
+            f"a node cannot be moved, since its state would stay behind: {', '.join(moves.values())}; "
+            f"leave it where it is, or bring {running.name} down and move its state folder first"
         )
 
 

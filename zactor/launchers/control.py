@@ -486,7 +486,7 @@ def _check_awake(connection: socket.socket, home: Home) -> None:
     """Raise `Unreachable` for a paused launcher, which would carry out the request at some later time."""
     if (pid := peer_pid(connection)) and is_stopped(pid):
         raise Unreachable(
-            f"nothing was done: the launcher of {home.name} is stopped, as by Ctrl-Z; resume it with: kill -CONT {pid}"
+            f"nothing was done: the launcher of {home.name} is suspended (Ctrl-Z?); resume it with: kill -CONT {pid}"
         )
 
 

@@ -84,10 +84,10 @@ class Resizer:
             elif self._is_forced(going):
                 self._override(node, going, verdict)
             else:
-                how = "refuses to let" if verdict.word == "no" else "does not say whether it can let"
+                how = "refuses to remove" if verdict.word == "no" else "has not confirmed that it can remove"
                 force = up + "".join(f" --discard-state {name}" for name in going)
                 hint = f"to discard their state anyway, even if data is lost: {force}"
-                raise UserError(f"nothing was changed: {node} {how} {listing(going)} go\n  {verdict.text}\n  {hint}")
+                raise UserError(f"nothing was changed: {node} {how} {listing(going)}\n  {verdict.text}\n  {hint}")
 
     async def let_go(self, resizes: Mapping[str, Resize]) -> RequestOutcome:
         """Have kinds remove or drain the leaving actors. After any failure, all leaving actors count as failed."""

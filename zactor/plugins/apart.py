@@ -252,7 +252,7 @@ def _in_a_child(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
     if not line.endswith(b"\n"):
         how = f"was killed by signal {-code}" if code < 0 else f"ended with exit {code}"
         said = f"; it printed:\n{last_words.decode(errors='replace').strip()}" if last_words.strip() else ""
-        raise UserError(f"the process that imported the kinds {how}; try to import their files in Python{said}")
+        raise UserError(f"the process that imported the actor classes {how}; try importing them by hand{said}")
     return msgspec.json.decode(line, type=_Outcome)
 
 

@@ -182,7 +182,7 @@ def read_bytes(path: AnyPath) -> bytes:
     if code is not None and (content := code.content_of(path)) is not None:
         return content
     if code is not None and code.hides(path):
-        raise FileNotFoundError(2, "No such file in the kept code", os.fspath(path))
+        raise FileNotFoundError(2, "No such file in the code stored with the release", os.fspath(path))
     return Path(path).read_bytes()
 
 

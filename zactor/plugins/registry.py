@@ -355,9 +355,9 @@ def _kinds_of(plugin: str) -> dict[str, type[Actor]]:
             raise UserError(f"KINDS of {origin} is a {type(table).__name__}, not a dict of kind names to classes")
         for name, kind in table.items():
             if not (isinstance(name, str) and name.startswith(f"{plugin}.") and _is_kind(kind)):
-                raise UserError(f"KINDS of {origin}: {name!r} must begin with '{plugin}.' and be an Actor class")
+                raise UserError(f"KINDS of {origin}: {name!r} must begin with '{plugin}.' and map to an Actor class")
             if found.setdefault(name, kind) is not kind:
-                raise UserError(f"two packages define the kind {name!r}; {origin} is the second: uninstall one")
+                raise UserError(f"two packages define the kind {name!r}; uninstall {origin} or the other package")
     return found
 
 

@@ -286,7 +286,7 @@ class Mapped:
         status = os.fstatvfs(self._handle)
         free = status.f_bavail * status.f_frsize
         if free < FREE_BYTES_MIN + self.segment_bytes:
-            raise DiskFull(f"{free >> 20} MiB are left on the disk")
+            raise DiskFull(f"only {free >> 20} MiB are left on the disk")
         try:
             allocate(self._handle, offset, self.segment_bytes)
         except OSError as error:
@@ -456,7 +456,7 @@ def _opened(path: Path, size: int = -1) -> tuple[bytes, list[_Start]]:
     if not starts and content[: len(MAGIC) - 1] == MAGIC[:-1]:
         raise _other_format(path, content[len(MAGIC) - 1])
     if not starts:
-        raise UserError(f"{path}: is not a recording: its header is wrong; name another run with -r RUN")
+        raise UserError(f"{path} is not a recording: its header is wrong; name another run with -r RUN")
     return content, starts
 
 
@@ -602,7 +602,7 @@ class _Reader:
         try:
             entries = decode_entries(payload)
             if not all(entry.__class__ is list and entry for entry in entries):
-                raise ValueError("it is not a list of entries")
+                raise ValueError("the record is not a list of entries")
         except Exception as problem:  # a damaged extension type can raise anything
             self._damaged(at, f"a record cannot be read: {problem}")
             return

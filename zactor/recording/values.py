@@ -397,7 +397,7 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
     if tag == "struct" and is_struct(kind):
         fields = dict(zip([name for name, _ in names_of(kind)], items, strict=True))
         return classes.with_attributes(kind(**fields), fields)  # undo any change by `__post_init__`
-    raise NotRecordable(f"{kind.__qualname__} has changed since the recording: it is now another sort of class")
+    raise NotRecordable(f"{kind.__qualname__} has changed since the recording: it is now a different kind of class")
 
 
 def _zoned(text: str, zone: str, fold: int) -> datetime.datetime:

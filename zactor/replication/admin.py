@@ -89,7 +89,7 @@ class GroupAdmin(Generic[S]):
         await self.check_answers(peer)
         status: Any = await self._caller.ask(peer, self.status_query)
         if not status.machine_state:
-            raise Refused(f"{node} needs no repair: its state is not known to differ from that of its peers")
+            raise Refused(f"{node} needs no repair: no difference from the state of its peers was detected")
         await self.find_leader()
         prepared = await self._client.ask(PrepareRepair(node=node), self._first, attempt_s=RECOVER_S)
         await SessionClient(self._caller, peer, self._give_up_s).ask(GiveUpState(), attempt_s=CHANGE_S)

@@ -341,7 +341,9 @@ class Founding(Generic[A, R]):
     async def start_over(self, because: str) -> None:
         """Set the log aside, and join the same group as a newcomer. Raises `Refused` if no other peer leads."""
         if self._is_inquiring or self._is_recovering:
-            raise Unavailable(f"{self._actor.ref.name} is asking its peers whether its log is still valid")
+            raise Unavailable(
+                f"{self._actor.ref.name} is not ready: it is checking with its peers whether its log is still valid"
+            )
         self._is_inquiring = True
         try:
             heard = await self._ask_all()

@@ -211,7 +211,7 @@ class _Session:
 
 
 class SessionClient:
-    """A client of a replicated state machine, which finds the leader and makes each change exactly once.
+    """A client for a replicated state machine. It finds the leader, and ensures that each change is applied once.
 
     `door` is the actor or the `AsyncClient` that sends the requests. `targets` is one replica, or a list of all
     replicas. The client opens a session with its first change, and opens a new one if that session expires.
@@ -242,7 +242,7 @@ class SessionClient:
 
     @property
     def number(self) -> int:
-        """The id of the client's session, or 0 if no session is open or the client knows that it has ended."""
+        """The id of the client's session. This is 0 if no session is open, or if the session is known to have ended."""
         return 0 if self._session is None else self._session.number
 
     @property
@@ -254,7 +254,7 @@ class SessionClient:
         return (self._door.now_ns() - self._heard_ns) / 1e9
 
     def follow(self, targets: Sequence[Ref[Any]]) -> None:
-        """Use these replicas from now on, also for retries of requests in flight. The session stays open."""
+        """Send all further requests and retries to the given replicas. The session stays open."""
         self._route.follow(targets)
 
     def submit(self, body: bytes) -> Awaitable[bytes]:
@@ -679,7 +679,7 @@ class _Change:
                 backoff.progress()
             elif not backoff.left_s:
                 raise Overloaded(
-                    f"this session has begun {WINDOW} changes since its oldest unanswered change, and no answer came "
+                    f"too many pending changes (the limit is {WINDOW}), and the oldest got no answer "
                     f"in {client._give_up_s:g} s: await each change that you begin"
                 )
             await client._door.sleep(TURN_S)
@@ -817,7 +817,9 @@ class Mark:
         """Wait until the mark holds no change back any more. Raises one of `RETRIED` when the budget is used up."""
         while self._is_asking and self._is_open:
             if not budget.left_s:
-                raise Unavailable("the change was not sent: a new watch must start first, and no leader has answered")
+                raise Unavailable(
+                    "the change was not sent: it must wait until an earlier watch has started, but no leader answers"
+                )
             await self._client._door.sleep(TURN_S)
         if not self._is_open:
             return

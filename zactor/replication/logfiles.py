@@ -162,13 +162,13 @@ class LogFiles(Generic[H]):
         return self.format + 1 if self.has_origin else self.format
 
     def first_record(self, number: int) -> object:
-        """Return the record with which the journal file `number` begins."""
+        """Return the record to write at the start of the journal file with the given `number`."""
         raise NotImplementedError
 
     # --- after a start
     @contextmanager
     def advising(self) -> Iterator[None]:
-        """Return a context manager that corrects the advice in errors about damaged log files.
+        """Return a context manager that adapts errors about damaged log files to a group with only one member.
 
         Such an error normally tells the operator to remove the member's folder. But a member without peers has the only
         copy of the data. For such a member, an error in the `with` block tells the operator to restore a backup
@@ -224,9 +224,9 @@ class LogFiles(Generic[H]):
         return self._length.doubt
 
     def end_doubt(self) -> None:
-        """Reset `doubt`, the mark that records may be missing from the journal.
+        """Clear the flag `doubt`, which says that records may be missing from the journal.
 
-        Call this after all records that may have been lost were written to the journal again and synced.
+        Call this once you have rewritten and synced all records that may have been lost.
         """
         if self._length.doubt:
             self._length.end_doubt()
@@ -250,10 +250,16 @@ class LogFiles(Generic[H]):
 
     def _check_origin(self, file: str, written_format: int, machine: str) -> None:
         if written_format not in (self.format, self.format + 1):
-            raise Corrupt(f"{file} has format {written_format}, this is {self.format + 1}: start {self._journal.wrote}")
+            raise Corrupt(
+                f"{file} has format {written_format}, but this zactor uses format {self.format + 1}: "
+                f"start {self._journal.wrote}"
+            )
         self.has_origin = written_format != self.format
         if machine != self._machine:
-            raise Corrupt(f"{file} is of the machine {machine}, this peer runs {self._machine}: set `machine` to that")
+            raise Corrupt(
+                f"{file} belongs to the state machine {machine}, but this peer runs {self._machine}: "
+                "correct the setting `machine`"
+            )
 
     async def _settle(self) -> None:
         """Sync the files that a start has read, which may be only in the page cache. Then remove the older files."""
@@ -300,7 +306,7 @@ class LogFiles(Generic[H]):
         return self._journal.size
 
     def cut(self, size: int) -> None:
-        """Truncate the current journal to `size` bytes, to remove what a failed write has left."""
+        """Truncate the current journal to `size` bytes, to remove the partial data of a failed write."""
         self._journal.cut(size)
 
     @property

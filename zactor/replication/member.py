@@ -184,7 +184,7 @@ class Member(Actor, Generic[C]):
 
     # --- calls of the kernel
     def on_turn_end(self) -> None:
-        """Send, store and apply what the consensus core has decided for the last batch of messages."""
+        """After each batch of messages, send the algorithm's messages, store new entries, and apply committed ones."""
         if self._core is not None:
             self._member_parts.core_driver.carry_out(self._core)
 
@@ -239,7 +239,7 @@ class Member(Actor, Generic[C]):
 
     @on
     def full(self, message: Full, envelope: Envelope) -> None:  # noqa: ARG002
-        """Note that the disk of a peer is full."""
+        """Handle a peer's report that its disk is full."""
         if envelope.sender is not None:
             self._member_parts.disk_space.on_peer_full(envelope.sender.name)
 
@@ -282,7 +282,7 @@ class Member(Actor, Generic[C]):
 
     @on
     def beat(self, message: Beat) -> None:  # noqa: ARG002
-        """Handle a periodic timer by ending the sessions of clients that have been silent for longer than `lease`."""
+        """End the sessions of clients that have been silent for longer than `lease`. A periodic timer calls this."""
         self._member_parts.core_timer.on_beat()
 
     @on(interleave=True)
@@ -381,7 +381,7 @@ class Member(Actor, Generic[C]):
         return node == self.own_name or node in self._member_parts.roster.refs
 
     def can_commit_without(self, nodes: Container[str]) -> bool:
-        """Return whether the group could still commit entries if the members in `nodes` stopped storing them."""
+        """Return whether the group could still commit entries without the members in `nodes`."""
         return self._member_parts.actions.can_commit_without(nodes)
 
     def let_another_lead(self) -> None:
@@ -392,7 +392,7 @@ class Member(Actor, Generic[C]):
         raise NotImplementedError
 
     def index_question(self) -> Message[int]:
-        """Return the message by which a follower asks the leader for the commit index."""
+        """Return the request that a follower sends to get the leader's commit index."""
         raise NotImplementedError
 
     # --- hooks of a subclass that has work of its own while it leads
@@ -413,13 +413,13 @@ class Member(Actor, Generic[C]):
 
     @property
     def is_serving(self) -> bool:
-        """Whether this member leads, and knows all committed entries."""
+        """Whether this member can serve clients: it is the leader, and knows all committed entries."""
         service = self._member_parts.log_service
         return service.is_serving and self._core is not None and self._core.leadership is service.leadership
 
     @property
     def is_outdated(self) -> bool:
-        """Whether this member, as the leader, is known to have lost data.
+        """Whether this leader is known to have lost data.
 
         The default is False. Override this to return True when a node outside the group, such as a file server, has
         seen a newer state than the leader has. An operator may then run the command `recover` even though the group has
@@ -428,7 +428,7 @@ class Member(Actor, Generic[C]):
         return False
 
     def on_events(self, events: list[Any]) -> None:
-        """Called after entries were applied, with the list that the state machine's method `events` has returned.
+        """Override this to receive the result of the state machine's `events()` after entries were applied.
 
         The list also contains the `WatchAnswer` events. zactor has already sent those to their clients.
         """
@@ -482,7 +482,7 @@ class ServingMember(Member[C]):
 
     @on
     def rewind(self, message: Rewind) -> Later[None]:
-        """Give all later commands an index above `message.given`.
+        """Advance the command index, so that all later commands get an index greater than `message.given`.
 
         A client sends this message before it loads an export into the state machine, as `kv restore` does. `given` is
         the last index of the exported state. Skipping past it ensures that no index in the export is used again. Raises
@@ -538,7 +538,7 @@ class ServingMember(Member[C]):
         difference = parts.digests.comparison.difference
         if difference is not None and not difference.is_tie:
             raise Refused(
-                f"the leader {self.own_name} also has a state that differs from the majority; make a peer of that "
+                f"the leader {self.own_name} has also diverged from the majority; make a peer of that "
                 "majority the leader first"
             )
         prepared = RepairPrepared(self.own_name, self.applied, node in self.regrouping.voters)

@@ -101,8 +101,7 @@ class Submit(Message[tuple[bytes, ...]], repeated=True):
     """Applies the commands in `bodies` to the state machine, in order and exactly once.
 
     `sequence` is the number of this message within its session, by which the group recognizes a retry.
-    `acknowledged_below` tells the group which answers have arrived: the client has the answers to all messages with a
-    lower number.
+    The client confirms that it has received the answers to all messages with `sequence < acknowledged_below`.
 
     The answer comes when the commands are committed and applied, and has the machine's answer to each of them. Raises
     `SessionExpired`, `OutOfWindow` or `NoSpace`.
@@ -180,8 +179,8 @@ class Deposed(NotLeader):
 class Query(Message[bytes], repeated=True):
     """Reads from the state machine. The answer is the result of the machine's `query(body)`.
 
-    `level` says how fresh the state must be. With `linearizable`, it is the state of some moment between the query and
-    its answer. With `session`, it includes all commands up to the index `at_least`. With `bounded`, it is at most
+    `level` says how fresh the state must be. With `linearizable`, the query sees all changes that were completed before
+    it was sent. With `session`, it includes all commands up to the index `at_least`. With `bounded`, it is at most
     `bound_ns` old.
 
     Raises the machine's own `Refused` errors, `NotLeader`, or `Unavailable` if the replica cannot catch up in time. If

@@ -170,7 +170,7 @@ class Saving:
             while self._writes:
                 await self._actor.disk.synced()
             if self._refused:
-                raise DiskFull("there was no free space for what was saved before")
+                raise DiskFull("an earlier write to the log failed because the disk is full")
             yield
         finally:
             self.is_held = False

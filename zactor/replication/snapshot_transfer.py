@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
 from zactor.context import ClusterClock
 from zactor.errors import Corrupt, DiskFull, Failure, Refused
+from zactor.kernel.actors.raised import quoting
 from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Message, Ref
 
@@ -153,7 +154,7 @@ class Snapshots(Generic[H]):
         self._is_asked_for = False  # an operator wants the snapshot that is being taken
         self._keeps_entries = True
         self._must_rewrite = False
-        self._damaged: dict[tuple[str, int, int], str] = {}  # the last refusal, by sender, number and size
+        self._damaged: dict[tuple[str, int, int], DamagedSnapshot] = {}  # the last refusal, by sender, number and size
         self.is_reading = False
         self.is_installing = False
 
@@ -355,7 +356,7 @@ class Snapshots(Generic[H]):
         """
         identity = source, chunk.number, chunk.size
         if identity in self._damaged:
-            raise DamagedSnapshot(self._damaged.pop(identity))
+            raise self._damaged.pop(identity)
         self._storing += 1
         try:
             wanted = await self._storage.take_chunk(identity, chunk.offset, chunk.data)
@@ -369,7 +370,7 @@ class Snapshots(Generic[H]):
             except Refused as error:
                 if not isinstance(error.__cause__, Corrupt):
                     raise
-                self._damaged = {identity: str(error)}
+                self._damaged = {identity: quoting(error, DamagedSnapshot(str(error)))}
                 raise DamagedSnapshot(str(error)) from None
             finally:
                 self.is_installing = False

@@ -125,11 +125,11 @@ async def read_snapshot(disk: Disk, file: str, *, is_careful: bool = False) -> S
         if found.damaged:
             break
     if rest or len(payloads) < 2 or not payloads[0].startswith(_HEAD) or not payloads[-1].startswith(_END):
-        raise Corrupt(f"{file} is not whole: it can be read up to {size} bytes")
+        raise Corrupt(f"{file} is incomplete: only its first {size} bytes can be read")
     head = payloads.popleft().removeprefix(_HEAD)
     end = _decode_end(payloads.pop().removeprefix(_END))
     if end != SnapshotTrailer(len(payloads), sum(len(payload) - len(_PART) for payload in payloads)):
-        raise Corrupt(f"{file} has other parts than it says")
+        raise Corrupt(f"{file} is damaged: the number or the size of its parts is wrong")
     return Snapshot(head, payloads, size)
 
 

@@ -132,11 +132,12 @@ class Timed(Protocol):
 class Watched(Protocol):
     """A state machine that lets clients wait for changes.
 
-    The waiting watches are not part of the replicated state. Forget them all in `restore`.
+    Such a waiting request is called a watch. Watches are not part of the replicated state, and your `restore` method
+    must discard them all.
     """
 
     def watch(self, token: int, body: bytes) -> bytes | None:
-        """Return the answer to a watch if there is one already, and otherwise return None.
+        """Handle a client's request to wait for a change (a watch). Return the answer, or None if it must wait.
 
         After returning None, remember the `token`. When the awaited change happens, return a `WatchAnswer` with that
         token from `events`. Raise `Refused` to reject the watch.
@@ -144,7 +145,7 @@ class Watched(Protocol):
         ...
 
     def unwatch(self, token: int) -> None:
-        """Forget the watch with this `token`. Do nothing if the watch was answered."""
+        """Discard the waiting request (the watch) with this `token`. Do nothing if it was already answered."""
         ...
 
 
@@ -169,10 +170,10 @@ class Numbering(Protocol):
 
 @runtime_checkable
 class Rewindable(Protocol):
-    """A state machine that is notified when a recovery or the restore of a backup rolls its state back."""
+    """A state machine that is notified when its state is rolled back, by a recovery or by restoring a backup."""
 
     def rewound(self, index: int) -> None:
-        """Called after the state was rolled back. Clients may still remember changes that the rollback has lost.
+        """Called after the state was rolled back. Clients may have seen changes that are now lost.
 
         The indices of the lost changes are not reused. All of them are below `index`, and all future entries get
         indices above `index`. zactor calls this method at every replica, at the same position in the log.

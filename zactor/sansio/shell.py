@@ -31,7 +31,7 @@ Explain = Callable[[Message[None]], tuple[str, Mapping[str, Any]] | None]
 
 
 class Due(Message[None]):
-    """Tells an actor that a timer has fired. The actor's protocol code has set that timer with `SetTimer`.
+    """The message that an actor gets when a timer that was set with `SetTimer` fires.
 
     The timer may have been cancelled or set again meanwhile. So tell the protocol code about it only if
     `shell.is_due(message)` returns True.

@@ -72,6 +72,7 @@ def read_bundle(path: Path, text: str | None = None) -> Bundle:
         ) from error
     if bundle.zactor_bundle > FORMAT:
         raise UserError(
-            f"{path}: the bundle has format {bundle.zactor_bundle}; this zactor reads {FORMAT}: use a newer one"
+            f"{path}: the bundle has format {bundle.zactor_bundle}, but this zactor reads only format {FORMAT}: "
+            "upgrade zactor"
         )
     return bundle

@@ -174,7 +174,7 @@ class Holding:
         lane.letters += letters
         if len(lane.letters) > WAITING_MAX:
             path = f"from {link.process} to {world.process}"
-            raise AssertionError(f"more than {WAITING_MAX} messages are held {path}: release or lose them")
+            raise AssertionError(f"more than {WAITING_MAX} messages are held {path}: call release() or lose()")
         self._drain(lane)
         return True
 

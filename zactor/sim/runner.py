@@ -184,7 +184,7 @@ def trial_of(topology: Topology) -> Trial:
         raise UserError(f"{topology.file}: there is nothing to run: {hint}")
     if topology.sim is None:
         raise UserError(
-            f"{topology.file}: there is nothing to run: write sim: {{workload: KIND, judges: [NAME]}} into it"
+            f"{topology.file}: there is nothing to run: add sim: {{workload: KIND, judges: [NAME]}} to the file"
         )
     return topology.sim
 

@@ -118,4 +118,6 @@ def _instead_of(awaitable: Any, stand_ins: StandIns, method: str = "call") -> An
         return AsyncStep(awaitable)
     if inspect.iscoroutine(awaitable):
         awaitable.close()
-    raise SimulationEscape(f"self.{method}({name}) needs a stand-in here: stand_ins[{name}] = function")
+    raise SimulationEscape(
+        f"self.{method}({name}) needs a stand-in (a fake) in a simulation: set stand_ins[{name}] = function"
+    )

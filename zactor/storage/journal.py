@@ -247,7 +247,7 @@ class Journal:
 
     @property
     def wrote(self) -> str:
-        """A phrase for error messages, which names the version of zactor that wrote the newest record."""
+        """The version of zactor that wrote the newest record, formatted for use in an error message."""
         return "the version that wrote it" if self.writer is None else f"zactor {self.writer.version}, which wrote it"
 
     async def open(self, known_size: int = 0) -> list[bytes]:
@@ -315,7 +315,7 @@ class Journal:
                     await self._disk.synced()
             raise
         if undone_count != self._undone_count:  # with `ahead`, a write may succeed after one that has failed
-            raise DiskFull(f"{self.file}: no free space for the record before this one")
+            raise DiskFull(f"{self.file}: this record was not saved, since there was no free space for an earlier one")
 
     async def first(self) -> bytes:
         """Read only the first record, and return its payload. Return b"" if the record is invalid or exceeds 4 KiB.
@@ -350,8 +350,8 @@ class Journal:
     def records_in(self, content: bytes, *, is_closed: bool, known_size: int = 0) -> list[bytes]:
         """Parse `content`, the bytes of a journal file, and return the payloads of its records. This does no I/O.
 
-        A partly written last record is normally ignored. If `is_closed` is true, it raises `Corrupt`, as other damage
-        does.
+        A partly written last record is normally ignored. With `is_closed=True`, such a record raises `Corrupt`. Any
+        other damage always raises `Corrupt`.
         """
         found = scan(content, self._origin)
         if found.size < len(content) and (is_closed or holds_record(content[found.size :])):
@@ -497,8 +497,8 @@ class Journal:
         Use this to write a record yourself into the space that the journal has preallocated (see `ahead`). Write the
         bytes at the offset `journal.size`, and then add their length to `journal.size`.
 
-        Return None if the record does not fit into that space. Also return None if the journal must first note which
-        version of zactor writes it. Use `append` in both cases.
+        Return None if the record does not fit into that space. Also return None if the journal has not yet stored the
+        current zactor version. If you get None, call `append` instead.
         """
         fits = self._signed_at < self.size <= self._file_size - HEADER.size - len(payload)
         return record(payload, self._origin + self.size) if fits and not payload.startswith(SIGNED) else None
@@ -529,4 +529,4 @@ class Journal:
     async def _check_by_rereading(self, rest: bytes) -> None:
         """Read the invalid bytes again, so that one bad read cuts nothing. Raises `Corrupt` if the two reads differ."""
         if await self._disk.read(self.file, self.size, len(rest)) != rest:
-            raise Corrupt(f"{self.file}: what stands at offset {self.size} reads otherwise each time; start again")
+            raise Corrupt(f"{self.file}: two reads at offset {self.size} returned different data; restart the node")

@@ -25,7 +25,7 @@ SETBACK = "@setback.json"
 
 
 class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A notice that the state on a node's disk may not be the latest state that the node had.
+    """A notice that a node's stored state may be out of date, for example after a backup was restored.
 
     `wall_ns` is the time at which this was detected, in nanoseconds since 1970. `cause` is one of these:
 
@@ -57,8 +57,8 @@ async def read_setback(actor: Actor, *, of_parent: bool = False) -> Setback | No
 async def clear_setback(actor: Actor, *, of_parent: bool = False) -> None:
     """Remove the notice that `read_setback` returns.
 
-    The notice does not come back after a crash. So first handle the notice and sync the resulting changes to disk, and
-    only then call this function.
+    The removal is permanent, even if the process crashes right afterwards. So call this function only after you have
+    handled the notice and synced your changes to disk.
     """
     cell = actor._cell
     folder = _folder(actor, of_parent)

@@ -106,7 +106,9 @@ class TarReader:
         while piece := self._stream.read(READ_SIZE):
             yield piece
         if self.position < end:
-            raise DamagedArchive(f"its end mark is incomplete: the archive stops after {self.position} bytes")
+            raise DamagedArchive(
+                f"the end-of-archive marker is incomplete: the archive stops after {self.position} bytes"
+            )
 
 
 def padded(size: int) -> int:
@@ -239,7 +241,9 @@ class _HeaderCheck:
             raise self._damaged()
         taken = self._stream.read(size)
         if len(taken) < size:
-            raise DamagedArchive(f"the archive ends after {self._stream.tell()} bytes, without an end mark")
+            raise DamagedArchive(
+                f"the archive ends after {self._stream.tell()} bytes, without an end-of-archive marker"
+            )
         self._taken += taken
         return taken
 
@@ -319,6 +323,6 @@ class _TarStream:
         while self._position < position:
             passed = self.read(min(READ_SIZE, position - self._position))
             if not passed:
-                raise DamagedArchive(f"the archive ends after {self._position} bytes, without an end mark")
+                raise DamagedArchive(f"the archive ends after {self._position} bytes, without an end-of-archive marker")
             has_only_zeros = has_only_zeros and passed.count(0) == len(passed)
         return has_only_zeros

@@ -54,7 +54,7 @@ class StageClients:
             gateways = sorted(cell.name for cell in self._stage._all_cells() if hasattr(cell.kind, "_on_stage"))
             if node not in gateways:
                 raise ValueError(
-                    f"{node!r} is not a gateway.asgi; the apps of this stage are: {', '.join(gateways) or 'none'}"
+                    f"{node!r} is not a gateway.asgi; the web apps in this test are: {', '.join(gateways) or 'none'}"
                 )
             self._set_variables(node)
             self.apps[node] = StageApp(self._stage, self, node)

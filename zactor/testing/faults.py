@@ -85,7 +85,7 @@ class Simulated(Stage):
 
     @property
     def rng(self) -> random.Random:
-        """A random generator for the test itself. The seed determines its values, and no actor uses it."""
+        """A random generator for the test itself. It depends on the seed, and is not shared with any actor."""
         return self._rng
 
     @property
@@ -326,7 +326,7 @@ class Simulated(Stage):
     def deliver(
         self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]], within: TimeSpan = WITHIN_S
     ) -> HeldMessage:
-        """Deliver the next message that `hold` holds back, and return it. The arguments are those of `hold`.
+        """Deliver the next held message, and return it. The arguments select the message as in `hold`.
 
             assert simulated.deliver("peer/1", "peer/0", Vote).message.granted
 
@@ -350,7 +350,7 @@ class Simulated(Stage):
     def lose(
         self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]], within: TimeSpan = WITHIN_S
     ) -> list[HeldMessage]:
-        """Drop the next message that `hold` holds back. The arguments are those of `deliver`.
+        """Drop the next held message (see `hold`). The arguments are those of `deliver`.
 
         ZeroMQ loses messages only when a connection breaks, so this call breaks the connection between the two
         processes. All other messages in transit between them are lost too, and unanswered requests fail with
@@ -377,7 +377,7 @@ class Simulated(Stage):
         return lost
 
     def hold_timers(self, node: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
-        """Keep timers that were set with `Actor.after` or `Actor.every` from firing.
+        """Prevent timers from firing. This applies to timers that were set with `Actor.after` or `Actor.every`.
 
             simulated.hold_timers("peer", ElectionTimeout)
             simulated.until_timer("peer/2", ElectionTimeout)  # only this peer times out
@@ -427,8 +427,8 @@ class Simulated(Stage):
             simulated.until_timer("peer/0", ElectionTimeout)
 
         This applies to timers that were set with `Actor.after` or `Actor.every`. The timer does not fire before it is
-        due, so other timers may fire first. Use `hold_timers` to prevent that: this call then lets only the awaited
-        timer fire, and the others stay held.
+        due, so other timers may fire first. To prevent that, call `hold_timers` first. `until_timer` then releases only
+        the timer that it waits for.
 
         Like `deliver`, this also waits until the actor has synced its disk, and until each message that it has sent has
         arrived or is held.
@@ -466,7 +466,7 @@ class Simulated(Stage):
         return message
 
     def fill(self, kernel: Kernel, process: Process) -> None:
-        """Create the actors of `process` in `kernel`, the object that runs them.
+        """Create the actors of `process`, and add them to its runtime, `kernel`.
 
         zactor calls this method whenever a process starts or restarts.
         """
@@ -563,7 +563,9 @@ class Simulated(Stage):
         about = _fault_kind(kind)
         if (about.aim == "between") != bool(others):
             hint = "name others=(...)" if not others else "leave out `others`"
-            raise ValueError(f"the fault {kind} applies {'between nodes' if not others else 'to nodes'}: {hint}")
+            raise ValueError(
+                f"the fault {kind} applies {'between nodes' if not others else 'to individual nodes'}: {hint}"
+            )
         for_ns = FOR_EVER_NS if for_s is None else to_ns(for_s)
         return Fault(
             at_ns=0,

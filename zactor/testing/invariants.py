@@ -49,7 +49,7 @@ _INPUT_WORDS: dict[InputPlace, str] = {
 
 
 class BrokenInvariant(AssertionError):
-    """An invariant of `Stage.add_invariant` is violated.
+    """Raised when an invariant that was registered with `Stage.add_invariant` is violated.
 
     The error text names the message that broke the invariant, and the last changes of the actors' attributes.
 

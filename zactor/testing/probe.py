@@ -207,7 +207,7 @@ class Probe:
 
     @property
     def sender(self) -> str | None:
-        """The sender's name for the last message returned by `expect`, or None if that message has no sender."""
+        """The name of the actor that sent the last message returned by `expect`, or None if there is no sender."""
         return self._expected().sender
 
     def reply(self, value: Any) -> None:

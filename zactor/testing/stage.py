@@ -109,7 +109,7 @@ class Stage(RunCalls):
 
     @property
     def stand_ins(self) -> StandIns:
-        """A dict of fakes that replace the coroutine functions which actors run with `Actor.call`.
+        """A dict that maps coroutine functions to their fakes. `Actor.call` runs the fake instead of the function.
 
         After `virtual.stand_ins[charge] = fake_charge`, zactor calls `fake_charge` instead of `charge`. The fake is a
         plain function that takes the same arguments as the real function.
@@ -715,7 +715,7 @@ class Stage(RunCalls):
         return [fields for who, fields in found if who in names and (not key or fields.get("key") == key)]
 
     def expect_failure(self, kind: FailureKind = Exception, node: Any = None, within: TimeSpan = 3.0) -> str:
-        """Wait for a handler's failure that no caller receives, and return the error message.
+        """Wait until a handler fails while nobody is waiting for its answer, and return the error message.
 
             virtual.tell(shop, Sell(item="unknown"))
             assert "unknown" in virtual.expect_failure(KeyError, shop)
@@ -749,7 +749,7 @@ class Stage(RunCalls):
         self._unasked.allow(kind, None if node is None else name_of(node))
 
     def tally(self) -> tuple[int, int] | None:
-        """Return None, since the fixture `virtual` has no random faults to count. See `Simulated.tally`."""
+        """Return None. The subclass `Simulated` overrides this method to count its random faults."""
         return None
 
     def story(self, *, whole: bool = False) -> str:

@@ -38,7 +38,9 @@ def header_of(array: Any, own: type | None = None) -> dict[str, Any]:
     if is_tensor(array) if own is None else is_tensor_type(own):
         if not is_tensor(array):
             call = "torch.from_numpy(...)" if is_array(array) else "torch.tensor(...)"
-            raise Unkeepable(f"a {type(array).__name__} is no torch.Tensor: {way_for(type(array)) or f'write {call}'}")
+            raise Unkeepable(
+                f"a {type(array).__name__} is not a torch.Tensor: {way_for(type(array)) or f'write {call}'}"
+            )
         if because := tensors.objection(array):
             raise Unkeepable(because)
         return tensors.header_of(array)
@@ -46,11 +48,11 @@ def header_of(array: Any, own: type | None = None) -> dict[str, Any]:
         more = ", and send its mask beside it" if is_array(array) and hasattr(array, "mask") else ""
         if is_tensor(array):
             more = ", or declare a torch.Tensor"
-        raise Unkeepable(f"a {type(array).__name__} is no plain numpy.ndarray: write numpy.asarray(...){more}")
+        raise Unkeepable(f"a {type(array).__name__} is not a plain numpy.ndarray: write numpy.asarray(...){more}")
     if array.dtype.hasobject:
-        raise Unkeepable("an array of objects has no bytes to send or keep: use .astype(...) or .tolist()")
+        raise Unkeepable("an array of objects cannot be sent or stored: use .astype(...) or .tolist()")
     if array.dtype.metadata is not None or (dtype := _description(array.dtype)) is None:
-        raise Unkeepable(f"the dtype {array.dtype} would not come back: use .astype(...) or .view(...)")
+        raise Unkeepable(f"the dtype {array.dtype} cannot be serialized without loss: use .astype(...) or .view(...)")
     return {"dtype": dtype, "shape": array.shape}
 
 
@@ -89,10 +91,10 @@ def array_of(header: Any, content: Any, *, as_tensor: bool = False) -> Any:
         dtype = header["dtype"] if as_tensor else _dtype(header["dtype"])
         shape = tuple(header["shape"])
     except (LookupError, TypeError, ValueError, SyntaxError) as problem:
-        raise ValueError(f"an array has a dtype and a shape as numpy knows them: {problem}") from None
+        raise ValueError(f"an array has an invalid dtype or shape: {problem}") from None
     is_bytes = isinstance(content, bytes | memoryview)
     if not is_bytes or len(shape) > 64 or not all(n.__class__ is int and n >= 0 for n in shape):
-        raise ValueError("an array has bytes, and a shape of whole numbers from 0 on")
+        raise ValueError("invalid array: its data must be bytes, and its shape must be non-negative integers")
     if not as_tensor:
         return _ndarray_of(dtype, shape, content)
     tensor = tensors.tensor_of(dtype, shape, content)
@@ -107,7 +109,7 @@ def _ndarray_of(dtype: Any, shape: tuple[int, ...], content: Any) -> Any:
     if dtype.hasobject or dtype.shape:
         raise ValueError(f"an array cannot have the dtype {dtype}")
     if (size := math.prod(shape) * dtype.itemsize) != len(content):
-        raise ValueError(f"an array of {dtype} with the shape {shape} has {size} bytes, and {len(content)} came")
+        raise ValueError(f"an array of {dtype} with the shape {shape} needs {size} bytes, but got {len(content)}")
     if content.__class__ is memoryview:  # numpy would hold the view's object instead, which is writeable
         content = np.frombuffer(content.toreadonly(), np.uint8)
     return np.ndarray(shape, dtype, content)
@@ -125,7 +127,7 @@ def _content_of(plain: dict[str, Any], *, as_tensor: bool = False) -> Any:
                 return piece
             if start + size <= len(piece):
                 return (writeable_view(piece) if as_tensor else memoryview(piece))[start : start + size]
-    raise ValueError("the bytes of an array did not come")
+    raise ValueError("the data of an array is missing from the message")
 
 
 def from_map(plain: dict[str, Any], *, as_tensor: bool = False) -> Any:
@@ -198,21 +200,21 @@ def _from_lists(annotation: Any, plain: Any) -> Any:
         array = np.array(plain, dtype=object)  # only for the checks: else numpy would turn `[1, "a"]` into texts
         kinds = set(map(type, array.flat))
         if not _SCALARS.issuperset(kinds) or (str in kinds and len(kinds) > 1):
-            raise ValueError("its lists have equal lengths, and only numbers or only texts")
+            raise ValueError("the nested lists must have equal lengths, and contain only numbers or only strings")
         if str in kinds and array.size * max(map(len, array.flat)) > _TEXT_LENGTH_MAX:
-            raise ValueError("its texts are too long")
+            raise ValueError("the strings in the array are too long")
         array = np.array(plain)
         if dtype is not None and array.size and array.dtype.kind not in _NUMBERS.get(dtype.kind, "U"):
-            raise ValueError(f"its items are no {dtype}")
+            raise ValueError(f"the items cannot be converted to {dtype}")
         if dtype is not None:
             given = array
             with np.errstate(over="raise"):
                 array = given.astype(dtype)
             if dtype.kind in "iu" and not np.array_equal(array, given):
-                raise ValueError(f"a number is beyond {dtype}")
+                raise ValueError(f"a number is out of range for {dtype}")
         return received(array)
     except (ValueError, TypeError, ArithmeticError) as problem:
-        raise ValueError(f"this is no array: {problem}") from None
+        raise ValueError(f"invalid array: {problem}") from None
 
 
 _SCALARS = frozenset((bool, int, float, str))

@@ -56,7 +56,7 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
         if len(body) > ARRAY_BYTES_MAX:
             found = f"a {type(value).__name__} with {nested.count:,} arrays has {len(body):,} bytes in its body"
             fix = "join the arrays into one, by numpy.stack or numpy.concatenate, or by torch.stack or torch.cat"
-            raise TooLarge(f"{found}, of at most {ARRAY_BYTES_MAX:,}, since each array has a header there: {fix}")
+            raise TooLarge(f"{found} (each array adds a header), but the limit is {ARRAY_BYTES_MAX:,}: {fix}")
     if nested.size:
         pieces = (*pieces, nested)  # always the last piece: `put_together` looks there
     if not pieces:
@@ -65,7 +65,7 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
     gaps_max = ALIGNMENT * max(0, len(nested.arrays) - 1)  # the gaps between arrays do not count
     if size > BULK_BYTES_MAX + gaps_max and not stays_here:
         found = f"the arrays and Bulk of a {type(value).__name__} have {size:,} bytes"
-        raise TooLarge(f"{found}; at most {BULK_BYTES_MAX:,} (1 GiB) travel in one message: send them in slices")
+        raise TooLarge(f"{found}, but the limit for one message is {BULK_BYTES_MAX:,} (1 GiB): send them in slices")
     return msgspec.Raw(encoded(body)), pieces
 
 
@@ -92,7 +92,7 @@ def split(value: Any, known_as: Any = None) -> tuple[Any, tuple[bytes, ...]]:
         return body, ()
     for piece in pieces:
         if isinstance(piece, ArrayPiece) and piece.size > ARRAY_BYTES_MAX:
-            raise TooLarge(f"an array has {piece.size} bytes; at most {ARRAY_BYTES_MAX} travel here: send it in slices")
+            raise TooLarge(f"an array has {piece.size} bytes, but the limit is {ARRAY_BYTES_MAX}: send it in slices")
     return body, copied_pieces(pieces)
 
 
@@ -145,7 +145,7 @@ def unsplit(value: Any, blobs: tuple[bytes, ...], *, owns_blobs: bool = False) -
     if array_fields(kind):
         blobs = tuple(arrays.filled(getattr(value, name), take) for name in fields)
     elif len(fields) != len(blobs):
-        raise ValueError(f"{len(blobs)} pieces of bulk came for {type(value).__name__}, which has {len(fields)}")
+        raise ValueError(f"{type(value).__name__} has {len(fields)} Bulk fields, but data for {len(blobs)} arrived")
     else:
         blobs = tuple(map(as_bytes, blobs))
     for name, blob in zip(fields, blobs, strict=True):
@@ -156,7 +156,7 @@ def unsplit(value: Any, blobs: tuple[bytes, ...], *, owns_blobs: bool = False) -
 def _own_piece(blobs: tuple[Any, ...], owns_blobs: bool, place: Any) -> Any:
     """Return a piece as bytes that only its arrays will hold. Raises ValueError if there is no piece at that place."""
     if place.__class__ is not int or not 0 <= place < len(blobs):
-        raise ValueError("the bytes of an array did not come")
+        raise ValueError("the data of an array is missing from the message")
     piece = blobs[place]
     # A short piece may still wait in the recorder, and a single byte is one object for all of Python.
     return piece if owns_blobs and len(piece) > LETTER_BYTES else own_copy(piece)
@@ -178,7 +178,7 @@ def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
     blobs = tuple(getattr(value, name) for name in fields)
     for name, blob in zip(fields, blobs, strict=True):
         if blob.__class__ is not bytes:
-            raise TypeError(f"{kind.__name__}.{name} is Bulk, so it is bytes, not {type(blob).__name__}")
+            raise TypeError(f"{kind.__name__}.{name} is Bulk, so it must be bytes, not {type(blob).__name__}")
     return packed(changed(value, dict.fromkeys(fields, b"")), kind), blobs
 
 

@@ -148,7 +148,7 @@ def check_members(value: Any, shapes: Shapes) -> None:
         names = [] if old is None or old == shape_of(kind) else _member_names(old, member.value)
         if any(name in kind.__members__ and kind[name] not in _flags(member) for name in names):
             what = f"a timer has {kind.__name__}.{names[0]}, whose value now means {member.name}"
-            raise ShapeMismatch(f"{what}: give the members their old values, or cancel the timer in an `upgrade`")
+            raise ShapeMismatch(f"{what}: restore the enum's old values, or cancel the timer in an `upgrade`")
 
 
 def _flags(member: Any) -> list[Any]:
@@ -440,7 +440,7 @@ class _GoneField:
             _, item = self.values[id(value)]
             return item
         if self.hidden is None:
-            raise AttributeError(f"this {kind.__name__} was not stored with {self._name}")
+            raise AttributeError(f"the stored {kind.__name__} has no attribute {self._name}")
         return self.hidden.__get__(value, kind) if hasattr(self.hidden, "__get__") else self.hidden
 
     def __set__(self, value: Any, item: Any) -> None:

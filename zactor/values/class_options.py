@@ -68,7 +68,7 @@ def checks_arguments(form: str) -> Callable[[F], F]:
                     raise unknown_option(what, name, known)
             if len(values) > 1 or not all(map(_may_be_handler, values)):
                 given = ", ".join(each.__name__ if isinstance(each, type) else repr(each) for each in values)
-                raise TypeError(f"{what} takes options by keyword and nothing else, but got {given}; {form}")
+                raise TypeError(f"{what} takes only keyword options, but got {given}; {form}")
             return decorator(*values, **options)
 
         return cast("F", checked)

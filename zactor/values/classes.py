@@ -404,7 +404,7 @@ def derived(kind: Any, plain: Any) -> Any:
     if base is PurePath:
         return kind(plain)
     if plain.__class__ is not base:
-        raise TypeError(f"a {kind.__name__} is no {type(plain).__name__}")
+        raise TypeError(f"cannot convert a {type(plain).__name__} to {kind.__name__}")
     if base in _TIMES:
         return base.__new__(kind, **{name: getattr(plain, name) for name in _TIMES[base]})
     if base in _FROZEN:

@@ -331,7 +331,7 @@ class Converter:
                 return self._by_msgspec(annotation, whole, path, has_words=has_words)
             raise self._wrong(error, annotation, plain, path) from None
         except TypeError as error:  # the fault is in the class, and not in the input
-            raise WrongValueError(path, f"a value of this type cannot be written: {error}") from error
+            raise WrongValueError(path, f"a value of this type cannot be given as text or JSON: {error}") from error
 
     def _checked(self, container: Any, kind: Any, plain: Any, path: FieldPath) -> Any:
         """Return the input for a type as `container`, a dict or a list, without a look at the items."""
@@ -517,7 +517,7 @@ def _by_first_type(union: Any, plain: Any, *, is_code: bool = True) -> Any:
     for arm in arms_of(bare(union)):
         with contextlib.suppress(WrongValueError):
             return Converter(is_code=is_code).value(_without_rules(arm) if rules.has_rules(arm) else arm, plain)
-    raise WrongValueError((), "no type takes this value")
+    raise WrongValueError((), "the value matches none of the types of the union")
 
 
 # --- numbers
@@ -636,7 +636,7 @@ def _custom(kind: Any, plain: Any) -> Any:
         return value_of(kind, plain, _custom)
     except ValueError:
         if holds_secret(kind):  # the error of pydantic repeats the value
-            raise ValueError("a Secret is a text: put it in quotes") from None
+            raise ValueError("a Secret must be a string: put it in quotes") from None
         raise
 
 

@@ -51,7 +51,7 @@ def check_names(kind: type, left: list[str], missing: list[str]) -> None:
         return
     if unknown := [name for name in missing if name not in former_names_of(kind)]:
         hint = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
-        raise Ambiguous(f"{kind.__name__} was sent with {left[0]}, and has {unknown[0]} here: {hint}")
+        raise Ambiguous(f"{kind.__name__} was sent with the unknown field {left[0]}, and without {unknown[0]}: {hint}")
 
 
 def validated(kind: Any, plain: Any) -> Any:
@@ -207,11 +207,11 @@ def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
         return model_of(kind, {name: _value(type_, plain[name], is_trial) for name, type_ in known.items()})
     if _has_own_dump(kind) or kind.__private_attributes__:
         if is_trial and _has_validators(kind):
-            raise ValueError("its validators would run again")
+            raise ValueError("decoding the model would run its validators a second time")
         return from_stored_dump(kind, plain)
     model, left, missing = _by_fields(kind, plain, is_trial=is_trial)
     if is_trial and missing:
-        raise ValueError("the reader may have another default")
+        raise ValueError("a field is missing, and the receiver may have a different default for it")
     check_names(kind, left, [name for name in missing if not kind.model_fields[name].exclude])
     return model
 
@@ -228,7 +228,7 @@ def _fields(kind: Any, plain: Any, *, is_trial: bool) -> tuple[dict[str, Any], d
     if kind.__pydantic_root_model__:
         plain = {"root": plain}
     if not isinstance(plain, dict):
-        raise TypeError(f"a {kind.__name__} is a mapping")
+        raise TypeError(f"expected a mapping for {kind.__name__}")
     fields = {}
     left = dict(plain)
     former = former_names_of(kind)
@@ -270,7 +270,7 @@ def _value(annotation: Any, plain: Any, is_trial: bool) -> Any:
         for arm in sorted(arms, key=lambda arm: not _suits(resolved(arm), plain)):
             with contextlib.suppress(ValueError, TypeError):
                 return _value(arm, plain, is_trial)
-        raise ValueError("it has none of its types")
+        raise ValueError("the value matches none of the types of the union")
     if is_model(own):
         return _model(own, plain, is_trial=is_trial)
     if is_struct(own) and isinstance(plain, dict):

@@ -101,7 +101,7 @@ class Secret:
 def secret_of(plain: Any) -> Secret:
     """Convert a text to a `Secret`; a `Secret` stays. Raises ValueError, whose text does not repeat the value."""
     if not isinstance(plain, Secret | str):
-        raise ValueError("a Secret is a text: put it in quotes")
+        raise ValueError("a Secret must be a string: put it in quotes")
     return plain if isinstance(plain, Secret) else Secret(plain)
 
 

@@ -129,7 +129,7 @@ class _ChangedReader:
                 return models.part_of_dump(annotation, plain)
             return self._leaves.part(annotation, encoded(plain))
         except (*UNDECODABLE, TypeError):
-            raise _OtherType(f"is no {type_text(annotation)}") from None
+            raise _OtherType(f"is not a {type_text(annotation)}") from None
 
     def _of_union(self, arms: tuple[Any, ...], plain: Any, old_type: str, *, is_dump: bool) -> Any:
         """Convert a part to the first type of a union that takes it. The types that the old union had come first."""
@@ -140,7 +140,7 @@ class _ChangedReader:
         for arm in sorted(suitable, key=lambda arm: (type_text(arm) not in old_arms, arm is not plain.__class__)):
             with contextlib.suppress(_OtherType):
                 return self.value(arm, plain, old_type, is_dump=is_dump)
-        raise _OtherType("has none of its types")
+        raise _OtherType("matches none of its declared types")
 
     def _suits(self, kind: Any, plain: Any) -> bool:
         """Return whether a part may be an object of `kind`, judged by its tag and by the names of its fields."""
@@ -162,7 +162,7 @@ class _ChangedReader:
         own = class_of(kind)
         if generic_of(own) not in self._old_names:
             self._note_lost_class()
-            raise _OtherType(f"is no {own.__name__}")
+            raise _OtherType(f"is not a {own.__name__}")
         old_name = self._old_names[generic_of(own)]
         old = self._shapes[old_name]
         module, name = old_name.split(":")
@@ -199,7 +199,7 @@ class _ChangedReader:
         if list(old.fields) == ["root"]:
             return {"root": plain}
         if not isinstance(plain, dict):
-            raise _OtherType(f"is no {kind.__name__}")
+            raise _OtherType(f"is not a {kind.__name__}")
         aliases = {field.serialization_alias: name for name, field in getattr(kind, "model_fields", {}).items()}
         named = _by_old_names(plain, aliases, old)
         return {name: item for name, item in named.items() if name in old.fields or old.sort == "open model"}
@@ -221,12 +221,14 @@ def _fields_of_struct(kind: Any, plain: Any, old: Shape) -> dict[str, Any]:
         # An array has no names, so this relies on the order of the fields in the stored shape.
         return dict(zip(old.fields, plain if tag is None else plain[1:], strict=False))
     if not isinstance(plain, dict):
-        raise _OtherType(f"is no {kind.__name__}")
+        raise _OtherType(f"is not a {kind.__name__}")
     named = _by_old_names(plain, {sent: name for name, sent in names_of(kind)}, old)
     if tag is not None:
         named.pop(tag.field, None)
     if unknown := named.keys() - old.fields.keys():  # msgspec's `rename` gave the field another name on the wire
-        raise ShapeMismatch(f"{kind.__name__}.{min(unknown)} is stored: keep that field while it is stored")
+        raise ShapeMismatch(
+            f"{kind.__name__}.{min(unknown)} is still in stored data, so you cannot remove that field yet"
+        )
     return named
 
 

@@ -118,13 +118,13 @@ def write_into(target: memoryview, tensor: Any) -> None:
 def tensor_of(description: Any, shape: tuple[int, ...], content: bytes | memoryview) -> Any:
     """Make a tensor over bytes that nobody else holds, without a copy. Raises ValueError if the three do not fit."""
     if class_named("torch", "Tensor") is None:
-        raise ValueError("a tensor has come to a process without torch: install it, and import it in the actor's file")
+        raise ValueError("received a tensor, but torch is not loaded: install it, and import it in the actor's file")
     torch = sys.modules["torch"]
     dtype = getattr(torch, _NAMES.get(description, ""), None) if isinstance(description, str) else None
     if dtype is None:
         raise ValueError(f"a tensor of torch {torch.__version__} cannot have the dtype {description!r:.60}")
     if (size := math.prod(shape) * dtype.itemsize) != len(content):
-        raise ValueError(f"a tensor of {dtype} with the shape {shape} has {size} bytes, and {len(content)} came")
+        raise ValueError(f"a tensor of {dtype} with the shape {shape} needs {size} bytes, but got {len(content)}")
     if torch.is_inference_mode_enabled():  # the sender's mode, or another handler's: its tensors cannot be written
         with torch.inference_mode(False):
             return tensor_of(description, shape, content)
@@ -143,9 +143,9 @@ def from_lists(plain: list[Any]) -> Any:
         with torch.inference_mode(False):
             tensor = torch.tensor(plain, device="cpu")
         if tensor.isinf().any() and not tensor.isinf().equal(torch.tensor(plain, dtype=torch.float64).isinf()):
-            raise ValueError(f"a number is beyond {tensor.dtype}")
+            raise ValueError(f"a number is out of range for {tensor.dtype}")
     except (ValueError, TypeError, RuntimeError, ArithmeticError) as problem:
-        raise ValueError(f"this is no tensor, whose lists have equal lengths and only numbers: {problem}") from None
+        raise ValueError(f"invalid tensor (expected nested lists of numbers, with equal lengths): {problem}") from None
     return tensor
 
 

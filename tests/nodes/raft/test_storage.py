@@ -94,7 +94,7 @@ def test_a_snapshot_that_did_not_come_whole_is_refused() -> None:
     peer = begun()
     run(peer.storage.take_chunk("p1", 0, b"nothing of the sort"))
 
-    with pytest.raises(Corrupt, match="is not whole"):
+    with pytest.raises(Corrupt, match="is incomplete"):
         run(peer.storage.check_taken())
 
 
@@ -244,7 +244,7 @@ def test_a_disk_too_full_for_a_snapshot_leaves_the_journals(room: int) -> None:
 def test_the_state_of_another_machine_is_refused() -> None:
     peer = begun()
 
-    with pytest.raises(Corrupt, match=r"is of the machine test\.ledger, this peer runs other\.one"):
+    with pytest.raises(Corrupt, match=r"state machine test\.ledger, but this peer runs other\.one"):
         run(RaftStorage(peer.disk, "other.one").recover(lambda _: None))
 
 

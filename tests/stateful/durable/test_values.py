@@ -71,7 +71,7 @@ def test_fields_are_found_by_name_and_only_classes_of_values_are_made() -> None:
         loads(dumps(New("x")).replace(b"New", b"Old"))
     with pytest.raises(ValueError, match="no class Odd"):
         loads(dumps(New("x")).replace(b"New", b"Odd"))
-    with pytest.raises(ValueError, match="cannot be kept"):
+    with pytest.raises(ValueError, match="cannot be stored"):
         loads(dumps(New("x")).replace(b"New", b"Ref"))
 
 

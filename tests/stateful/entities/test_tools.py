@@ -87,8 +87,8 @@ def test_any_text_is_a_key_and_keys_are_listed_sorted_in_pages(client: Client, m
     [
         ("carts", "carts is keyed, so a message needs a key: write carts:KEY"),
         ("carts:", "the key of an entity of carts is empty"),
-        ("carts:" + "é" * 101, "has 202 bytes, and at most 200 are allowed"),
-        ("carts:\udce9", "is no valid Unicode"),
+        ("carts:" + "é" * 101, "has 202 bytes, but at most 200 are allowed"),
+        ("carts:\udce9", "is not valid Unicode"),
         ("front:ada", "front is not keyed"),
         ("ledger:ada", "ledger is not keyed"),
         ("cart:ada", "there is no node 'cart'. Did you mean 'carts'?"),

@@ -359,9 +359,7 @@ def systemd(
         raise UserError("a systemd unit cannot read its topology from standard input; name a topology file")
     given = given_file(file, set_ or ())
     if given.chosen:
-        raise UserError(
-            f"a unit cannot run a single class; write a topology file for this class with: zactor new --from {file}"
-        )
+        raise UserError(f"a systemd unit needs a topology file, not a class; create one with: zactor new --from {file}")
     topology = given.load()
     home = home_for(topology, folder)
     service = units.SystemdService(topology, home.folder.parent, system, given.overrides, given.piped)

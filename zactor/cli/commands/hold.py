@@ -134,4 +134,4 @@ def release(timeout: StopTimeoutOption = None, flags: TopologyFlags = ONLY) -> N
 
 def _check_held(home: Home) -> None:
     if not is_held(home):
-        raise UserError(f"{home.name} is not held; to hold it, start it with: {command_name()} up --hold")
+        raise UserError(f"{home.name} is not on hold; to start it on hold, run: {command_name()} up --hold")

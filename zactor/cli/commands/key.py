@@ -101,7 +101,7 @@ def new(
     balancers = [name for each in nodes if each.only_drains and each.listen for name in each.instances()]
     if rights.may_work and not any(map(rights.concern, balancers)):
         there = f"write --node {node_name(balancers[0])}" if balancers else f"{place.home.name} has none"
-        raise UserError(f"the permission `work` is only for a balancer with the setting `listen`; {there}")
+        raise UserError(f"the permission `work` requires a balancer with the setting `listen`; {there}")
     if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
         hint = "for an HTTP gateway make a token, with --token"
         lacks = "no hosts, no gateway.zeromq, and no balancer with `listen`"

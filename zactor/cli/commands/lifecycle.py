@@ -96,7 +96,7 @@ def restart(
     environment.
     """
     if is_changed and nodes:
-        raise UserError("name nodes, or give --changed, but not both")
+        raise UserError("give either node names or --changed, but not both")
     if not is_changed and not nodes:
         raise UserError("name the nodes to restart, or give --changed to restart all nodes whose code has changed")
     _operate("restart", nodes or [], timeout, *flags, is_dry=is_dry, yes=yes)

@@ -312,7 +312,9 @@ def _is_entity(where: Path, address: str) -> bool:
     if "/" in node and not found.sharding:  # the name of a child may have a colon
         return False
     if colon and not found.keyed:
-        raise UserError(f"{found.node} has no keys: write {found.node if found.sharding else found.name}")
+        raise UserError(
+            f"{found.node} has no keys, so leave out the key: write {found.node if found.sharding else found.name}"
+        )
     if not found.sharding:
         return False
     if node != found.node or (found.keyed and not colon):

@@ -161,7 +161,7 @@ def _check_place_of_rehearsal(wanted: Topology, home: Home, folder: Path | None)
     """Raise `UserError` unless a home is new, or that of an earlier rehearsal."""
     fix = "name a new folder, such as --dir drill"
     if folder is None or home.folder == _usual_home(wanted).folder:
-        raise UserError(f"nothing was restored: a rehearsal needs a folder of its own; {fix}")
+        raise UserError(f"nothing was restored: --rehearsal needs a folder of its own; {fix}")
     if not home.is_rehearsal and (has_state(home) or (home.folder / MEMORY).exists()):
         raise UserError(
             f"nothing was restored: {shown(home.folder)} already holds the topology {home.name}, which is not a "

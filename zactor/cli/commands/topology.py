@@ -428,7 +428,9 @@ def _stopped(home: Home, lock: LockFile, patience_s: float) -> bool:
         launcher = ask_down(home)
     except Unreachable as problem:  # the launcher may be stopping already, or hang
         if lock.is_program and home.running() is not None:
-            raise Unreachable(f"{problem}; it is part of the program with pid {lock.pid}: stop that program") from None
+            raise Unreachable(
+                f"{problem}; the topology runs inside the program with pid {lock.pid}: stop that program"
+            ) from None
     if not _wait_until_released(home, deadline_s):
         return False
     if launcher is not None:

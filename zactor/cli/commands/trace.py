@@ -118,7 +118,7 @@ def _trace_entity(traces: Traces, address: str, as_json: bool) -> None:
     requests = traces.requests_of(address)
     if not requests:
         hint = "it got no message, or its messages were overwritten; `record: full` keeps all messages"
-        raise UserError(f"the recordings of this run have no message of {word(address)}: {hint}")
+        raise UserError(f"the recordings of this run have no message to or from {word(address)}: {hint}")
     if len(requests) > REQUESTS_MAX:
         _, first = requests[0]
         first_id = format_id(first)

@@ -60,7 +60,7 @@ def view(
     """
     if replay and html is not None:
         raise UserError(
-            "--replay needs the page's server, so it cannot be used with --html; "
+            "--replay needs a running web server, so it cannot be used with --html; "
             "a saved page shows the `zactor replay` command to run instead"
         )
     need_numpy()

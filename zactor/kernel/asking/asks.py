@@ -39,6 +39,7 @@ from msgspec import Raw
 from zactor.classes.callables import UNRUN, unrun_error
 from zactor.context import Later
 from zactor.errors import ActorFailed, ActorStopped, Failure, NeverAnswered, Overloaded, Refused, TooLarge, Unhandled
+from zactor.kernel.actors.raised import quoting
 from zactor.kernel.asking.forwarding import post_answer, post_ask
 from zactor.kernel.asking.jobs import unheard
 from zactor.kernel.cell import FINISHING, BatchAsk, Cell, JobAsk, Mail, RemoteAsk, Wait, asking, sender_name
@@ -265,7 +266,9 @@ def _answer_each(kernel: Kernel, cell: Cell, mails: list[Mail], elements: Sequen
 
 def _as_failure(cell: Cell, error: BaseException) -> Failure:
     """Return an error as a `Failure`, so that it has the same type wherever the asker lives."""
-    return error if isinstance(error, Failure) else ActorFailed(f"{cell.name}: {type(error).__name__}: {error}")
+    if isinstance(error, Failure):
+        return error
+    return quoting(error, ActorFailed(f"{cell.name}: {type(error).__name__}: {error}"))
 
 
 def _handler_name(cell: Cell, kind: type) -> str:
@@ -296,10 +299,10 @@ def unsendable_answer(
     reason = "it is a call that was not awaited; write `await` before the call" if isinstance(value, Wait) else problem
     text = f"{sender}: its answer cannot be sent: {reason}"
     if isinstance(problem, TooLarge):
-        return TooLarge(text)
+        return quoting(problem, TooLarge(text))
     if not handler:
-        return ActorFailed(text, "")
-    return ActorFailed(f"{text} (in {handler})", f"{handler} returned this answer")
+        return quoting(problem, ActorFailed(text, ""))
+    return quoting(problem, ActorFailed(f"{text} (in {handler})", f"{handler} returned this answer"))
 
 
 def _converted(ask: Wait, value: Any) -> tuple[object, BaseException | None]:

@@ -366,7 +366,9 @@ def _reaching(what: str, url: str) -> Iterator[None]:
             raise
         raise Refused(f"{what}: {masked(str(problem), url)}") from None
     except NotImplementedError:
-        raise Refused(f"{what}: its file system does not support streaming; use - and a pipe") from None
+        raise Refused(
+            f"{what}: its file system does not support streaming; give `-` as the path, and use a pipe"
+        ) from None
     except Exception as problem:
         reason = getattr(problem, "strerror", None) or f"{type(problem).__name__}: {problem}"
         raise Refused(f"{what}: {masked(str(reason), url)}") from None

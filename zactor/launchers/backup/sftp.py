@@ -54,7 +54,7 @@ class CheckedSftp(SFTPFileSystem):  # type: ignore[misc]
             key = self.client.get_transport().get_remote_server_key()
             self.warn(
                 f"known_hosts has no host key of {name}, so the server cannot be verified; if its key is "
-                f"{key.fingerprint}, connect once by ssh, which stores that key"
+                f"{key.fingerprint}, connect once with ssh to store it"
             )
         self.ftp = self.client.open_sftp()
 

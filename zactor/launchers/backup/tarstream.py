@@ -139,9 +139,7 @@ def _unpack_member(member: tarfile.TarInfo, pieces: Iterator[bytes], name: str, 
     if member.isdir():
         return
     if not member.isfile() or member.issparse():
-        raise UserError(
-            f"{name} is refused: {member.name!r} is not a regular file, and a link could point outside the backup"
-        )
+        raise UserError(f"{name} is refused: {member.name!r} is not a regular file (links are not allowed in a backup)")
     try:
         write_new(folder / member.name, pieces)
     except (FileExistsError, NotADirectoryError, IsADirectoryError):

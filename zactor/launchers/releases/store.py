@@ -54,7 +54,7 @@ IN_PROGRESS = "in progress"
 """The outcomes of a release."""
 
 INTERRUPTED = "its command was interrupted"
-"""The `because` of a return that the launcher has finished alone."""
+"""The reason (`because`) that is stored when the launcher finishes a rollback by itself."""
 
 GIT_S = 2.0
 """Seconds for git to name the commit."""

@@ -188,7 +188,7 @@ class Stream:
             return _decode_welcome(line)
         except msgspec.MsgspecError:
             raise UserError(
-                f"something other than zactor's agent answers: {line[:200].decode(errors='replace')!r}"
+                f"the host's reply did not come from zactor's agent: {line[:200].decode(errors='replace')!r}"
             ) from None
 
     async def _skip_shell(self) -> None:

@@ -120,7 +120,7 @@ def check_free(topology: str, found: HostSurvey) -> None:
         launcher = f"Its launcher is {met.who}." if met.has_launcher else "It has no launcher."
         command = command_name()
         hint = f"Take it over with: {command} up --take; or stop it with: {command} down"
-        raise UserError(f"{topology} runs already, on {', '.join(busy)}. {launcher} {hint}")
+        raise UserError(f"{topology} is already running on {', '.join(busy)}. {launcher} {hint}")
 
 
 def check_apart(found: HostSurvey) -> None:
@@ -478,8 +478,10 @@ class Hosts(Engine):
         connection = self._connections[host]
         sources, has_data, code = self._sources_for(name, assignment.instances, assignment.code)
         if not met.is_whole and not place.pod and (has_data or sources.within or assignment.environment):
-            lacks = "no `env`, no `files`, and no code from outside the topology's folder"
-            raise UserError(f"host {host} has zactor {met.zactor}, which supports {lacks}; install {VERSION} there")
+            lacks = "`env`, `files`, or code from outside the topology's folder"
+            raise UserError(
+                f"host {host} has zactor {met.zactor}, which does not support {lacks}; install {VERSION} there"
+            )
         if place.listen and not met.can_listen:
             raise UserError(
                 f"host {host} has zactor {met.zactor}, which does not support `listen`; install a later version there"

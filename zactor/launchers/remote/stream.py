@@ -76,7 +76,7 @@ class ReliableStream:
             raise Garbled(f"received a line that does not follow the agent's protocol: {line[:80]!r}") from None
         if said > self.heard + 1 or confirmed > self._said:
             raise Garbled(
-                f"wrong line numbers: received line {said} (expected at most {self.heard + 1}), "
+                f"the connection is out of sync: received line {said} (expected at most {self.heard + 1}), "
                 f"which confirms {confirmed} lines ({self._said} were sent)"
             )
         self._forget(confirmed)

@@ -369,7 +369,7 @@ def _move(entries: list[Path], folder: Path) -> None:
     for entry in entries:
         if (folder / entry.name).exists():
             raise UserError(
-                f"{entry} cannot be moved to {folder}, where that name exists already; move the existing one away"
+                f"{entry} cannot be moved to {folder}: an entry of that name already exists there; move it away"
             )
     notes = [entry for entry in entries if entry.name == STATE_NOTE]
     for group in ([entry for entry in entries if entry.name != STATE_NOTE], notes):

@@ -86,15 +86,15 @@ def check_head(version: str, headers: HeaderPairs) -> None:
     if version == "0.9":  # the parser's name for a line without a version, which RFC 9112 3 calls invalid
         raise HttpFault("not_http", "the first line of a request must end with its version, such as HTTP/1.1")
     if version not in ("1.0", "1.1"):
-        raise HttpFault("version", f"this server speaks the versions 1.0 and 1.1 of HTTP, and not {version}")
+        raise HttpFault("version", f"this server supports only HTTP 1.0 and 1.1, not {version}")
     hosts = [value for name, value in headers if name == b"host"]
     # RFC 9112 3.2
     if len(hosts) > 1:
-        raise HttpFault("not_http", "a request may have only one header Host")
+        raise HttpFault("not_http", "a request may have only one Host header")
     if not hosts and version == "1.1":
-        raise HttpFault("not_http", "a request needs the header Host")
+        raise HttpFault("not_http", "a request needs a Host header")
     if hosts and not _HOST.fullmatch(hosts[0]):
-        raise HttpFault("not_http", "expected a host name with an optional port in the header Host")
+        raise HttpFault("not_http", "expected a host name with an optional port in the Host header")
     codings = [value for name, value in headers if name == b"transfer-encoding"]
     if codings:
         _check_codings(version, [each.strip(b" \t").lower() for each in b",".join(codings).split(b",")])
@@ -119,7 +119,7 @@ def in_origin_form(target: bytes, headers: HeaderPairs) -> tuple[bytes, HeaderPa
         return target, headers
     matched = _ABSOLUTE.fullmatch(target)
     if matched is None or not _HOST.fullmatch(matched[1]):
-        raise HttpFault("not_http", "expected a path, or an address such as http://localhost/path without a user")
+        raise HttpFault("not_http", "expected a path, or a URL without a user name, such as http://localhost/path")
     host, rest = matched.groups()
     others = [line for line in headers if line[0] != b"host"]
     return b"/" + rest.removeprefix(b"/"), [(b"host", host), *others]
