@@ -43,7 +43,9 @@ def test_commands_go_on_after_the_runs_were_removed(alone: Place) -> None:
     alone.run("zactor up -d hello.yaml")
 
     for line in ("ask greeter Greet name=world", "up -d hello.yaml", "kill greeter", "logs"):
-        shutil.rmtree(alone.folder / ".zactor/hello/runs")
+        # In one step, since the process that starts after the kill makes new files there.
+        removed = (alone.folder / ".zactor/hello/runs").rename(alone.folder / f"before-{line.split()[0]}")
+        shutil.rmtree(removed, ignore_errors=True)
         done = alone.run(f"zactor {line}")
         assert done.code == 0, done.err
 
