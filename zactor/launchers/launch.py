@@ -29,7 +29,7 @@ from zactor.home.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
 from zactor.launchers.releases.dropped import consents_of, with_consents, without_revived
-from zactor.launchers.releases.gathering import present_code
+from zactor.launchers.releases.gathering import PresentCode, present_code
 from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.releases.store import ReleaseStore
 from zactor.launchers.terminal.node_output import showing_output
@@ -210,12 +210,14 @@ class Launched:
     def _work(self) -> None:
         # This thread must outlive the processes: a process dies with the thread that started it (prctl(2)).
         try:
-            with (
-                asyncio.Runner(loop_factory=lambda: self._loop) as runner,
-                occupied(self._home, self._topology, is_program=True) as run,
-                showing_output(self._topology, self._home, run, is_quiet=self._is_quiet) as writer,
-            ):
-                runner.run(self._serve(run, writer))
+            with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+                # The code is read first, since a command that finds the lock waits only briefly for the launcher.
+                code = None if is_inline(self._topology) else present_code(self._topology)
+                with (
+                    occupied(self._home, self._topology, is_program=True) as run,
+                    showing_output(self._topology, self._home, run, is_quiet=self._is_quiet) as writer,
+                ):
+                    runner.run(self._serve(code, run, writer))
         except AlreadyRunning as problem:
             self._problem = _explained(problem)
         except BaseException as problem:  # raised again in the program's thread
@@ -223,23 +225,24 @@ class Launched:
         finally:
             self._settle()
 
-    async def _serve(self, run: str, writer: TerminalWriter | None) -> None:
+    async def _serve(self, code: PresentCode | None, run: str, writer: TerminalWriter | None) -> None:
         store = ReleaseStore(self._home, _log.warning)
         topology = with_consents(self._topology, consents_of(store.accepted_if_whole(), store.consents()))
         given = {field for fields in consents_of(topology).values() for field in fields}
         try:
-            await self._run(topology, run, writer)
+            await self._run(topology, code, run, writer)
         finally:  # this program may launch other code later, as a notebook does
             dropped_fields.accepted.difference_update(given)
 
-    async def _run(self, topology: model.Topology, run: str, writer: TerminalWriter | None) -> None:
+    async def _run(
+        self, topology: model.Topology, code: PresentCode | None, run: str, writer: TerminalWriter | None
+    ) -> None:
         with _reading:
             topology = without_revived(topology, is_imported=True)
         release = None
-        if not is_inline(topology):
-            present = present_code(topology)
-            topology = with_code(topology, present.id)
-            release = LaunchRelease(present, "zactor.launch")
+        if code is not None:
+            topology = with_code(topology, code.id)
+            release = LaunchRelease(code, "zactor.launch")
         launcher = Launcher(topology, self._home, run, partial(_tell, writer), self._asked, release=release)
         try:
             if await launcher.start(self._timeout_s):

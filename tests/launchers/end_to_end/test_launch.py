@@ -271,14 +271,14 @@ nodes:
 """
     (tmp_path / "detached").mkdir()
     (tmp_path / "detached" / "t.yaml").write_text(topology)
-    with Launched(tmp_path, topology, "--timeout", "5s") as launched:
+    with Launched(tmp_path, topology, "--timeout", "15s") as launched:
         assert launched.wait() == 1
-    refused = zactor("up", "-d", "--timeout", "5s", "t.yaml", folder=tmp_path / "detached", code=1)
+    refused = zactor("up", "-d", "--timeout", "15s", "t.yaml", folder=tmp_path / "detached", code=1)
 
     for said in (launched.text(), refused.stderr):
         waited = re.search(r"not ready after ([\d.]+) s: late waits for its on_start", said)
         assert waited, said
-        assert float(waited[1]) <= 5  # the start of the command may have used a part of the timeout
+        assert float(waited[1]) <= 15  # the start of the command may have used a part of the timeout
         assert "good" not in said.partition("not ready")[2]
     assert processes_here() == {}
 

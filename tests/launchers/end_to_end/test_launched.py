@@ -367,6 +367,17 @@ def test_a_command_can_connect_while_the_release_is_stored(folder: Path, monkeyp
     assert home(folder, "never").running() is None
 
 
+def test_no_command_finds_the_launcher_while_it_still_reads_the_code(folder: Path, monkeypatch) -> None:
+    def give_up(_topology) -> None:
+        raise UserError(f"the lock is {home(folder, 'never').running()}")
+
+    (folder / "t.yaml").write_text(NEVER)
+    monkeypatch.setattr("zactor.launchers.launch.present_code", give_up)
+
+    with pytest.raises(UserError, match="the lock is None"):
+        zactor.launch("t.yaml").__enter__()
+
+
 @pytest.mark.extra
 def test_down_names_the_program_that_does_not_answer(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(control, "GRACE_S", 0.1)
