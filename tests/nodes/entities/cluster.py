@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from contextlib import contextmanager
 from functools import partial
 
 from nodes.entities.placement import ShardPlacement
@@ -171,9 +172,10 @@ class Cluster:
                     found[int(folder.rpartition("@")[2])].add(int(name.partition("/")[2] or 0))
         return [found[shard] for shard in range(self.shards)]
 
-    def forget(self, shard):
-        """Accept that a shard goes back."""
-        self.counts[shard], self.answered[shard] = 0, set()
+    def forget(self, shards):
+        """Accept that these shards go back."""
+        for shard in shards:
+            self.counts[shard], self.answered[shard] = 0, set()
 
     def logged(self, event):
         return [(node, fields) for _, _, node, name, fields in self.events if name == event]
@@ -264,12 +266,15 @@ class Cluster:
             self.remove(*going)
         return verdict
 
-    def kill(self, name):
-        self.launcher.stop(name)
-        self.run(0.01)
+    def kill(self, *names):
+        for name in names:
+            self.launcher.stop(name)
+            self.run(0.01)
 
-    def start(self, name):
-        self.launcher.let(name)
+    def start(self, *names, run_s=0):
+        for name in names:
+            self.launcher.let(name)
+        self.run(run_s)
 
     def restart(self, name):
         self.kill(name)
@@ -283,3 +288,10 @@ class Cluster:
         machine.put_back(files)
         for operation in marking(name, Setback(cause, 1_700_000_000 * SECOND_NS)) if cause else ():
             machine.do(operation)
+
+
+@contextmanager
+def settled(count, copies, **options):
+    with Cluster(count, copies, **options) as cluster:
+        cluster.settle()
+        yield cluster

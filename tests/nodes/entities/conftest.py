@@ -8,15 +8,14 @@ from types import SimpleNamespace
 import pytest
 
 from nodes.raft.messages import TakeSnapshotNow
-from tests.nodes.entities.cluster import Cluster
+from tests.nodes.entities.cluster import settled
 from zactor.stateful.entities.store import wake
 
 
 @pytest.fixture(scope="module")
 def node():
     """A sleeping shard with the copies a, b and c, of which a leads. Only c has merged its journal."""
-    with Cluster(4, 3, shards=1, write_s=0) as cluster:
-        cluster.settle()
+    with settled(4, 3, shards=1, write_s=0) as cluster:
         node = SimpleNamespace(placement=cluster.placement("carts/0"))
         node.idle, node.b, node.a, node.c = [cluster.copy(f"carts/{number}", 0) for number in (3, 1, 0, 2)]
         cluster.until(lambda: node.a.is_serving)

@@ -25,9 +25,7 @@ def storm(seed):
 
 def _heal(cluster):
     cluster.sim.network.heal()
-    for name in cluster.members:
-        cluster.start(name)
-    cluster.run(1)
+    cluster.start(*cluster.members, run_s=1)
     cluster.agree(Welcome(coming=tuple(cluster.members)))
     cluster.settle()
 
@@ -38,8 +36,7 @@ def _crash(cluster, rng):
         if rng.random() < 0.5 and name in cluster.sim.machines:
             cluster.sim.machines[name].lose_power()
     cluster.run(rng.choice([0.01, 0.5, 2.2]))
-    for name in cluster.members:
-        cluster.start(name)
+    cluster.start(*cluster.members)
     cluster.run(rng.choice([0.2, 0.42]))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, is_frame_whole, rea
 from nodes.entities.patches import BlockPatch, RowSpan
 from nodes.entities.repair import BEHIND_NS, BlockDamage, BlockRepair, FetchRows, RowSlice, SpanRows
 from nodes.entities.replica import BlockFetcher
+from nodes.entities.scrubbing import Scrubber
 from nodes.entities.storage import READS, BlockReader, ShardStorage
 from nodes.entities.table import RowTable
 from nodes.raft.members import Members
@@ -170,14 +172,15 @@ def test_a_merge_gives_up_rows_only_if_no_other_copy_may_have_them(may_repair):
         Host(may_repair=may_repair).block_damage.on_found_by_merge(ENTITIES)
 
 
-@pytest.mark.parametrize(("block", "done"), [(ENTITIES, []), (VITAL, ["hold back", "step down"])])
-def test_a_copy_that_still_lacks_a_vital_block_after_a_repair_lets_others_lead(block, done):
-    copy = Host()
+@pytest.mark.parametrize("block", [ENTITIES, VITAL])
+@pytest.mark.parametrize(("voters", "done"), [("abc", ["hold back", "step down"]), ("a", ["step down"])])
+def test_a_copy_that_still_lacks_a_vital_block_after_a_repair_lets_others_lead(block, voters, done):
+    copy = Host(voters)
     copy.table.set_patch(block, BlockPatch({}, [block.span], is_final=True))
 
     copy.block_damage.on_changed()
 
-    assert copy.done == done
+    assert copy.done == (done if block is VITAL else [])
 
 
 def test_a_scan_of_a_damaged_block_waits_for_the_repair():
@@ -197,13 +200,14 @@ def test_a_read_of_a_file_that_a_merge_has_removed_is_no_damage():
     assert (copy.done, copy.table.patches, copy.table.fetched) == (["scan"], {}, {})
 
 
-def test_no_scan_goes_on_after_the_end_of_its_term():
-    copy = Host()
+@pytest.mark.parametrize("content", [CONTENT, b""], ids=["whole", "gone"])
+def test_no_scan_goes_on_after_the_end_of_its_term(content):
+    copy = Host(content=content)
     copy.meanwhile = lambda: setattr(copy.store, "is_open", False)
 
     copy.fetch()
 
-    assert (copy.done, copy.table.fetched) == ([], {})
+    assert (copy.done, copy.table.fetched, copy.table.patches) == ([], {}, {})
 
 
 class Asking(Host):
@@ -293,8 +297,11 @@ def test_each_scan_fails_from_the_loss_of_a_vital_block_until_its_repair():
 
 
 @pytest.mark.parametrize(("answer", "done"), [(GAP, []), (ROWS, ["block_repaired", "merge"])])
-def test_a_lost_block_is_written_again_only_if_rows_of_it_have_come(answer, done):
+def test_a_lost_block_is_written_again_only_if_rows_of_it_have_come(answer, done, monkeypatch):
     copy = Asking({B: answer})
+    for size_max in (ENTITIES.size - 1, ENTITIES.size):
+        monkeypatch.setattr("nodes.entities.repair.DAMAGE_SIZE_MAX", size_max)
+        assert copy.repair.begin() == (size_max == ENTITIES.size)
     copy.table.replace(FILE, [replace(ENTITIES, is_lost=True)])
     assert copy.block_damage.warning.endswith("a backup is restored")
 
@@ -310,3 +317,21 @@ def test_no_rows_are_given_of_a_file_that_a_merge_replaces_during_the_read():
     for offset, text in ((0, "a merge has replaced the file"), (4, "discarded the prepared rows")):
         with pytest.raises(Refused, match=text):
             run(copy.repair.give(FetchRows(first=b"e", last=b"f", index=5, offset=offset), B))
+
+
+@pytest.mark.parametrize("case", ["whole", "lost", "patched", "misread", "grown", "replaced"])
+def test_scrubbing_takes_no_bad_read_and_no_known_loss_for_new_damage(case):
+    copy = Host(content=b"" if case == "replaced" else CONTENT)
+    copy.table.replace("next" if case == "replaced" else FILE, [replace(ENTITIES, is_lost=case == "lost")])
+    if case == "patched":
+        copy.table.set_patch(ENTITIES, BlockPatch({}, [ENTITIES.span]))
+    copy.disk = Mock(
+        read=lambda _file, *at: copy._read(*at), size=AsyncMock(return_value=len(CONTENT) + (case == "grown"))
+    )
+    copy.placement, copy.block_damage, copy.storage.snapshot_size = Mock(), Mock(), len(CONTENT)
+    scrubber, wrong = Scrubber(copy, None), [b"", b""] if case == "misread" else []
+    scrubber._read = lambda _file, *at: reading(wrong.pop() if wrong else copy.content)(*at)
+
+    flaw = run(scrubber._check_rows(FILE))
+
+    assert (bool(flaw), copy.block_damage.mock_calls) == (case in ("patched", "grown"), [])

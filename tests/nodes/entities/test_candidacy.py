@@ -31,6 +31,7 @@ class StartedCopy:
     def __init__(self) -> None:
         self.progress = (2, 5)
         self.time_ns = 1
+        self.rng = Random(0)
         self.has_stepped_down = False
         self.core = SimpleNamespace(me=VOTERS[0], members=Members(VOTERS), leader="", term=2)
         self.storage = SimpleNamespace(doubt=EndDoubt.NONE)
@@ -85,13 +86,14 @@ def test_it_never_stands_when_its_group_was_replaced() -> None:
 
     candidacy.review()
 
-    assert (candidacy.is_free, copy.has_stepped_down) == (False, True)
+    assert (candidacy.is_free, candidacy.wants_review, copy.has_stepped_down) == (False, False, True)
 
 
 # --- with a real log of five entries of term 1
 def beside(census: Census, doubt: EndDoubt, voters: tuple[str, ...] = censuses.VOTERS) -> tuple[Candidacy, Any]:
     copy: Any = StartedCopy()
-    copy.core = Raft(A, RaftLog(Members(voters), entries=[entry(1)] * 5), HardState(2), RaftSettings(), Random(0), 0)
+    members = Members(voters, tuple(name for name in censuses.VOTERS if name not in voters))
+    copy.core = Raft(A, RaftLog(members, entries=[entry(1)] * 5), HardState(2), RaftSettings(), Random(0), 0)
     copy.progress = (1, 5)
     copy.storage.doubt = doubt
     copy.storage.end_doubt = lambda: setattr(copy.storage, "doubt", EndDoubt.NONE)
@@ -106,30 +108,19 @@ def others(down: tuple[int, ...] = (), **fields: Any) -> Census:
     return census_with(censuses.copy(A), censuses.copy(B, **fields), censuses.copy(C), down=down)
 
 
-@pytest.mark.parametrize(
-    ("census", "is_free"),
-    [
-        (others(), True),
-        (others(progress=(1, 6)), False),
-        (others(progress=(1, 6), takes_part=False), True),
-        (others(down=(2,)), False),
-        (others(down=(2,), leader=leading(term=2)), True),
-        (others(down=(2,), leader=leading(term=1)), False),
-        (others(progress=(1, 6), leader=leading(term=2)), False),
-    ],
-    ids=[
-        "all answer",
-        "behind",
-        "an older folder",
-        "a voter is away",
-        "a leader",
-        "a former leader",
-        "behind a leader",
-    ],
-)
-def test_a_lost_end_is_doubted_until_the_log_has_all_of_a_leader_or_of_each_voter(
-    census: Census, is_free: bool
-) -> None:
+WITNESSES = {
+    "all answer": (others(), True),
+    "behind": (others(progress=(1, 6)), False),
+    "an older folder": (others(progress=(1, 6), takes_part=False), True),
+    "a voter is away": (others(down=(2,)), False),
+    "a leader": (others(down=(2,), leader=leading(term=2)), True),
+    "a former leader": (others(down=(2,), leader=leading(term=1)), False),
+    "behind a leader": (others(progress=(1, 6), leader=leading(term=2)), False),
+}
+
+
+@pytest.mark.parametrize(("census", "is_free"), WITNESSES.values(), ids=WITNESSES)
+def test_a_lost_end_is_doubted_until_the_log_has_all_of_a_leader_or_of_each_voter(census, is_free) -> None:
     candidacy, copy = beside(census, EndDoubt.LOST)
 
     candidacy.review()
@@ -163,9 +154,9 @@ def test_a_torn_end_waits_for_a_silent_voter_for_a_bounded_time() -> None:
         assert candidacy.is_free == is_free
 
 
-@pytest.mark.parametrize(("term", "is_free"), [(2, True), (3, False)])
-def test_an_only_voter_never_stands_when_another_copy_has_a_later_term(term: int, is_free: bool) -> None:
-    candidacy, copy = beside(others(progress=(term, 1)), EndDoubt.NONE, (A,))
+@pytest.mark.parametrize(("voters", "term", "is_free"), [((A,), 2, True), ((A,), 3, False), ((A, B), 3, True)])
+def test_an_only_voter_never_stands_when_another_copy_has_a_later_term(voters, term: int, is_free: bool) -> None:
+    candidacy, copy = beside(others(progress=(term, 1)), EndDoubt.NONE, voters)
 
     candidacy.review()
     copy.time_ns = 2 * WARY_NS
@@ -189,13 +180,9 @@ def test_it_stays_wary_until_the_others_are_heard_and_a_damaged_copy_holds_back_
         assert candidacy.is_free == is_free
 
 
-@pytest.mark.parametrize(
-    ("case", "stands"),
-    [("free", True), ("not free", False), ("too late", False), ("led", False), ("a new term", False)],
-)
-def test_a_copy_in_a_hurry_stands_only_if_it_may_and_disturbs_no_election(case: str, stands: bool) -> None:
+@pytest.mark.parametrize("case", ["free", "not free", "too late", "led", "a new term"])
+def test_a_copy_in_a_hurry_stands_only_if_it_may_and_disturbs_no_election(case: str) -> None:
     candidacy, copy = beside(others(), EndDoubt.NONE)
-    copy.rng = Random(0)
     copy.may_stand = case != "not free"
     candidacy.hurry()
     copy.time_ns += HURRY_NS + 1 if case == "too late" else HURRY_NS
@@ -206,29 +193,15 @@ def test_a_copy_in_a_hurry_stands_only_if_it_may_and_disturbs_no_election(case: 
 
     candidacy.stand()
 
-    assert (copy.core.election is not None) == stands
+    assert (copy.core.election is not None) == (case == "free")
 
 
-def test_a_doubt_does_not_wait_for_the_entries_of_a_learner() -> None:
-    candidacy, _ = beside(others(progress=(1, 6)), EndDoubt.LOST, (A, C))
-
-    candidacy.review()
-
-    assert candidacy.is_free
-
-
-@pytest.mark.parametrize(
-    ("case", "stands"),
-    [("split", True), ("second", False), ("unanswered", False), ("a third is up", False), ("0.3.0", False)],
-)
-def test_only_the_first_copy_stands_again_and_only_when_it_cannot_win_any_more(
-    case: str, stands: bool, monkeypatch
-) -> None:
+@pytest.mark.parametrize("case", ["split", "second", "unanswered", "a third is up", "0.3.0", "not free"])
+def test_only_the_first_copy_stands_again_and_only_when_it_cannot_win_any_more(case: str, monkeypatch) -> None:
     census = others(down=() if case == "a third is up" else (2,))
     census.wanted = ((1, 0, 2) if case == "second" else (0, 1, 2),)
     candidacy, copy = beside(census, EndDoubt.NONE)
-    copy.rng = Random(0)
-    copy.may_stand = True
+    copy.may_stand = case != "not free"
     copy._cell = None
     monkeypatch.setattr("zactor.storage.disk.Disk._replayed_version", lambda _disk: case)
     candidacy.hurry()
@@ -239,4 +212,14 @@ def test_only_the_first_copy_stands_again_and_only_when_it_cannot_win_any_more(
 
     candidacy.stand()
 
-    assert copy.core.election.is_pre == stands
+    assert copy.core.election.is_pre == (case == "split")
+
+
+@pytest.mark.parametrize(("doubt", "voter", "lineage"), [("LOST", C, ()), ("LOST", B, (7,)), ("NONE", B, (7,))])
+def test_it_does_not_wait_for_the_entries_of_a_learner_or_of_a_former_lineage(doubt, voter, lineage) -> None:
+    candidacy, copy = beside(others(progress=(1, 6)), EndDoubt[doubt], (A, voter))
+    copy.lineage = lineage
+
+    candidacy.review()
+
+    assert candidacy.is_free

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
+from nodes.entities.copy import CreateCopy, ReviewCopy
 from nodes.entities.merging import ENTRIES_MAX, SHARE
 from nodes.entities.repair import FetchRows
-from nodes.entities.replica import STALLED
+from nodes.entities.replica import STALLED, AppliedRows
 from nodes.raft.messages import HeartbeatReply, RequestVote, SnapshotChunk, TimeoutNow
 from tests.nodes.raft.disks import run
 from zactor.errors import Failure
@@ -46,13 +48,16 @@ def test_a_copy_keeps_out_of_elections_while_its_vote_could_be_wrong_or_lost(nod
     assert (heard, node.b.may_stand) == (list(map(stamped, expected)), may_stand)
 
 
-def test_no_rows_go_to_a_stranger_and_no_snapshot_comes_from_one_or_from_a_former_leader(node):
+def test_no_rows_go_to_a_stranger_and_no_snapshot_comes_from_one_or_from_a_former_leader(node, put):
     chunk, envelope = {"number": 1, "offset": 0, "size": 9, "data": b"x"}, SimpleNamespace(sender=node.a.ref)
     for message in (SnapshotChunk(term=1, **chunk), node.a.parts.roster.stamped(SnapshotChunk(term=0, **chunk))):
         with pytest.raises(Failure, match="does not lead"):
             run(node.b.snapshot_chunk(message, envelope))
     with pytest.raises(Failure, match="does not belong to the same replica group"):
         run(node.b.fetch_rows(FetchRows(first=b"a", last=b"z", index=0), envelope))
+    put({"b.placement.intake": Mock(take_turn=lambda *_: False), "b.now_ns": Mock(side_effect=[0, 0, 1 << 40])})
+    with pytest.raises(Failure, match="another shard"):
+        run(node.b.snapshot_chunk(message, envelope))
 
 
 @pytest.mark.parametrize("obstacle", ["", "b.core.leadership", "b.core.election", "b.saving.is_held"])
@@ -86,20 +91,30 @@ def test_a_copy_reports_its_flaws_to_the_others_and_its_damage_to_the_operator(n
 
 
 @pytest.mark.parametrize("ended", ["a.replica.store", "a._cell.actor"])
-def test_the_store_of_a_term_that_is_over_or_of_a_failed_copy_does_nothing(node, put, ended):
+def test_the_store_of_a_term_that_is_over_or_of_a_failed_copy_does_nothing(node, put, monkeypatch, ended):
+    def begin_work():
+        store.confirm(pytest.fail)
+        store.hand_over("it cannot run")
+        node.a.committer._commit_soon(store)
+
     store, waiting = node.a.replica.store, []
     put({"a.committer.confirm": waiting.append, "a.saving.pace.trouble": lambda _ns: "stalled"})
-    store.confirm(pytest.fail)
+    for module in ("replica", "committing"):
+        monkeypatch.setattr(f"nodes.entities.{module}.wake", lambda _copy, function: waiting.append(function))
+    put({"a.wants_other_leader": pytest.fail, "a.committer._commit": pytest.fail})
+    begin_work()
     assert store.trouble == STALLED
     put({ended: None, "a.replica.fetcher.request": pytest.fail, "a.table.fetched": {"of the next term": b""}})
 
-    waiting.pop()()
-    store.confirm(pytest.fail)
+    for _ in range(3):
+        waiting.pop()()
+    begin_work()
     store.fetch(None, pytest.fail)
     store.release()
 
     assert (store.trouble, waiting, len(node.a.table.fetched)) == ("", [], 1)
     assert all(store.ask_to_keep(pytest.fail) for _ in range(2))
+    assert AppliedRows(node.a, None).is_open == (ended == "a.replica.store")
 
 
 @pytest.mark.parametrize(
@@ -128,3 +143,24 @@ def test_a_shard_that_waits_for_the_full_disks_of_others_names_them(node, put):
     put({"a.parts.disk_space._full_until_ns": {node.b.ref.name: 1 << 62, node.c.ref.name: 1 << 62}})
 
     assert "on the disk of carts/1/shards/0 and carts/2/shards/0" in node.a.replica.store.trouble
+
+
+def test_a_late_order_changes_nothing_in_a_copy_that_is_idle_or_has_its_files_or_does_not_lead(node, put):
+    put({"b._folder.create": pytest.fail, "b.condition.unfit_until_ns": 0, "b.group_sleep": Mock()})
+
+    node.idle.review_copy(ReviewCopy())
+    run(node.b.create_copy(CreateCopy()))
+    node.b.let_another_lead()
+    node.b.wants_other_leader("its shard cannot run")
+
+    assert (node.idle.condition.summary(), node.b.condition.summary().is_unfit) == (None, True)
+
+
+def test_only_the_beginning_and_the_end_of_a_stall_are_news_about_a_slow_disk(node, put):
+    news = []
+    put({"b.placement._due_ns": {}, "b.placement.note_change": lambda: news.append(trouble)})
+
+    for trouble in ("slow", "slow", "stalled", "stalled", ""):
+        node.b.condition.note_disk(trouble)
+
+    assert news == ["slow", "stalled", ""]

@@ -36,11 +36,11 @@ def files_of(stage, process: str) -> dict[str, bytearray]:
     return {name: content for (folder, name), content in files.items() if folder == f"{process}/@shards/@0"}
 
 
-def totals(stage) -> dict[str, int | str]:
+def totals(stage, keys=KEYS, count=1) -> dict[str, int | str]:
     found = {}
-    for key in KEYS:
+    for key in keys:
         try:
-            found[key] = stage.ask(f"carts:{key}", Add(), 60.0)
+            found[key] = stage.ask(f"carts:{key}", Add(count=count), 60.0)
         except Corrupt as error:
             found[key] = str(error)
     return found
@@ -60,6 +60,7 @@ def test_without_copies_a_damaged_block_fails_its_keys_by_name_and_no_others(sim
         for key in keys:
             assert found.pop(key).startswith(f"carts:{key} cannot be read: snapshot.")
         assert set(found.values()) == {total}
+        assert "its keys fail" in copy_in(simulated, "carts").early_warnings(frozenset())["state_damaged"]
         simulated.kill("carts")
     assert len(simulated.logged("block_damaged")) <= 2
 
@@ -81,8 +82,9 @@ def test_a_listing_goes_on_behind_a_damaged_block_and_then_names_its_keys(simula
         async for batch in entities.key_batches(ask, "carts", "", ""):
             listed.extend(batch)
 
-    with pytest.raises(Corrupt, match=f"missing in this list: .* keys from '{keys[0]}' to '{keys[-1]}', is damaged"):
+    with pytest.raises(Corrupt, match=f"missing in this list: .* keys from '{keys[0]}' to '{keys[-1]}', is damaged; r"):
         asyncio.run(list_all())
+    assert not asyncio.run(entities.is_absent(ask, f"carts:{keys[0]}"))
     assert listed == sorted(set(KEYS) - set(keys))
 
 
@@ -137,18 +139,14 @@ def test_a_shard_above_its_limit_goes_on_with_a_warning(virtual, monkeypatch):
     monkeypatch.setattr(condition, "SHARD_SIZE_MAX", 100)
     assert "over more shards" in copy_in(virtual, "carts").condition.oversize  # by its journal alone
     virtual.ask("carts/shards/0", TakeSnapshotNow())
-    assert "over more shards" in copy_in(virtual, "carts").condition.oversize
+    assert "over more shards" in virtual._leader("carts:ada").durable.warnings()["shard_too_large"]
     assert virtual.ask("carts:ada", Add()) == 2
-
-
-def leader_of(stage) -> str:
-    return next(name for name in ("carts/0", "carts/1", "carts/2") if copy_in(stage, name).is_serving)
 
 
 @pytest.mark.parametrize("damage", ["empty", "cut"])
 def test_with_copies_a_damaged_file_costs_no_call_and_its_copy_rejoins(simulated, damage):
     filled(simulated, replicas=3, copies=3)
-    leader = leader_of(simulated)
+    leader = simulated.leader("carts:k00")
     copy = copy_in(simulated, leader)
     file = files_of(simulated, leader)[copy.table.file]
     del file[LOCATOR_SIZE * (damage == "cut") :]

@@ -34,6 +34,7 @@ def test_the_status_and_the_log_name_pauses_and_the_holders_that_are_unknown_or_
         virtual.ask("crm", PauseLimit(key=key))
 
     assert virtual.actor("crm").status() == "0 permits, 0 waiting; 1/s; paused"
+    assert [each["until_ns"] for each in virtual.actor("crm").shown_pauses()] == [None, None]
     assert [each.get("limit_key") for each in virtual.logged("limit_paused")] == ["ada", None]
     for event, holder in (("permits_freed", "dead"), ("holder_unknown", "unknown")):
         assert [each["holder"] for each in virtual.logged(event)] == [holder]

@@ -7,7 +7,7 @@ from msgspec.structs import astuple, replace
 
 from nodes.entities import placement
 from nodes.entities.reports import GoOnAlone
-from tests.nodes.entities.cluster import Cluster
+from tests.nodes.entities.cluster import Cluster, settled
 from zactor.replication.resizing import LetGo, MayGo, StepAside, Welcome
 from zactor.stateful.entities.copies import DescribeShards, DrainProcesses, RecoverShards
 
@@ -20,8 +20,7 @@ YES, WAIT = ("yes", ""), ("wait", "")
 @pytest.fixture
 def pair():
     """Two processes with one shard each."""
-    with Cluster(2, 1, shards=2, write_s=0) as cluster:
-        cluster.settle()
+    with settled(2, 1, shards=2, write_s=0) as cluster:
         yield cluster
 
 
@@ -59,7 +58,7 @@ def test_a_drain_outlasts_a_restart_and_ends_with_a_welcome(pair):
     assert list(pair.warnings()["carts/1"]) == ["drained"]
     assert answer(pair, MayGo(going=FIRST)) == ("no", "no process of carts would be left")
     pair.agree(Welcome(coming=SECOND), seconds=3)
-    assert {1} in pair.holders()
+    assert ({1} in pair.holders(), len(pair.logged("node_opened"))) == (True, 2)
 
 
 def test_a_process_gets_its_copies_back_if_its_announced_removal_does_not_come(pair, monkeypatch):
@@ -73,8 +72,7 @@ def test_a_process_gets_its_copies_back_if_its_announced_removal_does_not_come(p
 
 
 def test_a_process_steps_aside_when_all_know_of_it_but_not_for_a_question_nor_without_a_majority():
-    with Cluster(3, 3, shards=1, write_s=0) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=1, write_s=0) as cluster:
         reports = cluster.placement("carts/1").census.reports
         assert (answer(cluster, StepAside(only_asks=True)), reports[0].is_aside) == (YES, False)
         assert [answer(cluster, StepAside(), SECOND) for _ in range(2)] == [WAIT, YES]
@@ -123,8 +121,7 @@ def test_a_process_with_the_folder_of_another_node_is_named(pair, fields, text):
 
 @pytest.mark.parametrize("count", [1, 2])
 def test_a_damaged_file_of_a_placement_is_rebuilt_and_a_missing_shard_stays_missing(count):
-    with Cluster(count, 1, shards=1, write_s=0) as cluster:
-        cluster.settle()
+    with settled(count, 1, shards=1, write_s=0) as cluster:
         cluster.kill("carts/0")
         machine = cluster.sim.machines["carts/0"]
         machine.put_back({key: each for key, each in machine.copy().items() if key[1] == placement.MEMORY})

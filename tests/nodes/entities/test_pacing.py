@@ -7,7 +7,7 @@ from functools import partial
 from nodes.entities import records
 from nodes.entities.records import RecordService
 from tests.launchers.shardkeepers import Add, Cart
-from tests.nodes.entities.cluster import Cluster
+from tests.nodes.entities.cluster import settled
 from zactor import Actor, Keyed, Message, on
 from zactor.stateful.entities.store import wake
 
@@ -64,8 +64,7 @@ def test_callers_of_a_shard_with_copies_do_not_stay_in_two_groups(virtual, monke
 
 
 def test_a_shard_queues_once_keeps_its_turn_for_one_record_and_needs_none_behind_a_record_in_flight():
-    with Cluster(2, 2, shards=6, write_s=0) as cluster:
-        cluster.settle()
+    with settled(2, 2, shards=6, write_s=0) as cluster:
         cluster.run(0.1)
         runtime = cluster.placement("carts/0").runtime
         first, second, third = runtime.stores.values()

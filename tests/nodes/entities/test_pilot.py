@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -98,12 +99,15 @@ def test_a_voter_is_removed_as_lost_only_when_it_is_silent_too(
 
 def test_a_removed_copy_is_reported_as_a_member_until_its_removal_is_committed() -> None:
     leader = LeadingCopy(placed(wanted=((0, 1),)))
+    assert leader.pilot.summary() is None
 
     leader.pilot.steer()
     leader.alone.says()
     summary = leader.pilot.summary()
     assert (leader.core.members.all, summary.members, summary.committed) == ((A, B), VOTERS, (1, 1))
     assert not summary.is_settled
+    leader.pilot.steer()
+    assert (leader.pilot.summary().is_settled, leader.pilot.is_steering) == (False, True)
 
     leader.acknowledge(B)
     leader.pilot.steer()
@@ -137,6 +141,7 @@ def test_a_learner_votes_only_when_it_answers_and_is_close(
     leader.pilot.steer()
 
     assert (C in leader.core.members.voters) == is_promoted
+    assert leader.pilot.summary().lags == ({C: lag} if lag else {})
 
 
 @pytest.mark.parametrize(
@@ -181,15 +186,6 @@ def test_a_group_is_settled_when_all_wanted_copies_vote_and_answer_and_is_watche
     assert (leader.pilot.summary().is_settled, leader.pilot.is_steering) == (is_settled, is_steering)
 
 
-def test_a_change_that_is_not_committed_keeps_the_group_unsettled() -> None:
-    leader = LeadingCopy(placed(wanted=((0, 1),)))
-
-    for _ in range(2):
-        leader.pilot.steer()
-
-    assert (leader.pilot.summary().is_settled, leader.pilot.is_steering) == (False, True)
-
-
 B_FIRST = ((1, 0, 2),)
 
 
@@ -207,7 +203,8 @@ B_FIRST = ((1, 0, 2),)
     ids=["able", "disagrees", "restarts", "unfit", "slow", "newer code", "no layout"],
 )
 def test_the_preferred_copy_takes_over_only_if_it_agrees_and_can_run_the_shard(other: Any, successor: str) -> None:
-    leader = LeadingCopy(placed(copy(A), other, copy(C), wanted=B_FIRST))
+    leader = LeadingCopy(placed(copy(A, disk="slow"), other, report(2, copy(C), wanted=B_FIRST), wanted=B_FIRST))
+    leader.handover_ns = leader.now_ns()
 
     assert (leader.successor(), leader.is_serving) == (successor, not successor)
 
@@ -245,6 +242,8 @@ def test_a_copy_that_cannot_run_its_shard_hands_over_or_steps_down(is_unfit: boo
 
     assert (leader.core.leadership is None) == is_unfit
     if not is_unfit:
+        leader.runtime.may_hand_over = Mock(side_effect=[False, True])
+        assert (leader.successor(), leader.is_serving) == ("", False)
         assert (leader.successor(), leader.is_serving) == (B, False)
         leader.pilot.steer()
         assert leader.core.leadership is not None  # until the handover ends

@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from nodes.entities.layout import layout
-from tests.nodes.entities.cluster import Cluster
+from tests.nodes.entities.cluster import Cluster, settled
 from tests.nodes.entities.storms import storm
 from zactor.replication.resizing import LetGo, MayGo, StepAside, Welcome
 from zactor.sim.world import Knobs
@@ -20,33 +20,32 @@ def places(cluster, count, zones=""):
     return [set(row) for row in layout(tuple(zones[:count]) or ("",) * count, cluster.shards, cluster.copies)]
 
 
+def assert_settles_in_place(cluster, count):
+    cluster.settle()
+    assert cluster.holders() == places(cluster, count)
+
+
 @pytest.mark.parametrize(("count", "copies"), [(1, 1), (2, 1), (3, 3), (4, 3)])
 def test_the_groups_are_founded_and_serve_in_their_places(count, copies):
-    with Cluster(count, copies) as cluster:
-        cluster.settle()
-
+    with settled(count, copies) as cluster:
         assert cluster.holders() == places(cluster, count)
-        assert len(cluster.served) == cluster.shards
+        assert (len(cluster.served), len(cluster.logged("node_opened"))) == (cluster.shards, count)
 
 
 @pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("copies", [1, 3])
 def test_from_three_processes_to_five_and_back_no_shard_pauses(copies):
-    with Cluster(3, copies, shards=6) as cluster:
-        cluster.settle()
+    with settled(3, copies, shards=6) as cluster:
         cluster.run(1)
         for count in (5, 3):
             assert cluster.resize(count).word == "yes"
-            cluster.settle()
-
-            assert cluster.holders() == places(cluster, count)
+            assert_settles_in_place(cluster, count)
         assert cluster.longest_pause_s() < 0.25
 
 
 @pytest.mark.extra
 def test_growing_moves_only_the_copies_that_must():
-    with Cluster(3, 3, shards=6, write_s=0) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=6, write_s=0) as cluster:
         before = len(cluster.logged("copy_created"))
         cluster.resize(5)
         cluster.settle()
@@ -58,8 +57,7 @@ def test_growing_moves_only_the_copies_that_must():
 
 @pytest.mark.parametrize(("count", "copies"), [(1, 1), (3, 1)])
 def test_groups_of_one_have_only_the_timer_for_scrubbing_while_they_are_idle(count, copies):
-    with Cluster(count, copies, write_s=0) as cluster:
-        cluster.settle()
+    with settled(count, copies, write_s=0) as cluster:
         cluster.run(3)
 
         kernels = [cluster.launcher.members[name].world.kernel for name in cluster.members]
@@ -69,18 +67,15 @@ def test_groups_of_one_have_only_the_timer_for_scrubbing_while_they_are_idle(cou
 
 @pytest.mark.extra
 def test_copies_lie_in_different_zones_and_a_zone_may_go():
-    with Cluster(5, 3, zones="aabbc") as cluster:
-        cluster.settle()
+    with settled(5, 3, zones="aabbc") as cluster:
         assert all(sorted("aabbc"[number] for number in row) == list("abc") for row in cluster.holders())
 
-        cluster.kill("carts/0")
-        cluster.kill("carts/1")
+        cluster.kill("carts/0", "carts/1")
         cluster.until_served()
 
 
 def test_another_copy_leads_at_once_when_a_process_is_killed_and_the_risk_is_named():
-    with Cluster(3, 3) as cluster:
-        cluster.settle()
+    with settled(3, 3) as cluster:
         cluster.kill("carts/1")
         cluster.run(1)
 
@@ -93,8 +88,7 @@ def test_another_copy_leads_at_once_when_a_process_is_killed_and_the_risk_is_nam
 
 @pytest.mark.extra
 def test_another_copy_leads_when_a_process_hangs():
-    with Cluster(3, 3) as cluster:
-        cluster.settle()
+    with settled(3, 3) as cluster:
         cluster.launcher.members["carts/1"].world.pause()
         cluster.run(3)
 
@@ -103,11 +97,9 @@ def test_another_copy_leads_when_a_process_hangs():
 
 @pytest.mark.extra
 def test_without_a_majority_the_trouble_names_shard_and_processes_and_other_shards_go_on():
-    with Cluster(5, 3, shards=6) as cluster:
-        cluster.settle()
+    with settled(5, 3, shards=6) as cluster:
         stopped = [shard for shard, row in enumerate(cluster.holders()) if {3, 4} <= row]
-        cluster.kill("carts/3")
-        cluster.kill("carts/4")
+        cluster.kill("carts/3", "carts/4")
         cluster.run(2)
 
         troubles = cluster.placement("carts/0").runtime.troubles
@@ -121,8 +113,7 @@ def test_without_a_majority_the_trouble_names_shard_and_processes_and_other_shar
 
 @pytest.mark.extra
 def test_a_missing_copy_is_replaced_after_repair_after_and_moves_back():
-    with Cluster(4, 3, repair_s=3) as cluster:
-        cluster.settle()
+    with settled(4, 3, repair_s=3) as cluster:
         before = cluster.holders()
         cluster.kill("carts/0")
         cluster.run(2.5)
@@ -131,16 +122,13 @@ def test_a_missing_copy_is_replaced_after_repair_after_and_moves_back():
         cluster.until(lambda: not cluster.warnings())
         cluster.kill("carts/1")
         cluster.until_served()
-        cluster.start("carts/0")
-        cluster.start("carts/1")
-        cluster.run(1)
+        cluster.start("carts/0", "carts/1", run_s=1)
         cluster.settle()
         assert cluster.holders() == before
 
 
 def test_a_process_that_starts_later_takes_over_that_another_was_given_up():
-    with Cluster(3, 3, write_s=0, repair_s=8) as cluster:
-        cluster.settle()
+    with settled(3, 3, write_s=0, repair_s=8) as cluster:
         cluster.kill("carts/0")
         cluster.run(8.1)
         before = len(cluster.logged("transfer_begun"))
@@ -153,8 +141,7 @@ def test_a_process_that_starts_later_takes_over_that_another_was_given_up():
 
 
 def test_processes_that_disagree_about_who_is_missing_do_not_pass_the_lead_back_and_forth():
-    with Cluster(4, 3, shards=6, write_s=0, repair_s=600) as cluster:
-        cluster.settle()
+    with settled(4, 3, shards=6, write_s=0, repair_s=600) as cluster:
         for way in itertools.permutations(["carts/0", "carts/1"]):
             cluster.sim.network.shut(*way)
         cluster.run(7)
@@ -169,14 +156,12 @@ def test_processes_that_disagree_about_who_is_missing_do_not_pass_the_lead_back_
 @pytest.mark.parametrize("name", ["carts/0", "carts/2"])
 @pytest.mark.parametrize(("is_old", "cause"), [(False, None), (False, "lost"), (True, None), (True, "older")])
 def test_a_lost_or_older_folder_rejoins(name, is_old, cause):
-    with Cluster(3, 3, shards=2) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=2) as cluster:
         old = cluster.sim.machines[name].copy()
         cluster.run(0.5)
         cluster.kill(name)
         cluster.put_back(name, old if is_old else {}, cause)
-        cluster.start(name)
-        cluster.run(0.5)
+        cluster.start(name, run_s=0.5)
         cluster.settle()
         cluster.kill("carts/1")
 
@@ -185,10 +170,8 @@ def test_a_lost_or_older_folder_rejoins(name, is_old, cause):
 
 
 def test_new_processes_do_not_found_the_node_again():
-    with Cluster(3, 3, shards=2) as cluster:
-        cluster.settle()
-        for name in cluster.members:
-            cluster.kill(name)
+    with settled(3, 3, shards=2) as cluster:
+        cluster.kill(*cluster.members)
         cluster.put_back("carts/0", {})
         served = len(cluster.served)
         cluster.start("carts/0")
@@ -197,27 +180,23 @@ def test_new_processes_do_not_found_the_node_again():
 
         assert len(cluster.served) == served
         assert "waits for carts/1, carts/2" in cluster.warnings()["carts/3"]["no_group"]
-        cluster.start("carts/1")
-        cluster.start("carts/2")
+        cluster.start("carts/1", "carts/2")
         cluster.settle()
 
 
 @pytest.mark.parametrize("name", ["carts/0", "carts/1"])
 def test_the_only_copy_is_never_taken_for_an_empty_shard(name):
-    with Cluster(2, 1) as cluster:
-        cluster.settle()
+    with settled(2, 1) as cluster:
         lost = [shard for shard, row in enumerate(cluster.holders()) if int(name[-1]) in row]
         cluster.kill(name)
         cluster.put_back(name, {})
         served = len(cluster.served)
-        cluster.start(name)
-        cluster.run(5)
+        cluster.start(name, run_s=5)
 
         assert len(cluster.served) == served
         assert "zactor state recover carts --empty" in cluster.warnings()[name]["state_lost"]
         assert "--empty" in str(cluster.ask([name], RecoverShards())[0])
-        for shard in lost:
-            cluster.forget(shard)
+        cluster.forget(lost)
         (lines,) = cluster.ask([name], RecoverShards(may_be_empty=True))
         assert lines == tuple(f"shard {shard} begins empty in {name}" for shard in lost)
         cluster.settle()
@@ -225,16 +204,13 @@ def test_the_only_copy_is_never_taken_for_an_empty_shard(name):
 
 @pytest.mark.parametrize("is_full", [False, True])
 def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request(is_full):
-    with Cluster(1, 1) as cluster:
-        cluster.settle()
+    with settled(1, 1) as cluster:
         cluster.kill("carts/0")
         cluster.put_back("carts/0", {}, "lost")
-        cluster.start("carts/0")
-        cluster.run(2)
+        cluster.start("carts/0", run_s=2)
 
         assert "has lost the folders of carts/0" in cluster.warnings()["carts/0"]["state_lost"]
-        for shard in range(4):
-            cluster.forget(shard)
+        cluster.forget(range(4))
         machine = cluster.sim.machines["carts/0"]
         machine.limit(0 if is_full else None)
         assert cluster.ask(["carts/0"], RecoverShards(may_be_empty=True)) == [("carts begins empty",)]
@@ -245,27 +221,22 @@ def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request(is_full):
 
 @pytest.mark.parametrize("cause", [None, "restored"])
 def test_an_older_folder_does_not_serve_a_shard_that_has_moved_on(cause):
-    with Cluster(1, 1) as cluster:
-        cluster.settle()
+    with settled(1, 1) as cluster:
         old = cluster.sim.machines["carts/0"].copy()
         cluster.resize(2)
         moved = [shard for shard, row in enumerate(cluster.holders()) if 1 in row]
         cluster.run(0.5)
         cluster.kill("carts/0")
         cluster.put_back("carts/0", old, cause)
-        for shard in set(range(4)) - set(moved):
-            cluster.forget(shard)
-        cluster.start("carts/0")
-        cluster.run(1)
+        cluster.forget(set(range(4)) - set(moved))
+        cluster.start("carts/0", run_s=1)
 
-        cluster.settle()
-        assert cluster.holders() == places(cluster, 2)
+        assert_settles_in_place(cluster, 2)
 
 
 @pytest.mark.parametrize("do_they_return", [False, True])
 def test_shards_go_on_from_one_copy_when_their_majority_is_gone(do_they_return):
-    with Cluster(3, 3, shards=2) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=2) as cluster:
         cluster.is_writing = False
         cluster.run(0.3)
         for name in ("carts/0", "carts/1"):
@@ -281,25 +252,21 @@ def test_shards_go_on_from_one_copy_when_their_majority_is_gone(do_they_return):
         ]
         cluster.is_writing = True
         cluster.until_served()
-        cluster.start("carts/0")
-        cluster.start("carts/1")
-        cluster.run(1)
+        cluster.start("carts/0", "carts/1", run_s=1)
         cluster.settle()
         assert len(cluster.logged("copy_given_up")) == 4 * do_they_return
 
 
 @pytest.mark.parametrize("file", ["snapshot", "journal", "copy"])
 def test_a_damaged_copy_rejoins(file):
-    with Cluster(3, 3, shards=1) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=1) as cluster:
         cluster.run(2)
         cluster.kill("carts/1")
         for (folder, name), content in cluster.sim.machines["carts/1"].files.items():
             if folder.endswith("@0") and name.startswith(file):
                 place = len(content.rstrip(b"\0")) // 3
                 content[place : place + 8] = b"damaged!"
-        cluster.start("carts/1")
-        cluster.run(3)
+        cluster.start("carts/1", run_s=3)
         cluster.settle()
         cluster.kill("carts/0")
         cluster.run(2)
@@ -314,31 +281,24 @@ def test_a_damaged_copy_rejoins(file):
 
 @pytest.mark.extra
 def test_a_lost_folder_rejoins_although_nothing_is_written():
-    with Cluster(3, 3, shards=2, write_s=0) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=2, write_s=0) as cluster:
         cluster.kill("carts/1")
         cluster.put_back("carts/1", {})
-        cluster.start("carts/1")
-        cluster.run(0.5)
-        cluster.settle()
-
-        assert cluster.holders() == places(cluster, 3)
+        cluster.start("carts/1", run_s=0.5)
+        assert_settles_in_place(cluster, 3)
 
 
 @pytest.mark.parametrize("is_asked", [True, False])
 @pytest.mark.extra
 def test_a_dead_process_can_be_removed_with_or_without_asking(is_asked):
-    with Cluster(4, 3, shards=2) as cluster:
-        cluster.settle()
+    with settled(4, 3, shards=2) as cluster:
         cluster.kill("carts/3")
         if is_asked:
             assert cluster.resize(3).word == "yes"
         else:
             cluster.remove("carts/3")
         cluster.run(0.2)
-        cluster.settle()
-
-        assert cluster.holders() == places(cluster, 3)
+        assert_settles_in_place(cluster, 3)
 
 
 @pytest.mark.extra
@@ -352,8 +312,7 @@ def test_a_shard_moves_although_more_entries_are_in_flight_than_a_learner_may_la
 
 
 def test_a_copy_that_is_created_again_is_another_member():
-    with Cluster(1, 1, shards=2, write_s=0) as cluster:
-        cluster.settle()
+    with settled(1, 1, shards=2, write_s=0) as cluster:
         cluster.resize(2)
         for message in [LetGo(going=("carts/1",)), Welcome(coming=("carts/1",))] * 2:
             cluster.agree(message)
@@ -365,14 +324,12 @@ def test_a_copy_that_is_created_again_is_another_member():
 def restart(cluster, name):
     assert cluster.agree(StepAside(), [name]).word == "yes"
     cluster.kill(name)
-    cluster.start(name)
-    cluster.run(0.5)
+    cluster.start(name, run_s=0.5)
     assert cluster.agree(Welcome(coming=(name,))).word == "yes"
 
 
 def test_new_code_leads_only_when_a_majority_runs_it_and_no_shard_pauses():
-    with Cluster(3, 3) as cluster:
-        cluster.settle()
+    with settled(3, 3) as cluster:
         cluster.version = 2
         restart(cluster, "carts/0")
         cluster.run(1)
@@ -387,8 +344,7 @@ def test_new_code_leads_only_when_a_majority_runs_it_and_no_shard_pauses():
 
 @pytest.mark.extra
 def test_a_restart_that_would_cost_a_majority_is_refused():
-    with Cluster(3, 3) as cluster:
-        cluster.settle()
+    with settled(3, 3) as cluster:
         cluster.kill("carts/2")
 
         verdict = cluster.agree(StepAside(), ["carts/0"])
@@ -402,20 +358,16 @@ def test_a_restart_that_would_cost_a_majority_is_refused():
 @pytest.mark.parametrize(("before", "after"), [(1, 3), (3, 1)])
 @pytest.mark.extra
 def test_the_number_of_copies_changes(before, after):
-    with Cluster(3, before) as cluster:
-        cluster.settle()
+    with settled(3, before) as cluster:
         cluster.copies = after
         for name in cluster.members:
             restart(cluster, name)
-        cluster.settle()
-
-        assert cluster.holders() == places(cluster, 3)
+        assert_settles_in_place(cluster, 3)
 
 
 @pytest.mark.extra
 def test_a_process_receives_one_snapshot_at_a_time():
-    with Cluster(1, 1, shards=6, knobs=Knobs(sync_ns=5_000_000)) as cluster:
-        cluster.settle()
+    with settled(1, 1, shards=6, knobs=Knobs(sync_ns=5_000_000)) as cluster:
         cluster.run(3)
         cluster.resize(2)
 
@@ -425,8 +377,7 @@ def test_a_process_receives_one_snapshot_at_a_time():
 
 
 def test_the_status_has_leaders_copies_and_moves():
-    with Cluster(3, 3, shards=3) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=3) as cluster:
         assert cluster.agree(MayGo(going=("carts/2",))).text.endswith("each shard is left with 2 of its 3 copies")
         cluster.kill("carts/2")
         cluster.run(1)
@@ -438,8 +389,7 @@ def test_the_status_has_leaders_copies_and_moves():
 
 
 def test_a_leader_steers_again_after_a_disk_was_full_only_between_two_checks():
-    with Cluster(3, 3, shards=1) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=1) as cluster:
         cluster.run(1)
         (leader,) = [copy for name in cluster.members if (copy := cluster.copy(name, 0)).pilot]
         disk_space = leader.parts.disk_space
@@ -461,9 +411,7 @@ def test_no_answered_record_is_lost_in_faults_and_moves(seed):
 
 @pytest.mark.parametrize("copies", [1, 3])
 def test_each_group_is_founded_where_it_leads_and_gets_its_voters_at_once(copies):
-    with Cluster(4, copies, write_s=0) as cluster:
-        cluster.settle()
-
+    with settled(4, copies, write_s=0) as cluster:
         assert len(cluster.logged("copy_created")) == copies * cluster.shards
         assert len(cluster.logged("copies_change")) == (cluster.shards if copies > 1 else 0)
         assert not cluster.logged("transfer_begun")

@@ -10,13 +10,12 @@ from msgspec.structs import replace
 
 from nodes.entities.copy import RemoveCopy
 from nodes.entities.placement import ReviewPlacement
-from tests.nodes.entities.cluster import Cluster
+from tests.nodes.entities.cluster import Cluster, settled
 
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with Cluster(3, 3, shards=1, write_s=0) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=1, write_s=0) as cluster:
         yield cluster
 
 
@@ -27,11 +26,7 @@ def hear_of_leader(cluster: Cluster, *, lineage: tuple[int, ...] = (), **fields:
     true = cluster.copy("carts/0", 0).condition.summary()
     held = {0: replace(true, lineage=lineage, leader=replace(true.leader, **fields))}
     placement.census.hear(replace(last, serial=last.serial + 1_000, held=held))
-    wake_up(cluster, "carts/2")
-
-
-def wake_up(cluster: Cluster, name: str) -> None:
-    cluster.tell([name], ReviewPlacement())
+    cluster.tell(["carts/2"], ReviewPlacement())
     cluster.run(0.1)
 
 

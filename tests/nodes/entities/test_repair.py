@@ -14,8 +14,8 @@ from nodes.raft.members import Members
 from nodes.raft.messages import TakeSnapshotNow
 from tests.launchers.shardkeepers import Add, Cart, Later
 from tests.nodes.entities.test_damaged_files import copy_in, files_of
+from tests.nodes.entities.test_damaged_files import totals as totals_or_errors
 from tests.nodes.raft.disks import StepDisk, run
-from zactor.errors import Corrupt
 from zactor.stateful.entities.messages import EraseEntity, ListKeys, ReadEntities
 from zactor.stateful.entities.rows import END, head_of, key_in
 from zactor.stateful.entities.store import CLEAR, DamagedRows
@@ -47,13 +47,7 @@ def flip(stage, name: str, key: str) -> list[str]:
 
 
 def totals(stage) -> dict[str, int | None]:
-    found: dict[str, int | None] = {}
-    for key in KEYS:
-        try:
-            found[key] = stage.ask(f"carts:{key}", Add(count=0), 30.0)
-        except Corrupt:
-            found[key] = None
-    return found
+    return {key: None if isinstance(each, str) else each for key, each in totals_or_errors(stage, KEYS, 0).items()}
 
 
 def is_whole(stage, name: str) -> bool:
@@ -98,10 +92,8 @@ def test_damage_is_found_without_a_call(simulated, part):
     filled(simulated, NAMES[:1])
     files, table = files_of(simulated, "carts/0"), copy_in(simulated, "carts/0").table
     journal = next(name for name in files if name.startswith("journal"))
-    single, twin = (
-        next(each for each in table.blocks if not each.twin),
-        next(each for each in table.blocks if each.twin),
-    )
+    single = next(each for each in table.blocks if not each.twin)
+    twin = next(each for each in table.blocks if each.twin)
     places = {
         "block": single.offset,
         "twin": twin.twin,

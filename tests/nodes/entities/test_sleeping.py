@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from nodes.entities.candidacy import Candidacy
 from nodes.entities.heartbeats import ANSWER_NS_MAX, BEAT_NS
 from nodes.raft.messages import AppendEntries
-from tests.nodes.entities.cluster import Cluster, TrialPlacement
+from tests.nodes.entities.cluster import TrialPlacement, settled
 from zactor.stateful.entities.store import wake
 
 pytestmark = pytest.mark.costly
@@ -19,8 +19,7 @@ pytestmark = pytest.mark.costly
 @pytest.fixture
 def cluster():
     """Three processes whose two groups sleep."""
-    with Cluster(3, 3, shards=2, write_s=0) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=2, write_s=0) as cluster:
         cluster.until(lambda: all(copy.group_sleep.is_asleep for copy in copies(cluster)), seconds=4)
         yield cluster
 
@@ -199,8 +198,7 @@ def test_a_follower_that_cannot_sleep_keeps_its_leader_awake(cluster):
 
 
 def test_followers_wake_when_a_heartbeat_no_longer_names_their_group():
-    with Cluster(3, 3, shards=6, write_s=0) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=6, write_s=0) as cluster:
         cluster.until(lambda: all(copy.group_sleep.is_asleep for copy in copies(cluster, shards=range(6))), seconds=4)
         leader, _ = leader_and_followers(cluster)
         copy = cluster.copy(leader, 0)
@@ -221,8 +219,7 @@ def test_no_group_sleeps_beside_a_process_that_knows_no_shared_heartbeats(monkey
         "hear",
         lambda self, report: hear(self, replace(report, **older) if report.number == 2 else report),
     )
-    with Cluster(3, 3, shards=2, write_s=0) as cluster:
-        cluster.settle()
+    with settled(3, 3, shards=2, write_s=0) as cluster:
         cluster.run(2.5)
 
         assert all(node.startswith("carts/2") for node, _ in cluster.logged("group_sleeps"))

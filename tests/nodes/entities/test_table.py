@@ -99,8 +99,8 @@ def change(copy: Copy, rows: dict, changes: dict) -> None:
             rows[key] = value
 
 
-def filled(seed: int = 1, count: int = 300) -> tuple[Copy, dict]:
-    copy, rows, rng = Copy(StepDisk(seed)), {}, Random(seed)
+def filled(seed: int = 1, count: int = 300, machine: str = MACHINE) -> tuple[Copy, dict]:
+    copy, rows, rng = Copy(StepDisk(seed), machine=machine), {}, Random(seed)
     change(copy, rows, {draw_key(rng): rng.randbytes(20) for _ in range(count)})
     copy.merge()
     return copy, rows
@@ -108,7 +108,9 @@ def filled(seed: int = 1, count: int = 300) -> tuple[Copy, dict]:
 
 @pytest.mark.costly
 @pytest.mark.parametrize("seed", range(6))
-def test_scans_equal_those_of_a_dict_through_merges_and_starts(seed, thorough):
+def test_scans_equal_those_of_a_dict_through_merges_and_starts(seed, thorough, monkeypatch):
+    if seed % 2:
+        monkeypatch.setattr("nodes.entities.blocks.PORTION_ROWS", 2)
     rng, disk, rows = Random(seed), StepDisk(seed), {}
     snapshot_bytes = rng.choice((1 << 9, 1 << 12, 1 << 16))
     copy = Copy(disk, snapshot_bytes)
@@ -270,7 +272,7 @@ def test_a_file_that_is_cut_or_random_is_corrupt_and_never_another_error():
     copy, _ = filled(count=20)
     content, rng = bytes(copy.disk.content(copy.table.file)), Random(1)
     end = max(max(block.offsets) + block.size for block in copy.table.blocks)
-    for broken in [*(content[:size] for size in range(0, end, 13)), *(rng.randbytes(size) for size in range(80))]:
+    for broken in [*(content[:size] for size in range(0, end, 13)), *map(rng.randbytes, range(80)), bytes(4)]:
         with pytest.raises(Corrupt, match="is not whole"):
             read_index("file", len(broken), lambda at, size, broken=broken: broken[at : at + size])
     del copy.disk.content(copy.table.file)[LOCATOR_SIZE:]
@@ -279,18 +281,20 @@ def test_a_file_that_is_cut_or_random_is_corrupt_and_never_another_error():
 
 
 @pytest.mark.parametrize(
-    ("machine", "text"),
+    ("was_keyed", "machine", "text"),
     [
-        (machine_name(0, 4, is_keyed=True), "written with `shards: 1`, and the topology says 4"),
-        (machine_name(0, 1, is_keyed=False), "written by a class with keyed=True"),
-        (machine_name(1, 1, is_keyed=True), "should contain shard 1, but contains shard 0"),
+        (False, MACHINE, "written by a class without keyed=True"),
+        (True, machine_name(0, 4, is_keyed=True), "written with `shards: 1`, and the topology says 4"),
+        (True, machine_name(0, 1, is_keyed=False), "written by a class with keyed=True"),
+        (True, machine_name(1, 1, is_keyed=True), "should contain shard 1, but contains shard 0"),
     ],
 )
-def test_the_files_of_another_sharding_are_refused_and_stay(machine, text):
-    copy, rows = filled()
+def test_the_files_of_another_sharding_are_refused_and_stay(was_keyed, machine, text):
+    own = machine_name(0, 1, is_keyed=was_keyed)
+    copy, rows = filled(machine=own)
     with pytest.raises(UserError, match=f"state/{FOLDER} (was )?{text}"):
         Copy(copy.disk, machine=machine)
-    assert Copy(copy.disk).scan() == sorted(rows.items())
+    assert Copy(copy.disk, machine=own).scan() == sorted(rows.items())
 
 
 def test_the_parts_of_a_record_count_only_together_and_in_one_term():

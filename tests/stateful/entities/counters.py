@@ -16,18 +16,6 @@ class CountUp(Message[int]):
     pass
 
 
-class Counter(Actor, durable=True, keyed=True):
-    step: int = 1
-
-    def on_start(self) -> None:
-        self.number = 0
-
-    @on
-    def count_up(self, message: CountUp) -> int:
-        self.number += 1
-        return self.number
-
-
 class Total(Actor, durable=True):
     def on_start(self) -> None:
         self.number = 0
@@ -36,6 +24,10 @@ class Total(Actor, durable=True):
     def count_up(self, message: CountUp) -> int:
         self.number += 1
         return self.number
+
+
+class Counter(Total, keyed=True):
+    step: int = 1
 
 
 async def load(topology, addresses):

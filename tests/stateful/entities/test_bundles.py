@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import copy
+import math
 import random
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -15,7 +17,7 @@ from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats import wire
 from zactor.kernel.formats.wire import AGAIN, BUNDLE_BYTES, BUNDLED_BODY_BYTES, FRAME_LETTERS, decode_frame
-from zactor.message import CLIENT_NUMBER, UNDECODABLE
+from zactor.message import CLIENT_NUMBER, UNDECODABLE, encode
 from zactor.sim.virtual import Virtual, VirtualWorld
 from zactor.stateful.durable.idempotency import session_name
 from zactor.stateful.entities import runtime
@@ -120,6 +122,10 @@ def test_each_shard_gets_one_letter_and_sends_one_back(monkeypatch):
     assert len(market.letters()) == 6
     for books in (market.client.books(), market.server.books()):
         assert books.pop("sent") + books.pop("received") == sum(books.values())
+    monkeypatch.setattr("zactor.stateful.entities.routing.bundles.BUNDLE_BYTES", 2)
+    market.frames.clear()
+    market.outcomes([market.ask(key, Put()) for key in keys])
+    assert max(len(letter.answers) for letter in market.letters() if letter.answers) == 2
 
 
 def test_a_single_call_leaves_in_the_next_pass(market):
@@ -194,11 +200,12 @@ def test_each_call_has_its_own_rights(market):
     assert market.items("ada") == ["a", "c"]
 
 
-@pytest.mark.parametrize("size", [1, BUNDLED_BODY_BYTES // 2, 2 * BUNDLED_BODY_BYTES])
+@pytest.mark.parametrize("size", [1, BUNDLED_BODY_BYTES // 2, BUNDLED_BODY_BYTES - 9, 2 * BUNDLED_BODY_BYTES])
 def test_bundles_have_bounds_in_count_and_bytes(market, size):
     assert market.outcomes([market.ask("ada", Put(item="x" * size)) for _ in range(200)]) == list(range(1, 201))
 
-    count_max = 0 if size > BUNDLED_BODY_BYTES else min(FRAME_LETTERS, BUNDLE_BYTES // size)
+    body_size = len(encode(Put(item="x" * size)))
+    count_max = 0 if body_size > BUNDLED_BODY_BYTES else min(FRAME_LETTERS, math.ceil(BUNDLE_BYTES / body_size))
     assert max(market.bundles(), default=0) == count_max
 
 
@@ -251,7 +258,11 @@ def test_a_damaged_bundle_ends_no_process(market):
     assert not [log for log in market.virtual.logs if log[0] == "error"]
 
 
-@pytest.mark.parametrize("state", [{"ours": None}, {"theirs": None}, {"paused": {"baskets/0"}}, {"has_moved": True}])
+UNREADY = [{"ours": None}, {"theirs": None}, {"paused": {"baskets/0"}}, {"has_moved": True}]
+FULL = [{"mail": Mock(waiters=["a sender"], frames=[])}, {"mail": Mock(waiters=[], full=lambda: True)}]
+
+
+@pytest.mark.parametrize("state", UNREADY + FULL)
 def test_a_link_that_is_not_ready_for_its_leader_takes_no_bundle(market, state):
     leader = Ref("baskets/0")
     leader.peer = copy.copy(market.client.peers.links["server"])

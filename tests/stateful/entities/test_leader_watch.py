@@ -8,7 +8,7 @@ import pytest
 
 from zactor import AskTimeout, Down, Ref, Up
 from zactor.kernel.addresses import Leaders
-from zactor.stateful.entities.routing.leader_watch import FIRST_LEADER_NS, LeaderWatch
+from zactor.stateful.entities.routing.leader_watch import FIRST_LEADER_NS, POLL_NS, SEARCH_NS, LeaderWatch
 
 A, B, C = "box/0", "box/1", "box/2"
 
@@ -16,12 +16,15 @@ A, B, C = "box/0", "box/1", "box/2"
 class Process:
     """The kernel around a watch. `asks` are the open questions, by process."""
 
+    not_watchable = "{} is keyed".format
+
     def __init__(self, monkeypatch) -> None:
-        monkeypatch.setattr(LeaderWatch, "watch", lambda *_: None)
+        monkeypatch.setattr(LeaderWatch, "watch", lambda watch, ref: watch._cell.watching.add(ref.name))
+        monkeypatch.setattr(LeaderWatch, "unwatch", lambda watch, ref: watch._cell.watching.remove(ref.name))
         self.now_ns, self.names, self.asks, self.heard = 0, [A, B, C], {}, []
         self.routing = self.waits = self.watching = self
         self.watch = object.__new__(LeaderWatch)
-        self.watch._cell = SimpleNamespace(kernel=self, watching=None)
+        self.watch._cell = SimpleNamespace(kernel=self, watching=set())
         self.watch.__init__()
         self.watch.watchers["watcher"] = None
         self.watch.on_start()
@@ -33,14 +36,15 @@ class Process:
         return function(*values)
 
     def ask(self, _cell, target, *_values) -> SimpleNamespace:
-        assert target.name not in self.asks, "it has one question at a time"
+        assert target.name not in self.asks | self.watch._downs, "it asks a process that is up, and once at a time"
         return self.asks.setdefault(target.name, SimpleNamespace())
 
-    def sleep(self, _cell, _span_ns) -> SimpleNamespace:
-        self.pause = SimpleNamespace()
+    def sleep(self, _cell, span_ns) -> SimpleNamespace:
+        self.pause = SimpleNamespace(span_ns=span_ns)
         return self.pause
 
     def notice(self, _watcher, notice) -> None:
+        assert isinstance(notice, Up) or notice.reason
         self.heard.append("up" if isinstance(notice, Up) else "final" if notice.final else "down")
 
     def poll(self) -> None:
@@ -54,7 +58,7 @@ class Process:
         elif term == "removed":
             self.names.remove(name)
         else:
-            leaders = Leaders(1, is_keyed=False, terms={0: term} if isinstance(term, int) else {})
+            leaders = Leaders(1, is_keyed=term == "keyed", terms={0: term} if isinstance(term, int) else {})
             error = AskTimeout("") if term == "silent" else None
             self.asks.pop(name).notify(SimpleNamespace(value=leaders, error=error))
         self.poll()
@@ -68,6 +72,7 @@ class Process:
         ([(B, 3), (A, 2), (A, None)], ["down", "up"]),
         ([(A, 3)], ["down", "up"]),
         ([(A, None)], ["down"]),
+        ([(A, "keyed")], ["final"]),
         ([(A, "final")], ["down"]),
         ([(A, "removed")], ["down"]),
         ([(A, "down"), (A, 2)], ["down"]),
@@ -83,7 +88,7 @@ def test_only_the_leader_or_a_higher_term_changes_what_watchers_know(monkeypatch
     for event in [(A, 2), *events]:
         process.answer(*event)
 
-    assert process.heard == ["up", *heard]
+    assert (process.heard, process.watch._cell.watching) == (["up", *heard], set(process.names))
 
 
 def test_a_node_without_a_first_leader_is_down_after_a_while_since_its_last_process_came(monkeypatch):
@@ -92,10 +97,10 @@ def test_a_node_without_a_first_leader_is_down_after_a_while_since_its_last_proc
     process.answer(A, "up")
     process.now_ns += FIRST_LEADER_NS - 1
     process.poll()
-    assert process.heard == []
+    assert (process.heard, process.pause.span_ns) == ([], SEARCH_NS)
 
     process.now_ns += 1
     process.poll()
     process.poll()
 
-    assert process.heard == ["down"]
+    assert (process.heard, process.pause.span_ns) == (["down"], POLL_NS)

@@ -156,9 +156,11 @@ def test_outputs_behind_the_end_of_a_recording_are_only_counted(record, deed, un
     stay.is_new = False  # a ring has overwritten its start
     stay.start.outputs = stay.inputs[0].outputs = None
     stay.inputs[0].readings = []
+    events = []
 
-    outcome = replayed([stay])
+    outcome = EntityReplay("players:ada", lambda *event: events.append(event[2])).run(Player, [stay])
 
+    assert "started" not in events
     assert (outcome.difference, outcome.unknown, outcome.has_new_failure) == (None, unknown, fails)
     assert all(not each.recorded for each in what_if([stay], "tell")[0].effects)
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import product
 from unittest.mock import Mock
 
 import msgspec
 import pytest
 
-from tests.stateful.entities.test_shards import Add, Cart, Fill, Items, hold_commits, in_turns, world  # noqa: F401
+from tests.stateful.entities.test_shards import Add, Fill, Items, carts, hold_commits, in_turns, world  # noqa: F401
 from zactor import ConnectionLost, OutcomeUnknown, Overloaded
 from zactor.kernel.addresses import NoLeader
 from zactor.message import encode
@@ -18,11 +19,7 @@ from zactor.stateful.sql import shard_pages
 from zactor.stateful.sql.scanning import read_page
 from zactor.stateful.sql.scans.messages import ScanState
 
-
-@pytest.fixture
-def carts(virtual, world):  # noqa: F811
-    virtual.add("carts", Cart)
-    return world
+# ruff: noqa: F811
 
 
 def end_term(virtual, store):
@@ -98,16 +95,12 @@ def test_a_list_of_keys_is_whole_and_sorted_wherever_its_pages_end(virtual, monk
         return virtual.ask(address, message)
 
     async def check():
-        for size, prefix, after in (
-            (1, "", ""),
-            (2, "", ""),
-            (1, "a", ""),
-            (2, "a", "aa"),
-            (1, "b", "a"),
-            (2, "", "b"),
+        for size, (prefix, after) in product(
+            (1, 2), [("", ""), ("a", ""), ("a", "aa"), ("b", "a"), ("", "b"), ("z", "")]
         ):
             monkeypatch.setattr(client, "PAGE", size)
-            found = [key async for batch in client.key_batches(ask, "carts", prefix, after) for key in batch]
+            batches = [batch async for batch in client.key_batches(ask, "carts", prefix, after)]
+            found = [key for batch in batches for key in batch or ["an empty batch"]]
             assert found == [key for key in ROWS_BY_KEY if key.startswith(prefix) and key > after]
         assert [await client.is_absent(ask, f"carts:{key}") for key in ("a", "ab", "bb")] == [False, False, True]
 

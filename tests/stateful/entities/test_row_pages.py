@@ -72,8 +72,7 @@ def test_a_damaged_block_is_left_out_and_its_entities_can_be_erased(virtual, dam
     assert virtual.ask("carts#0", ListKeys()).keys == tuple(listed)
     with pytest.raises(Corrupt):
         pages(virtual)
-    for key, count in zip(
-        ("d", "bb", "b"), stored, strict=True
-    ):  # `d` is active; of the block, only the ends are known
+    # `d` is active; of the block, only the ends are known
+    for key, count in zip(("d", "bb", "b"), stored, strict=True):
         assert virtual.ask(f"carts:{key}", EraseEntity())
         assert virtual.ask("carts#0", CountShard()).stored == count

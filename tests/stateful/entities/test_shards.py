@@ -30,7 +30,7 @@ from zactor.sim.virtual import Outside
 from zactor.stateful.durable import ordered_sessions as sessions
 from zactor.stateful.durable.messages import GiveBack, ListAside
 from zactor.stateful.entities import entity, rows, runtime
-from zactor.stateful.entities.messages import CountShard, EraseEntity, ListKeys
+from zactor.stateful.entities.messages import CountShard, EraseEntity, ListKeys, ListPublished, OfferPublished
 from zactor.stateful.entities.shard import RECORD_SIZE, Shard
 from zactor.stateful.erasing.messages import CountLeftovers
 from zactor.stateful.feeds.messages import ReadFeed
@@ -67,7 +67,18 @@ class Who(Message[str]):
     pass
 
 
-class Cart(Actor, durable=True, keyed=True):
+class Holder(Actor, durable=True):
+    @on
+    def items_of(self, message: Items) -> list[str]:
+        return self.items
+
+    @on
+    def pass_on(self, message: Pass) -> None:
+        for item in message.items:
+            self.tell(Ref(message.to), Add(item=item))
+
+
+class Cart(Holder, keyed=True):
     greeted: Ref[Add] | None
     is_broken = True
 
@@ -83,15 +94,6 @@ class Cart(Actor, durable=True, keyed=True):
         if message.item == "bad" and Cart.is_broken:
             raise ValueError("bad item")
         return len(self.items)
-
-    @on
-    def items_of(self, message: Items) -> list[str]:
-        return self.items
-
-    @on
-    def pass_on(self, message: Pass) -> None:
-        for item in message.items:
-            self.tell(Ref(message.to), Add(item=item))
 
     @on
     def remind(self, message: Later) -> None:
@@ -111,7 +113,7 @@ class Cart(Actor, durable=True, keyed=True):
         return f"{self.key} {self.ref.name} {envelope.sender.name}"
 
 
-class Ledger(Actor, durable=True):
+class Ledger(Holder):
     def on_start(self) -> None:
         self.items: list[str] = []
         self.sender = ""
@@ -121,15 +123,6 @@ class Ledger(Actor, durable=True):
         self.items.append(message.item)
         self.sender = envelope.sender.name
         return len(self.items)
-
-    @on
-    def items_of(self, message: Items) -> list[str]:
-        return self.items
-
-    @on
-    def pass_on(self, message: Pass) -> None:
-        for item in message.items:
-            self.tell(Ref(message.to), Add(item=item))
 
 
 class Front(Actor):
@@ -165,19 +158,27 @@ def world(virtual, monkeypatch):
     return World(virtual, kind)
 
 
+@pytest.fixture
+def carts(virtual, world):
+    virtual.add("carts", Cart)
+    return world
+
+
 KEYS = ("ada", "a:b/c d", "ключ", "\0", "a\0\0b", "#1", "x" * 200)
 
 
-def test_each_key_has_its_own_state_which_outlives_passivation_and_terms(virtual, world):
-    virtual.add("carts", Cart)
+def test_each_key_has_its_own_state_which_outlives_passivation_and_terms(virtual, carts):
     for count in (1, 2):
         assert [virtual.ask(f"carts:{key}", Add(item=key)) for key in KEYS] == [count] * len(KEYS)
-        world.new_terms()
+        carts.new_terms()
     assert [virtual.ask(f"carts:{key}", Items()) for key in KEYS] == [[key, key] for key in KEYS]
     assert virtual.ask("carts:ada", Who()).startswith("ada carts:ada @")
     pages = [virtual.ask(f"carts#{slot}", ListKeys()).keys for slot in (0, 22, 43)]
     assert sorted(key for page in pages for key in page) == sorted(KEYS)
     assert all(list(page) == sorted(page) for page in pages)
+    process = virtual._leader("carts:ada").durable
+    for address, keys in (("carts:ada", ["ada"]), ("others:ada", [])):
+        assert [key for shard in process.shards.values() if (key := shard.key_of(address))] == keys
     assert sum(virtual.ask(f"carts#{slot}", CountShard()).active for slot in (0, 22, 43)) == 2
 
 
@@ -193,8 +194,7 @@ def test_each_key_has_its_own_state_which_outlives_passivation_and_terms(virtual
         ("carts#0", "carts is keyed"),
     ],
 )
-def test_a_wrong_address_is_refused_by_name(virtual, world, address, text):
-    virtual.add("carts", Cart)
+def test_a_wrong_address_is_refused_by_name(virtual, carts, address, text):
     virtual.add("ledger", Ledger)
     virtual.add("copied", Ledger, copies=1)
     with pytest.raises(Exception, match=text):
@@ -244,55 +244,51 @@ def test_erased_entities_and_ended_terms_leave_memory(virtual, world):
     assert alive(Shard) == shards
 
 
-def test_timers_of_passive_entities_fire_once(virtual, world, monkeypatch):
+def test_timers_of_passive_entities_fire_once(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.entities.timers.PAGE", 2)
-    virtual.add("carts", Cart)
     for number in range(40):
         virtual.ask(f"carts:{number}", Later(seconds=86_400 * (1 + number * 7 % 40)))
     virtual.run(86_400 * 20.5)
     assert sum(bool(virtual.ask(f"carts:{number}", Items())) for number in range(40)) == 20
-    world.new_terms()
+    carts.new_terms()
     virtual.run(86_400 * 20)
     assert [virtual.ask(f"carts:{number}", Items()) for number in range(40)] == [["late"]] * 40
-    assert world.rows(rows.DUE) == []
+    assert carts.rows(rows.DUE) == []
 
 
-def test_tells_and_asks_of_a_plain_actor_keep_their_order_through_terms(virtual, world):
-    virtual.add("carts", Cart)
+def test_tells_and_asks_of_a_plain_actor_keep_their_order_through_terms(virtual, carts):
     virtual.add("front", Front, carts="carts")
     virtual.ask("carts:ada", Items())
-    world.store("ada").is_held = True
+    carts.store("ada").is_held = True
     answer = virtual.start_ask("front", Add(item="ada"))
     virtual.run(0.1)
-    world.new_terms()
+    carts.new_terms()
     assert answer.result() == 700
     assert virtual.ask("carts:ada", Items()) == list(map(str, range(700)))
 
 
 @pytest.mark.parametrize(("sender", "receiver"), [("carts:a", "carts:b"), ("carts:a", "ledger"), ("ledger", "carts:b")])
-def test_durable_messages_arrive_once_and_in_order(virtual, world, sender, receiver):
-    virtual.add("carts", Cart)
+def test_durable_messages_arrive_once_and_in_order(virtual, carts, sender, receiver):
     virtual.add("ledger", Ledger)
     items = tuple(map(str, range(150)))
     virtual.ask(sender, Pass(to=receiver, items=items))
     for _ in range(5):
         virtual.run(0.002)
-        world.new_terms()
+        carts.new_terms()
     virtual.run(3)
     assert virtual.ask(receiver, Items()) == list(items)
-    assert world.rows(rows.OUTBOX) == []
+    assert carts.rows(rows.OUTBOX) == []
     assert virtual.actor("ledger").sender == ("carts:a" if receiver == "ledger" else "")
 
 
-def test_a_message_that_fails_is_parked_and_the_next_ones_go_on(virtual, world, monkeypatch):
-    virtual.add("carts", Cart)
+def test_a_message_that_fails_is_parked_and_the_next_ones_go_on(virtual, carts, monkeypatch):
     virtual.ask("carts:a", Pass(to="carts:b", items=("one", "bad", "two")))
     virtual.ask("carts:b", Later(seconds=1, item="bad"))
     virtual.run(2)
     assert virtual.ask("carts:b", Items()) == ["one", "two"]
     parked = virtual.ask(f"carts#{slot_of('b')}", ListAside())
     assert [(each.sender, each.target) for each in parked] == [("carts:a", "carts:b"), ("carts:b", "carts:b")]
-    world.store("b").committed_index = 0
+    carts.store("b").committed_index = 0
     left = [virtual.ask("carts:b", CountLeftovers(keys=(key,))) for key in "abc"]
     assert [(each.parked, each.parked_for) for each in left] == [(1, 0), (0, 2), (0, 0)]
     monkeypatch.setattr(Cart, "is_broken", False)
@@ -301,18 +297,16 @@ def test_a_message_that_fails_is_parked_and_the_next_ones_go_on(virtual, world, 
     assert virtual.ask("carts:b", Items()) == ["one", "two", "bad", "bad"]
 
 
-def test_an_entity_above_its_limit_is_undone(virtual, world, monkeypatch):
+def test_an_entity_above_its_limit_is_undone(virtual, carts, monkeypatch):
     monkeypatch.setattr(entity, "ENTITY_SIZE_MAX", 10_000)
-    virtual.add("carts", Cart)
     assert virtual.ask("carts:ada", Fill(rows=6, size=1000)) == 6
     with pytest.raises(ActorFailed, match=r"carts:ada would have 1\d,\d+ bytes"):
         virtual.ask("carts:ada", Fill(rows=6, size=1000))
     assert virtual.ask("carts:ada", Fill(rows=1, size=1)) == 7
 
 
-def test_a_full_outbox_refuses_only_the_asks_that_would_add_to_it(virtual, world, monkeypatch):
+def test_a_full_outbox_refuses_only_the_asks_that_would_add_to_it(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.durable.outbox.MESSAGES_MAX", 3)
-    virtual.add("carts", Cart)
     virtual.ask("carts:a", Pass(to="ledger", items=("1", "2")))
     with pytest.raises(Overloaded, match="outbox of carts:a for ledger is full"):
         virtual.ask("carts:a", Pass(to="ledger", items=("3", "4")))
@@ -322,27 +316,24 @@ def test_a_full_outbox_refuses_only_the_asks_that_would_add_to_it(virtual, world
     assert virtual.ask("ledger", Items()) == ["1", "2"]
 
 
-def test_an_ask_without_a_commit_has_an_unknown_outcome(virtual, world):
-    virtual.add("carts", Cart)
+def test_an_ask_without_a_commit_has_an_unknown_outcome(virtual, carts):
     virtual.ask("carts:ada", Items())
-    world.store("ada").is_held = True
+    carts.store("ada").is_held = True
     for message in (Add(item="tea"), Items()):
         with pytest.raises(OutcomeUnknown, match=r"shard \d of carts"):
             virtual.ask("carts:ada", message, timeout_s=1)
 
 
-def test_a_router_whose_session_was_dropped_begins_another(virtual, world, monkeypatch):
+def test_a_router_whose_session_was_dropped_begins_another(virtual, carts, monkeypatch):
     monkeypatch.setattr(sessions, "SESSIONS_MAX", 1)
-    virtual.add("carts", Cart)
     clients = [virtual.client(f"@{name}") for name in "ab"]
     assert [clients[number % 2].ask("carts:ada", Add(item="tea")) for number in range(6)] == [1, 2, 3, 4, 5, 6]
 
 
-def test_a_message_without_a_handler_does_not_hold_up_the_next(virtual, world):
+def test_a_message_without_a_handler_does_not_hold_up_the_next(virtual, carts):
     class Other(Message[None]):
         pass
 
-    virtual.add("carts", Cart)
     virtual.ask("carts:ada", Items())
     answers = [virtual.start_ask("carts:ada", each) for each in (Add(item="1"), Other(), Add(item="2"))]
     with pytest.raises((Unhandled, Refused), match=r"not .*Other"):
@@ -363,9 +354,8 @@ def test_key_and_erase_exist_only_in_keyed_classes():
             key: str = ""
 
 
-def test_a_flooded_key_costs_the_others_no_message(virtual, world, monkeypatch):
+def test_a_flooded_key_costs_the_others_no_message(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.entities.routing.node_routes.KEY_MESSAGES_MAX", 50)
-    virtual.add("carts", Cart)
     for _ in range(50):
         virtual.tell("carts:hot", Add(item="tea"))
     with pytest.raises(Overloaded, match="50 messages of this process wait for carts:hot"):
@@ -374,9 +364,8 @@ def test_a_flooded_key_costs_the_others_no_message(virtual, world, monkeypatch):
     assert len(virtual.ask("carts:hot", Items())) == 50
 
 
-def test_a_send_that_waits_for_a_flooded_key_is_in_the_books_of_its_process(virtual, world, monkeypatch):
+def test_a_send_that_waits_for_a_flooded_key_is_in_the_books_of_its_process(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.entities.routing.node_routes.KEY_MESSAGES_MAX", 2)
-    virtual.add("carts", Cart)
     sender = virtual.actor(virtual.add("sender", Outside).name)
 
     sends = [sender.send(sender.to("carts:hot"), Add(item="tea")) for _ in range(3)]
@@ -385,8 +374,7 @@ def test_a_send_that_waits_for_a_flooded_key_is_in_the_books_of_its_process(virt
     assert_balanced(sender._cell.kernel)
 
 
-def test_a_passivated_entity_is_freed_without_the_garbage_collector(virtual, world):
-    virtual.add("carts", Cart)
+def test_a_passivated_entity_is_freed_without_the_garbage_collector(virtual, carts):
     virtual.ask("carts:ada", Add(item="tea"))
     cart = weakref.ref(virtual.actor("carts:ada"))
     gc.disable()
@@ -424,11 +412,10 @@ def in_turns(virtual, asks):
     return answers
 
 
-def test_changes_that_wait_for_their_commit_count_although_more_entities_have_come_than_stay_in_memory(virtual, world):
-    virtual.add("carts", Cart)
+def test_changes_that_wait_for_their_commit_count_although_more_entities_have_come_than_stay_in_memory(virtual, carts):
     erased, *keys = keys_of_one_shard(5)
     virtual.ask(f"carts:{erased}", Add(item="old"))
-    release = hold_commits(virtual, world, erased)
+    release = hold_commits(virtual, carts, erased)
 
     in_turns(virtual, [(f"carts:{erased}", Clear()), *((f"carts:{key}", Add(item="tea")) for key in keys)])
     listed, *read = in_turns(
@@ -440,25 +427,24 @@ def test_changes_that_wait_for_their_commit_count_although_more_entities_have_co
     assert [each.result() for each in read] == [[], *[["tea"]] * 4]
 
 
-def test_a_shard_with_too_many_uncommitted_turns_runs_no_handler_and_then_goes_on_in_order(virtual, world, monkeypatch):
+def test_a_shard_with_too_many_uncommitted_turns_runs_no_handler_and_then_goes_on_in_order(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.entities.shard.RECORDS_MAX", 2)
     monkeypatch.setattr("zactor.stateful.entities.shard.WAITING_MAX", 2)
-    virtual.add("carts", Cart)
     virtual.ask("carts:ada", Add(item="0"))
     cart = virtual.actor("carts:ada")
-    release = hold_commits(virtual, world, "ada")
+    release = hold_commits(virtual, carts, "ada")
 
     answers = in_turns(virtual, [("carts:ada", Add(item=str(number))) for number in range(1, 8)])
-    assert cart.items == ["0", "1", "2"]
+    shard = virtual._leader("carts:ada").durable.active["ada"].shard
+    assert (cart.items, shard.backlog) == (["0", "1", "2"], 2)
     release()
 
     assert [each.result() for each in answers] == list(range(2, 9))
 
 
-def test_an_ask_whose_time_ends_while_it_waits_in_its_shard_never_runs(virtual, world, monkeypatch):
+def test_an_ask_whose_time_ends_while_it_waits_in_its_shard_never_runs(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.entities.shard.RECORDS_MAX", 1)
-    virtual.add("carts", Cart)
-    release = hold_commits(virtual, world, "ada")
+    release = hold_commits(virtual, carts, "ada")
     in_turns(virtual, [("carts:ada", Add(item="first"))])
 
     with pytest.raises(OutcomeUnknown):
@@ -469,41 +455,38 @@ def test_an_ask_whose_time_ends_while_it_waits_in_its_shard_never_runs(virtual, 
     assert virtual.ask("carts:ada", Items()) == ["first"]
 
 
-def test_a_committed_ask_whose_answer_was_lost_with_its_term_gets_that_answer(virtual, world):
-    virtual.add("carts", Cart)
-    hold_commits(virtual, world, "ada")
+def test_a_committed_ask_whose_answer_was_lost_with_its_term_gets_that_answer(virtual, carts):
+    hold_commits(virtual, carts, "ada")
     answers = in_turns(virtual, [("carts:ada", Add(item=item)) for item in "abc"])
-    store = world.store("ada")
+    store = carts.store("ada")
     changes, _ = store.held[0]
     store.rows.update({row: value for row, value in changes.items() if value is not None})
 
-    world.new_terms()
+    carts.new_terms()
 
     assert [each.result() for each in answers] == [1, 2, 3]
     assert virtual.ask("carts:ada", Items()) == list("abc")
 
 
-def test_a_new_term_sends_the_stored_outboxes_of_all_slots_and_receivers(virtual, world, monkeypatch):
+def test_a_new_term_sends_the_stored_outboxes_of_all_slots_and_receivers(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.entities.outboxes.PAGE", 2)
-    virtual.add("carts", Cart)
     keys = keys_of_one_shard(2)
     for key in keys:
         for to in ("ledger", "ledger2"):
             virtual.ask(f"carts:{key}", Pass(to=to, items=tuple(f"{key} {number}" for number in range(5))))
 
-    world.new_terms()
+    carts.new_terms()
     ledgers = [virtual.add(name, Ledger) for name in ("ledger", "ledger2")]
     virtual.run(2)
 
     for items in (virtual.ask(each, Items()) for each in ledgers):
         for key in keys:
             assert [each for each in items if each.startswith(f"{key} ")] == [f"{key} {number}" for number in range(5)]
-    assert world.rows(rows.OUTBOX) == []
+    assert carts.rows(rows.OUTBOX) == []
 
 
-def test_timers_fire_in_order_and_on_time_when_more_are_set_than_stay_in_memory(virtual, world, monkeypatch):
+def test_timers_fire_in_order_and_on_time_when_more_are_set_than_stay_in_memory(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.entities.timers.PAGE", 1)
-    virtual.add("carts", Cart)
     for second in (5, 2, 6, 4, 1, 3):
         virtual.ask("carts:ada", Later(seconds=second, item=str(second)))
 
@@ -513,16 +496,15 @@ def test_timers_fire_in_order_and_on_time_when_more_are_set_than_stay_in_memory(
         virtual.run(1)
 
 
-def test_an_entity_that_is_stored_again_before_its_erasure_is_committed_has_nothing_of_the_old_one(virtual, world):
-    virtual.add("carts", Cart)
+def test_an_entity_that_is_stored_again_before_its_erasure_is_committed_has_nothing_of_the_old_one(virtual, carts):
     virtual.ask("carts:ada", Fill(rows=3, size=1))
     virtual.ask("carts:ada", Later(seconds=1, item="old"))
-    release = hold_commits(virtual, world, "ada")
+    release = hold_commits(virtual, carts, "ada")
 
     in_turns(virtual, [("carts:ada", each) for each in (Clear(), Later(seconds=3, item="new"), Fill(rows=1, size=1))])
     release()
     virtual.run(2)
-    world.new_terms()
+    carts.new_terms()
 
     assert (virtual.ask("carts:ada", Items()), virtual.ask("carts:ada", Fill(rows=0, size=1))) == ([], 1)
     assert virtual.ask(f"carts#{slot_of('ada')}", CountShard()).stored == 1
@@ -530,8 +512,7 @@ def test_an_entity_that_is_stored_again_before_its_erasure_is_committed_has_noth
     assert virtual.ask("carts:ada", Items()) == ["new"]
 
 
-def test_no_attribute_lets_an_entity_grow_beyond_its_limit(virtual, world, monkeypatch):
-    virtual.add("carts", Cart)
+def test_no_attribute_lets_an_entity_grow_beyond_its_limit(virtual, carts, monkeypatch):
     virtual.ask("carts:ada", Fill(rows=6, size=1000))
     virtual.ask("carts:bob", Add(item="tea"))
     monkeypatch.setattr(entity, "ENTITY_SIZE_MAX", 3000)
@@ -549,8 +530,7 @@ class Meddler(Actor):
         await self.ask(Ref("carts:ada"), EraseEntity())
 
 
-def test_only_a_command_erases_an_entity_from_outside(virtual, world):
-    virtual.add("carts", Cart)
+def test_only_a_command_erases_an_entity_from_outside(virtual, carts):
     virtual.add("meddler", Meddler)
     virtual.ask("carts:ada", Add(item="tea"))
 
@@ -562,12 +542,11 @@ def test_only_a_command_erases_an_entity_from_outside(virtual, world):
     assert virtual.ask("carts:ada", Items()) == ["tea"]
 
 
-def test_a_timer_comes_again_while_its_entity_cannot_start(virtual, world, monkeypatch):
-    virtual.add("carts", Cart)
+def test_a_timer_comes_again_while_its_entity_cannot_start(virtual, carts, monkeypatch):
     virtual.ask("carts:ada", Later(seconds=1))
     with monkeypatch.context() as broken:
         broken.setattr(Cart, "on_start", lambda _self: 1 / 0)
-        world.new_terms()
+        carts.new_terms()
         virtual.run(2)
 
     virtual.run(10)
@@ -575,9 +554,8 @@ def test_a_timer_comes_again_while_its_entity_cannot_start(virtual, world, monke
     assert virtual.ask("carts:ada", Items()) == ["late"]
 
 
-def test_an_entity_above_the_bound_of_bytes_leaves_the_memory_and_keeps_its_rows(virtual, world, monkeypatch):
+def test_an_entity_above_the_bound_of_bytes_leaves_the_memory_and_keeps_its_rows(virtual, carts, monkeypatch):
     monkeypatch.setattr(runtime, "ACTIVE_SIZE_MAX", 5000)
-    virtual.add("carts", Cart)
     active = []
 
     for count in (3, 6):
@@ -587,9 +565,8 @@ def test_an_entity_above_the_bound_of_bytes_leaves_the_memory_and_keeps_its_rows
     assert (active, virtual.ask("carts:ada", Fill(rows=0, size=0))) == ([1, 0], 6)
 
 
-def test_a_reader_beyond_the_bound_is_refused_and_an_answered_one_frees_its_place(virtual, world, monkeypatch):
+def test_a_reader_beyond_the_bound_is_refused_and_an_answered_one_frees_its_place(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.feeds.readers.WAITING_MAX", 1)
-    virtual.add("carts", Cart)
 
     for _ in range(2):
         virtual.ask("carts:ada", Add(item="tea"))
@@ -601,19 +578,18 @@ def test_a_reader_beyond_the_bound_is_refused_and_an_answered_one_frees_its_plac
 
 
 @pytest.mark.parametrize("items", ["x", "wxyz"])
-def test_a_shard_that_went_back_in_time_neither_loses_nor_repeats_its_next_messages(virtual, world, items):
-    virtual.add("carts", Cart)
+def test_a_shard_that_went_back_in_time_neither_loses_nor_repeats_its_next_messages(virtual, carts, items):
     virtual.add("ledger", Ledger)
     virtual.ask("carts:ada", Pass(to="ledger", items=("a",)))
     virtual.run(1)
-    stored = world.store("ada").rows
+    stored = carts.store("ada").rows
     before = dict(stored)
     virtual.ask("carts:ada", Pass(to="ledger", items=("b", "c")))
     virtual.run(1)
 
     stored.clear()
     stored.update(before)
-    world.new_terms()
+    carts.new_terms()
     virtual.run(1)
     virtual.ask("carts:ada", Pass(to="ledger", items=tuple(items)))
     virtual.run(1)
@@ -623,11 +599,10 @@ def test_a_shard_that_went_back_in_time_neither_loses_nor_repeats_its_next_messa
 
 
 @pytest.mark.parametrize("ending", ["its turn", "a full record"])
-def test_a_shard_that_waits_for_its_turn_answers_nothing_and_then_commits_all_in_one_record(virtual, world, ending):
-    virtual.add("carts", Cart)
+def test_a_shard_that_waits_for_its_turn_answers_nothing_and_then_commits_all_in_one_record(virtual, carts, ending):
     virtual.ask("carts:ada", Add(item="tea"))
     virtual.run(5)
-    store, turns = world.store("ada"), []
+    store, turns = carts.store("ada"), []
     store.is_held = True
     store.ask_to_keep = turns.append
     answers = []
@@ -670,7 +645,7 @@ def test_a_full_outbox_holds_up_durable_senders_only_without_keys(virtual, world
 
 def test_the_bound_of_bytes_drops_no_more_than_it_must_and_no_actor_without_keys(virtual, world, monkeypatch):
     monkeypatch.setattr(runtime, "ACTIVE_SIZE_MAX", 5000)
-    virtual.add("carts", Cart, shards=1)
+    virtual.add("carts", Cart, shards=1, erase_within=3600)
     virtual.add("ledger", Ledger, copies=1)
     for address in ("carts:a", "carts:b", "carts:c", "ledger", "ledger", "ledger"):
         virtual.ask(address, Add(item="x" * 2000))
@@ -678,18 +653,40 @@ def test_the_bound_of_bytes_drops_no_more_than_it_must_and_no_actor_without_keys
     assert [virtual.ask(address, CountShard()).active for address in ("carts#0", "ledger")] == [2, 1]
 
 
-def test_a_stop_waits_for_a_commit_and_the_end_of_an_earlier_term_ends_no_shard(virtual, world):
-    virtual.add("carts", Cart)
+def test_a_stop_waits_for_a_commit_and_the_end_of_an_earlier_term_ends_no_shard(virtual, carts):
     virtual.ask("carts:ada", Items())
-    earlier = world.store("ada")
-    world.new_terms()
-    release = hold_commits(virtual, world, "ada")
+    earlier = carts.store("ada")
+    carts.new_terms()
+    release = hold_commits(virtual, carts, "ada")
     (answer,) = in_turns(virtual, [("carts:ada", Add(item="tea"))])
     process = virtual._leader("carts:ada").durable
 
     process.end(earlier, "it is late")
-    process.end(world.kind.stores["carts", (earlier.shard + 1) % 3], "it is another shard")
+    process.end(carts.kind.stores["carts", (earlier.shard + 1) % 3], "it is another shard")
 
     assert (process.is_syncing, process.entity("ada").items) == (True, ["tea"])
     release()
     assert (answer.result(), process.is_syncing) == (1, False)
+
+
+def test_a_full_record_takes_no_further_message(virtual, carts, monkeypatch):
+    monkeypatch.setattr("zactor.stateful.entities.shard.RECORD_SIZE", 1)
+    hold_commits(virtual, carts, "ada")
+
+    for item in "abc":
+        virtual.tell("carts:ada", Add(item=item))
+    virtual.run(0.01)
+
+    assert virtual._leader("carts:ada").durable.entity("ada").items == ["a"]
+
+
+def test_a_process_of_a_keyed_node_is_no_entity_and_no_subscriber(virtual, world):
+    virtual.add("carts", Cart, replicas=1)
+    virtual.tell("carts/0", Add(item="tea"))
+
+    assert virtual.ask("carts/0", ListPublished(taken={})) == ()
+    assert virtual.ask("carts/0", OfferPublished(messages=())) is None
+    process = virtual._leader("carts:ada")
+    assert (process.kernel.dead, process.durable.ref().name) == ({"unhandled": 1}, "carts")
+    with pytest.raises(RuntimeError):
+        process.durable.transaction()

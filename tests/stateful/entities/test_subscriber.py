@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from zactor import Actor, Message, Table, Topic, on
 from zactor.message import encode
-from zactor.stateful.entities import remembered
+from zactor.stateful.entities import remembered, subscriber
 from zactor.stateful.entities.messages import OfferedMessage, OfferPublished
 from zactor.stateful.entities.runtime import runtime_in
 from zactor.testing import Simulated
@@ -273,7 +273,7 @@ def test_under_stops_and_pauses_no_message_is_handled_twice_or_vanishes(seed: in
         assert len(handled) + sum(plant.lost().values()) >= plant.published
 
 
-def test_a_leader_takes_each_offered_message_once_and_none_behind_one_that_it_cannot_read(virtual) -> None:
+def test_a_leader_takes_each_offered_message_once_and_none_behind_one_that_it_cannot_read(virtual, monkeypatch) -> None:
     virtual.add("ledger", Ledger, copies=1)
     virtual.ask("ledger", GetNumbers())
     first, second, third = (
@@ -285,3 +285,7 @@ def test_a_leader_takes_each_offered_message_once_and_none_behind_one_that_it_ca
         virtual.ask("ledger/0", OfferPublished(messages=(first, middle, third)))
         assert virtual.ask("ledger", GetNumbers()) == ([1, 2, 3] if middle is second else [1])
     assert [each["publisher"] for each in virtual.logged("published_unreadable")] == ["meter"]
+    held = [subscriber._unpacked(virtual._leader("ledger"), each) for each in (first, second, third)]
+    for size, count in ((0, 1), (2 * len(first.body), 2)):
+        monkeypatch.setattr(subscriber, "OFFER_SIZE", size)
+        assert len(subscriber._offer_of(held).messages) == count

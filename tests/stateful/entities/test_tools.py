@@ -210,10 +210,8 @@ def test_zeromq_reaches_each_key(shop: Served) -> None:
             return msgpack.unpackb(socket.recv())
 
         assert [ask(f"carts:{key}", "Whose")["answer"] for key in KEYS] == KEYS
-        assert [ask("carts:zmq", "Add", {"item": "tea"}, {"idempotency_key": "k"})["answer"] for _ in range(2)] == [
-            1,
-            1,
-        ]
+        answers = [ask("carts:zmq", "Add", {"item": "tea"}, {"idempotency_key": "k"})["answer"] for _ in range(2)]
+        assert answers == [1, 1]
         assert "write carts:KEY" in str(ask("carts", "Whose"))
         assert "front is not keyed" in str(ask("front:a", "Order", {"key": "a", "item": "b"}))
 

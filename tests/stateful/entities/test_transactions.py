@@ -41,7 +41,10 @@ def test_a_due_timer_ends_if_new_code_declares_it_no_longer(virtual, do):
 def test_timers_count_for_the_limit_and_an_entity_above_the_limit_may_shrink_or_go(virtual, do, monkeypatch):
     script["start"] = lambda self: delattr(self, "rows")
     do(lambda self: setattr(self, "text", "x" * 5000))
+    monkeypatch.setattr(entity, "ENTITY_SIZE_MAX", virtual._leader("grains:1").durable.size + 1)
+    do(lambda self: (setattr(self, "text", "x" * 5001), self.emit(1)))  # exactly the limit, without the feed
     monkeypatch.setattr(entity, "ENTITY_SIZE_MAX", 3000)
+    do(lambda self: setattr(self, "text", "y" * 5001))
     do(lambda self: setattr(self, "text", "x" * 4000))
     do(lambda self: setattr(self, "text", ""))
 
@@ -51,3 +54,16 @@ def test_timers_count_for_the_limit_and_an_entity_above_the_limit_may_shrink_or_
     do(lambda self: (grow(self), self.erase()))
 
     assert virtual.keys("grains") == []
+
+
+@pytest.mark.parametrize(("boot", "count"), [(0, 3), (1, 0)])
+def test_after_a_clock_is_set_back_only_the_timers_of_this_boot_are_corrected(virtual, do, monkeypatch, boot, count):
+    monkeypatch.setattr("zactor.stateful.entities.timers.PAGE", 1)
+    do(lambda self: [self.after(5, Ring()) for _ in range(3)])
+    world = virtual.kernel("grains").world
+    wall_ns = world.wall_ns
+    world.boot, world.wall_ns = boot, lambda: wall_ns() - 3600 * 10**9
+
+    virtual.run(6)
+
+    assert virtual.actor("grains:1").rings == count

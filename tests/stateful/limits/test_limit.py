@@ -49,6 +49,10 @@ class Site:
         job = Job(name=name, **fields)
         self.stage.ask(self.address(name, node), start_of(job) if self.sort == "workflow" else job)
 
+    def occupy(self, *job, **fields):
+        self.submit(*job, **fields)
+        self.finish(1)
+
     def submit_many(self, count, prefix="", **fields):
         names = [f"{prefix}{index:02}" for index in range(count)]
         for index, name in enumerate(names):
@@ -200,8 +204,7 @@ def test_each_attempt_needs_a_permit_and_waiting_counts_towards_no_timeout(site)
 @pytest.mark.parametrize("how", ["cancel", "erase", "timeout", "stop"])
 def test_a_permit_ends_with_its_function_and_no_sooner(site, how):
     site.begin(at_once=1)
-    site.submit("long", takes_s=14, timeout_s=1 if how == "timeout" else 600)
-    site.finish(1)
+    site.occupy("long", takes_s=14, timeout_s=1 if how == "timeout" else 600)
     site.submit("next", "b")
     if how == "cancel":
         site.stage.cancel("a:long")
@@ -220,8 +223,7 @@ def test_a_permit_ends_with_its_function_and_no_sooner(site, how):
 
 def test_the_permit_of_a_dead_process_is_free_soon_and_that_of_a_silent_one_after_30_s(site):
     site.begin(at_once=1)
-    site.submit("long", takes_s=1000)
-    site.finish(1)
+    site.occupy("long", takes_s=1000)
     site.submit("after death", "b", takes_s=1000)
     site.stage.kill("a", stay=True)
     site.finish(2, within=2)
@@ -293,8 +295,7 @@ def stores_of(cell):
 @each_worker
 def test_crashes_do_not_count_against_a_step_that_only_waits(site):
     site.begin(at_once=1)
-    site.submit("blocker", "b", takes_s=22)
-    site.finish(1)
+    site.occupy("blocker", "b", takes_s=22)
     site.submit("patient")
     for _ in range(4):
         site.stage.run(5)
@@ -334,8 +335,7 @@ def test_an_urgent_step_gets_the_next_thread_ahead_of_steps_without_a_limit(site
 def test_a_restart_within_the_process_takes_another_thread_pool_size(site, before, after, is_limited):
     site.sort = "durable"
     site.begin(at_once=10, threads=before)
-    site.submit("first")
-    site.finish(1)
+    site.occupy("first")
     site.stage.run(1)
     restart_within_process(site.stage, "a", thread_pool_size=after)
 
@@ -454,8 +454,7 @@ def exchanges(monkeypatch):
 def put_to_sleep(site, exchanges, takes_s, **numbers):
     """Let a job of `a` wait for a job of `b`, until `a` has just begun a whole sleep."""
     site.begin(**numbers)
-    site.submit("blocker", "b", takes_s=takes_s)
-    site.finish(1)
+    site.occupy("blocker", "b", takes_s=takes_s)
     site.submit("patient")
     site.stage.until(lambda: exchanges and exchanges[-1].may_sleep)
     site.stage.run(0.5)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from nodes.entities.limit.actor import SILENT_TICKS_MAX, SKEW_NS, TICK_S, StepLimiter
+from nodes.entities.limit.actor import SILENT_TICKS_MAX, SKEW_NS, TICK_S, EachKey, StepLimiter
 from zactor.stateful.limits.messages import ExchangePermits, HolderOrigin, PermitGrants, PermitTicket
 from zactor.stateful.limits.process import LimitProcess
 
@@ -50,6 +50,7 @@ def test_a_steady_clock_that_begins_again_does_not_take_the_time_of_a_limit_back
 def test_a_holder_keeps_its_permit_while_it_asks_and_for_30_s_of_silence(virtual):
     virtual.add("crm", StepLimiter, at_once=1)
     assert exchange(virtual, "a").starts_ns
+    assert not exchange(virtual, "silent without a permit").starts_ns
     for _ in range(3):
         virtual.run(TICK_S * SILENT_TICKS_MAX - 1)
         assert exchange(virtual, "a", is_first=False).is_session_known
@@ -62,8 +63,9 @@ def test_a_holder_keeps_its_permit_while_it_asks_and_for_30_s_of_silence(virtual
     assert [each["holder"] for each in virtual.logged("permits_expired")] == ["a"]
 
 
-def test_the_permits_of_an_earlier_topology_run_are_free_at_once(virtual):
-    virtual.add("crm", StepLimiter, at_once=1)
+@pytest.mark.parametrize("numbers", [{"at_once": 1}, {"each_key": EachKey(at_once=1)}])
+def test_the_permits_of_an_earlier_topology_run_are_free_at_once(virtual, numbers):
+    virtual.add("crm", StepLimiter, **numbers)
     virtual.run(1)
     assert exchange(virtual, "a", run="earlier").starts_ns
 

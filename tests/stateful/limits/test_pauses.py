@@ -69,8 +69,7 @@ def test_the_pause_of_a_key_that_no_step_has_says_so(site, capsys, key, said):
 def test_a_pause_does_not_wait_for_attempts_that_run_and_these_keep_their_permits(site):
     site.begin(at_once=1)
     site.submit("long", takes_s=20)
-    site.submit("next")
-    site.finish(1)
+    site.occupy("next")
     site.stage.pause_limit("crm", timeout_s=1)
     site.stage.resume_limit("crm")
     site.stage.run(2)
