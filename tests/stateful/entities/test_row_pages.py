@@ -5,6 +5,7 @@ import pytest
 from tests.stateful.entities.test_shards import Add, Cart, Fill, Later, world  # noqa: F401
 from zactor.errors import Corrupt
 from zactor.stateful.entities import operating, rows
+from zactor.stateful.entities.head_walk import HeadWalk
 from zactor.stateful.entities.messages import (
     CountShard,
     EraseEntity,
@@ -76,3 +77,14 @@ def test_a_damaged_block_is_left_out_and_its_entities_can_be_erased(virtual, dam
     for key, count in zip(("d", "bb", "b"), stored, strict=True):
         assert virtual.ask(f"carts:{key}", EraseEntity())
         assert virtual.ask("carts#0", CountShard()).stored == count
+
+
+@pytest.mark.parametrize(("first", "last", "taken"), [("c", "d", "abe"), ("a", "b", "cde"), ("e", "e", "abcd")])
+def test_a_walk_leaves_out_only_the_entities_of_a_damaged_block(virtual, damage, first, last, taken):
+    damage(head_of(first), head_of(last))
+    shard, keys, ends = virtual._leader("carts:a").durable.shards[0], [], []
+
+    HeadWalk(shard, lambda row, _head: keys.append(rows.key_in(row)), ends.append).go_on_soon()
+    virtual.run(1)
+
+    assert (keys, [walk.is_whole for walk in ends]) == (list(taken), [False])

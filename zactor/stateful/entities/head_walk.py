@@ -63,20 +63,30 @@ class HeadWalk:
     def _read_page(self) -> None:
         shard = self._shard
         try:
-            found, self._cursor = shard.scan(self._cursor, rows.ENTITIES_END, PAGE_ROWS)
+            found, self._cursor = self._scan()
         except NotCached as miss:
             shard.fetch(miss, self._go_on)
             return
-        except Corrupt as damage:
+        except Corrupt:
             self.is_whole = False
             found = []
-            self._cursor = damage.last + b"\0" if isinstance(damage, DamagedRows) else rows.ENTITIES_END
+            self._cursor = rows.ENTITIES_END
         backlog = shard.backlog
         for row, value in found:
             if rows.is_head(row):
                 self._take(row, value)
         shard.runtime.next_walk_ns = shard.cell.kernel.now_ns + (1 + shard.backlog - backlog) * PAUSE_NS
         self.go_on_soon()
+
+    def _scan(self) -> tuple[list[tuple[bytes, bytes]], bytes]:
+        """Return the next page, which ends before a damaged block, and the next cursor. Raises as a scan does."""
+        try:
+            return self._shard.scan(self._cursor, rows.ENTITIES_END, PAGE_ROWS)
+        except DamagedRows as block:
+            self.is_whole = False
+            if self._cursor < block.first:
+                return self._shard.scan(self._cursor, block.first, PAGE_ROWS)
+            return [], block.last + b"\0"
 
 
 class LoweredRetention:
