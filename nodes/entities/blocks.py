@@ -107,7 +107,7 @@ def find_index(file: str, size: int) -> Generator[tuple[int, int], bytes, BlockI
     """Yield the offset and size of each read that finds the index of a file of that size. Raises `Corrupt`."""
     for place in (max(0, size - LOCATOR_SIZE), 0):
         locator = yield place, LOCATOR_SIZE
-        if len(locator) < LOCATOR_SIZE or locator != _sealed(locator[:-4]):
+        if not _is_locator(locator):
             continue
         magic, offset, twin, index_size, checksum = _LOCATOR.unpack_from(locator)
         if magic != MAGIC:
@@ -140,7 +140,7 @@ def read_index(file: str, size: int, read: ReadAt) -> BlockIndex:
 async def is_frame_whole(size: int, read: Callable[[int, int], Awaitable[bytes]]) -> bool:
     """Return whether both locators and both indexes of a file are undamaged. `read` takes an offset and a size."""
     locator = await read(0, LOCATOR_SIZE)
-    if len(locator) < LOCATOR_SIZE or locator != _sealed(locator[:-4]):
+    if not _is_locator(locator):
         return False
     _, offset, _, index_size, checksum = _LOCATOR.unpack_from(locator)
     end = await read(offset, size - offset)
@@ -156,6 +156,10 @@ def describe_damage(file: str, block: RowBlock, span: RowSpan | None = None) -> 
     what = "keys" if all(row[:1] == ENTITY and b"\0\0" in row for row in ends) else "rows"
     first, last = (key_in(row) if what == "keys" else row[:80].rstrip(b"\0").decode(errors="replace") for row in ends)
     return f"{file}: the block at offset {block.offset}, with the {what} from {first!r} to {last!r}, is damaged"
+
+
+def _is_locator(content: bytes) -> bool:
+    return len(content) == LOCATOR_SIZE and content == _sealed(content[:-4])
 
 
 def _sealed(content: bytes) -> bytes:
@@ -275,16 +279,11 @@ class BlockMerge:
         self._next = 0  # the first of the keys that was not merged yet
 
     def through(self, block: RowBlock, content: bytes) -> Iterator[bytes]:
-        """Merge all up to the end of a block, and yield the pieces that are ready.
-
-        A damaged block stays damaged. The changes in its range are dropped, since no scan gets past the damage.
-        """
+        """Merge all up to the end of an undamaged block, and yield the pieces that are ready."""
         writer = self._writer
         yield from self._new_rows(bisect_left(self._keys, block.first, self._next))
         end = bisect_right(self._keys, block.last, self._next)
-        if not block.is_in(content):
-            writer.copy(block, content, is_lost=True)
-        elif end == self._next:
+        if end == self._next:
             writer.copy(block, content)
         else:
             yield from self._changed_rows(*decode_block(content), end)
@@ -295,7 +294,10 @@ class BlockMerge:
     def through_known(
         self, block: RowBlock, rows: Mapping[bytes, bytes], gaps: Sequence[RowSpan], content: bytes
     ) -> Iterator[bytes]:
-        """Do as `through` for a block of which these rows are known. Each gap becomes a lost block."""
+        """Do as `through` for a block of which these rows are known. Each gap becomes a lost block.
+
+        The changes within a gap are dropped, since no scan gets past the damage.
+        """
         writer = self._writer
         keys = sorted(rows)
         for gap in gaps:

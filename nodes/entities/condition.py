@@ -46,7 +46,7 @@ class CopyCondition:
             takes_part=takes_part,
             is_unfit=bool(self.unfit_until_ns),
             leader=copy.pilot.summary() if copy.pilot is not None else None,
-            loss=self.loss,
+            loss=self._loss,
             disk=self._reported_disk(),
             gives_rows=True,
         )
@@ -83,13 +83,13 @@ class CopyCondition:
         """The reason why the files, or some entities in the files, cannot be read; or ""."""
         if self._folder.damage or not self._copy.has_group:
             return self._folder.damage
-        return self._copy.block_damage.warning or self.loss
+        return self._copy.block_damage.warning or self._loss
 
     @property
-    def loss(self) -> str:
+    def _loss(self) -> str:
         """The reason why the log may lack entries that the copy has acknowledged; or ""."""
         copy = self._copy
-        if not copy.has_group or (copy.core.is_whole and copy.storage.doubt is not EndDoubt.LOST):
+        if copy.core.is_whole and copy.storage.doubt is not EndDoubt.LOST:
             return ""
         return self.lost_at_start or f"{JOURNAL}{copy.storage.number} has lost entries"
 

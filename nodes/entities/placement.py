@@ -143,6 +143,8 @@ class ShardPlacement(PlacementHost):
         report = census.reports[census.me]
         assert memory.genesis or not memory.is_open, "an open node has a genesis"
         assert memory.is_open or not report.is_open, "a report never says more than the file"
+        assert not (report.opens and report.is_open), "a founder asks for the opening only until it is done"
+        assert self._is_running or not report.may_found, "a process offers to found groups once it has read its folders"
         assert not (self._undoes and memory.is_open), "the copies of an open node are never undone"
         assert self._watched == set(census.names.values()) - {self.runtime.name}, "each other process is watched"
         assert self._drained <= census.names.keys(), "a drain ends when its process leaves the topology"
@@ -154,6 +156,8 @@ class ShardPlacement(PlacementHost):
             assert len(self._copies) == census.shards, "a placement acts only when all copies have read their folders"
             assert self.setback is None, "a setback is removed when all copies have noted it"
             assert self._timer or not self._is_changed, "each change is reviewed"
+            assert self._timer or self._is_woken or not self._due_ns, "a review comes at the end of each patience"
+            assert report.wanted == census.wanted, "the report has the layout that this process follows"
 
     def find_runtime(self) -> ShardRuntime:
         """Return the runtime of the entities in this process."""
@@ -560,13 +564,13 @@ class ShardPlacement(PlacementHost):
         found = self.troubles.warnings(self._wary)
         behind = []
         for shard, copy in self._living().items():
+            if copy.condition.damage:
+                found.setdefault("state_damaged", f"shard {shard}: {copy.condition.damage}")
             if copy.has_group:
                 laggards = copy.parts.group_health.laggards.behind
                 behind += [f"shard {shard}: {process} {lack}" for process, lack in laggards.items()]
-            if copy.condition.damage:
-                found.setdefault("state_damaged", f"shard {shard}: {copy.condition.damage}")
-            if copy.has_group and copy.condition.oversize:
-                found.setdefault("shard_too_large", copy.condition.oversize)
+                if copy.condition.oversize:
+                    found.setdefault("shard_too_large", copy.condition.oversize)
         if behind:
             found["member_behind"] = max(behind, key=lambda text: OUTRUN in text)
         if "starting" in self._due_ns and "state_outdated" in found:

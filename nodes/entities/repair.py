@@ -250,9 +250,7 @@ class BlockRepair:
         """
         copy = self._copy
         census = self._census
-        state = census.state_of(copy.shard, name)
-        report = census.copies_of(copy.shard).get(number_of(name))
-        if state or report is None or not report.gives_rows:
+        if census.state_of(copy.shard, name) or not census.copies_of(copy.shard)[number_of(name)].gives_rows:
             return None
         asked = FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index)
         try:

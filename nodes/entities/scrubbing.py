@@ -153,7 +153,8 @@ class Scrubber:
             found = await read_note(self._disk, COPY, CopyMemory) if await self._disk.size(COPY) else None
         except Corrupt:
             found = None
-        if found != folder.memory and folder.memory is not None and not copy.is_busy:
+        assert folder.memory is not None, "only a member scrubs"
+        if found != folder.memory and not copy.is_busy:
             because = f"the file {COPY} is damaged or missing"
             copy.log.error("file_damaged", shard=copy.shard, because=because, rule="it is written again")
             try:

@@ -131,8 +131,10 @@ class GroupSleep:
 
     def count_heartbeats(self) -> None:
         """Tell a sleeping core when the shared heartbeats have last shown the other members to be alive."""
-        raft = self._copy.raft
-        if not self.is_asleep or raft is None or (raft.term, raft.leader) != (self._term, self._leader):
+        if not self.is_asleep:
+            return
+        raft = self._copy.core
+        if (raft.term, raft.leader) != (self._term, self._leader):
             return
         heartbeats = self._copy.placement.heartbeats
         now_ns = self._copy.now_ns()

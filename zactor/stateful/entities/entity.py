@@ -197,6 +197,7 @@ class Entity(DurableContext):
             assert name[0] in NUMBER + LAYOUT, "a failed handler leaves nothing but counters and layouts"
         counters = {name for name in entries.values if name[0] == NUMBER and name not in entries.changes}
         assert counters <= set(self._counters) <= entries.values.keys(), "the head has all saved counters"
+        assert len(set(self._counters)) == len(self._counters), "the head has each counter once"
         if self.memory is not None and self.memory.needs_timer and not shard.shell.parked.has_ever_parked(self.slot):
             assert any(entries.of(TIMER)), "a run has a timer while it waits for a time or for a step"
 

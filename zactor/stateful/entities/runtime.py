@@ -200,7 +200,7 @@ class EntityRuntime:
         self._is_woken = False
         self._noted: set[str] = set()
         self._is_current: dict[str, bool] = {}  # by the name of shared entries
-        self._instances = self._kernel.routing.instances(self.node) or [self.name]
+        self._instances = self._listed_instances()
         self._listeners: list[Callable[[], None]] = []
 
     def assert_invariants(self) -> None:
@@ -272,9 +272,12 @@ class EntityRuntime:
         """Have a function called whenever `instances` has changed."""
         self._listeners.append(function)
 
+    def _listed_instances(self) -> list[str]:
+        return self._kernel.routing.instances(self.node) or [self.name]
+
     def _on_book(self) -> None:
         before = self._instances
-        self._instances = self._kernel.routing.instances(self.node) or [self.name]
+        self._instances = self._listed_instances()
         if before != self._instances:
             for function in self._listeners:
                 function()

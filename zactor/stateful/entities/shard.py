@@ -154,7 +154,13 @@ class Shard:
         assert {name[0] for name in self.entries.values} <= rows.ENTRY_KINDS.keys(), "`rows.py` declares each kind"
         assert self._has_askers_alarm or not self._askers, "a held ask goes back to its router in time"
         assert self._changes or not self._size, "the size is that of the next record"
+        planned = list(self._later.values())
+        assert planned.count(self._give_askers_back) == self._has_askers_alarm, "all held asks share one alarm"
+        assert planned.count(self._write_now) == self._is_writing_soon, "all unhurried changes share one timer"
+        assert planned.count(self._end_start_pause) == self._is_start_paused, "a failed start has one pause at a time"
+        assert not (self.start_pause_ns and self.runtime.is_keyed), "only a message starts an entity with a key"
         for turn in self.commits.turns:
+            assert turn.changes is not None or turn.effects, "a term is confirmed only for effects that wait"
             self._assert_in_memory(turn.changes or {}, turn.record)
         self._assert_in_memory(self._changes, self.commits.next_record)
         if self not in self.runtime.due:
@@ -324,7 +330,8 @@ class Shard:
                 self.hold(self.shell.answer, mail.ask, None, OutOfOrder("its time was over"))
             elif numbering.sort == WAITING:
                 self._ask_for_result(request)
-            elif request.__class__ is PublishedRequest and self.runtime.subscriber is not None:
+            elif request.__class__ is PublishedRequest:
+                assert self.runtime.subscriber is not None, "it has made the request"
                 self.runtime.subscriber.handle(self, request)
             elif self.purged_runs.names:
                 self.shell.receiving.handle(self.purged_runs.screened(request))
@@ -429,7 +436,7 @@ class Shard:
             try:
                 found = self.store.scan(head, head + rows.END, rows.NO_LIMIT)
             except Corrupt as error:
-                raise Corrupt(f"{runtime.node}{key and ':'}{key} cannot be read: {error}") from None
+                raise Corrupt(f"{self.address_of(key)} cannot be read: {error}") from None
             entity = Entity(self, key, found)
             runtime.admit(entity)
         else:

@@ -16,7 +16,8 @@ def flip_blocks(hosts: list[tuple[Machine, Cell]], rng: IntegerRng) -> list[tupl
     """Flip a bit in one block of each copy of each shard. Return the files. Each row stays whole in some copy."""
     shards: dict[str, list[tuple[Machine, Cell]]] = {}
     for machine, host in hosts:
-        placement = (host.children or {})[PLACEMENT_NAME]
+        assert host.children is not None, "it has spawned its placement"
+        placement = host.children[PLACEMENT_NAME]
         for shard, copy in (placement.children or {}).items():
             if getattr(copy.actor, "has_group", False):
                 shards.setdefault(shard, []).append((machine, copy))

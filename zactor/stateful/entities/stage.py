@@ -10,6 +10,7 @@ import msgspec
 from zactor.actor import Actor, describe
 from zactor.kernel.addresses import SLOTS, Sharding, parse_address, shard_of, slots_of
 from zactor.kernel.cell import Cell
+from zactor.kernel.runtime import class_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message
 from zactor.stateful.entities.messages import PAGE_MAX, Activate, CountShard, ListKeys, ListPublished, ShareStrikes
@@ -23,17 +24,15 @@ _MOST = {"replicas": REPLICA_COUNT_MAX, "copies": COPIES_MAX, "shards": SLOTS, "
 
 
 def node_keys(kind: type[Actor]) -> set[str]:
-    """Return the keys of a topology's node that `Stage.add` takes for a class."""
-    if kind._durability is None:
-        return set()
-    keys = {*_MOST, *SPAN_KEYS, ERASE_WITHIN} if kind._durability.is_keyed else {"copies", *SPAN_KEYS}
+    """Return the keys of a topology's node that `Stage.add` takes for a durable class."""
+    keys = {*_MOST, *SPAN_KEYS, ERASE_WITHIN} if class_of(kind).is_keyed else {"copies", *SPAN_KEYS}
     newer = {"hung_after", ERASE_WITHIN}  # a class may have had a setting of such a name
     return keys - (newer & describe(kind).settings.keys())
 
 
 def instances_for(one: Instance, kind: type[Actor], keys: dict[str, Any]) -> list[Instance]:
     """Return the instances that a topology would make of a node with these keys. Raises ValueError."""
-    is_keyed = kind._durability is not None and kind._durability.is_keyed
+    is_keyed = class_of(kind).is_keyed
     if not is_keyed and "copies" not in keys:
         return [one]
     for name, most in _MOST.items():

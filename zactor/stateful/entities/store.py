@@ -190,9 +190,9 @@ def recordings_of(actor: Actor) -> Recordings | None:
     return getattr(actor._cell.kernel.world, "recordings", None)
 
 
-def wake(actor: Actor, function: Callable[[], None] | None = None) -> None:
+def wake(actor: Actor, function: Callable[[], None]) -> None:
     """Give an actor a turn soon, from the turn of another actor. That turn calls `function`, then `on_turn_end`."""
     cell = actor._cell
     wait = cell.kernel.waits.wait(cell)
-    wait.notify = lambda _wait: None if function is None else function()
+    wait.notify = lambda _wait: function()
     cell.kernel.settle(wait, None, None)

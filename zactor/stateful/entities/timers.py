@@ -244,8 +244,7 @@ class ShardTimers:
         """Give an entity the message of a timer. Return the pause before another attempt, or 0 if none is needed."""
         shard = self._shard
         name = f"{TIMER}{number}"
-        own_ns = rows.due_of(entity.entries.values.get(name))
-        if own_ns is None or own_ns > due_ns:
+        if _own_due_ns(entity, number, due_ns) is None:
             return 0
         timer = Timer(*entity.entries.values[name])
         if self._clock.has_jumped and (self._steady_left_ns(timer) or 0) > SKEW_NS:
@@ -348,12 +347,13 @@ class ShardTimers:
         due_ns, key, number = rows.parse_due(row)
         try:
             entity = shard.entity(key)
-            own_ns = rows.due_of(entity.entries.values.get(f"{TIMER}{number}"))
-            if own_ns is not None and own_ns < due_ns:  # the row is that of another attempt
+            own_ns = _own_due_ns(entity, number, due_ns)
+            if own_ns is None:
+                return
+            if own_ns < due_ns:  # the row is that of another attempt
                 self._remove(row)
                 self._add(rows.due_row(own_ns, key, number), value)
-            if own_ns is not None and own_ns <= due_ns:
-                self._correct(entity, number, decode_any(value))
+            self._correct(entity, number, decode_any(value))
         except Corrupt:
             return  # the row reports that when it is due
         finally:
@@ -372,6 +372,12 @@ class ShardTimers:
         self._alarms.remove(steady_ns)
         self.is_due = True
         self._shard.wake()
+
+
+def _own_due_ns(entity: Entity, number: int, row_ns: int) -> int | None:
+    """Return the time in the entity's own entry of a timer; None if the row with the time `row_ns` is left over."""
+    own_ns = rows.due_of(entity.entries.values.get(f"{TIMER}{number}"))
+    return None if own_ns is None or own_ns > row_ns else own_ns
 
 
 class _QueuedValue(msgspec.Struct, array_like=True, gc=False):

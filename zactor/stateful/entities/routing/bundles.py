@@ -130,7 +130,8 @@ def take_answers(kernel: Kernel, link: PeerLink, names: list[str], letter: Lette
     """Give each answer of a bundle to the router, without a turn of the router in between."""
     router = kernel.routing.cell
     pending = kernel.pending
-    for answer in letter.answers or ():
+    assert letter.answers is not None, "the letter is a bundle of answers"
+    for answer in letter.answers:
         attempt: Any = pending.get(answer.id)
         if attempt is None:
             continue
