@@ -10,7 +10,7 @@ import pytest
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Declined, Go, Note, Release, calls, charge, fee
 from tests.stateful.workflows.test_reports import OverLimit
-from zactor import ActorFailed, Cancelled, CancelRun, GetResult, Ref
+from zactor import Actor, ActorFailed, Cancelled, CancelRun, GetResult, Ref, on
 from zactor.stateful.durable import step_runner
 from zactor.stateful.durable.outcomes import stored_value
 from zactor.stateful.workflows.execution import Execution
@@ -220,6 +220,12 @@ def test_the_refusal_of_a_child_keeps_its_attributes_and_its_cause(runs):
 
 
 # --- retries
+class Cashier(Actor, durable=True):
+    @on
+    def pay(self, go: Go) -> None:
+        charge(go.number, "")
+
+
 async def in_a_finally(self):
     try:
         return await self.step(charge, 1)
@@ -366,3 +372,33 @@ def test_no_retry_takes_back_the_error_of_a_task_from_which_something_has_follow
     runs.begin(run)
     virtual.run(2)
     assert "no retry makes that again" in virtual.retry("runs:1").error
+
+
+@pytest.mark.parametrize("how", ["steps", "tasks", "asks"])
+def test_a_retry_repeats_the_calls_of_its_line_that_have_failed_after_the_run_was_parked(virtual, runs, how):
+    async def run(self, go):
+        begun = [self.ask(self.other, Go(number=n)) if how == "asks" else self.step(charge, n) for n in range(3)]
+        for each in list(map(asyncio.create_task, begun)) if how == "tasks" else begun:
+            await each
+
+    virtual.add("other", Cashier)
+    kinds.failures[:] = [OSError()] * 3
+    runs.begin(run)
+    runs.crash()
+    runs.retry()
+    assert (runs.result(), amounts()) == (None, [0, 1, 2] * 2)
+
+
+def test_a_late_failure_stands_if_it_is_a_refusal_has_retries_left_or_is_of_another_line(virtual, runs):
+    async def run(self, go):
+        steps = [self.step(charge, cents, retries=int(cents == 2), pause_s=9) for cents in range(5)]
+        steps.append(self.step(charge, 5))
+        await steps[0]
+        return [type(each).__name__ for each in await self.gather(*steps, return_exceptions=True)]
+
+    kinds.failures[:] = [OSError(), Declined(), *[OSError()] * 4]
+    runs.begin(run)
+    virtual.retry("runs:1")
+    virtual.run(5)
+    assert amounts()[6:] == [0, 3, 4]
+    assert runs.result(within=20) == ["str", "Declined", "str", "str", "str", "OSError"]

@@ -55,6 +55,7 @@ from zactor.stateful.workflows.history import (
     ARRIVALS,
     ASKERS,
     CANCELLED,
+    CAUSE,
     DONE,
     ENDED,
     FAILING,
@@ -86,6 +87,7 @@ from zactor.stateful.workflows.retrying import (
     look_ahead,
     place_of_failure,
     reopen,
+    reopen_late,
     take_back_error,
     whole_error,
 )
@@ -359,6 +361,10 @@ class RunDriver:
             if execution is None:
                 break
             self._goes_on = False
+            if CAUSE in run.attributes:
+                cause = execution.keyed.get(run.attributes.pop(CAUSE))  # an older version may have left the attribute
+                if cause is not None and self._is_retry:
+                    reopen_late(cause, arrivals, run.forced_attempts)
             self._advance(execution, is_watchdog or self._is_reloaded)
         if arrivals and header.status in (RUNNING, PARKED):
             self._keep_arrivals()
@@ -420,8 +426,7 @@ class RunDriver:
         """Return the turn for an arrival, or None if the arrival is outdated."""
         run = self.run
         if isinstance(arrival, StepArrival):
-            forced = run.forced_attempts(arrival.message.key) if arrival.message.has_failed else None
-            turn = step_turn(execution, arrival.message, run.now_ns, forced)
+            turn = step_turn(execution, arrival.message, run.now_ns, run.forced_attempts)
             if turn is not None and turn.event == RETRYING and run.keeps_whole_error(execution):
                 turn.body = whole_error(execution, arrival.message.body).encode()
             return turn
@@ -635,6 +640,8 @@ class RunDriver:
             if is_full:
                 run.context.effect(run.context.step_runner().withdraw_waiting, run.context.name)
             step_key = "" if cause is None else cause.key
+            if is_reopened:
+                run.attributes[CAUSE] = step_key
             run.park(error, failure_text(execution, error), place_of_failure(execution, turn, error), step_key)
 
     def _end_unstarted(self, first: RunTurn) -> None:

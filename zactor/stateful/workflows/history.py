@@ -38,6 +38,9 @@ FAILING = "_failing"
 FORCED = "_forced"
 """An attribute once a retry has ended a pause: the encoded `ForcedAttempts`, by the idempotency key of the step."""
 
+CAUSE = "_cause"
+"""An attribute while a run is parked by a step or an ask that a retry repeats: the idempotency key of that call."""
+
 STEP, ASK, SLEEP, RECEIVE, TELL, PUBLISH, PATCH = range(7)
 """Sorts of commands."""
 

@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from zactor.stateful.entities.recorded import without_line_numbers
-from zactor.stateful.workflows.history import HEADER, PARKED, WRITER_MARK, read_header, read_turn
+from zactor.stateful.workflows.history import CAUSE, HEADER, PARKED, WRITER_MARK, read_header, read_turn
 from zactor.values.codec import decode_any
 from zactor.values.stored import loads
 
@@ -37,6 +37,7 @@ def state_without_places(changed: list[ChangedEntry], attributes: bytes) -> list
 
 def _attributes_without_places(attributes: bytes) -> dict[str, object]:
     values: dict[str, Any] = loads(attributes, lambda number: number)  # a table stays its number
+    values.pop(CAUSE, None)  # a recording of 0.6.0 lacks it
     header = read_header(values[HEADER])
     header.place = ""
     header.error = without_line_numbers(header.error)

@@ -14,12 +14,13 @@ contradicts the new result. Four ways lead there:
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterable, MutableMapping
+from collections.abc import Callable, Iterable, MutableMapping
 
 import msgspec
 
 from zactor.errors import ActorFailed, Refused, Unhandled
 from zactor.kernel import events
+from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.durable.stored_errors import error_from, error_text
 from zactor.stateful.workflows.arrivals import AnswerArrival, AskAgainArrival, Backlog, RunArrival, StepArrival
 from zactor.stateful.workflows.awaiting import CommandPromise
@@ -33,6 +34,7 @@ from zactor.stateful.workflows.history import (
     STEP,
     TIMEOUT,
     WRITER_MARK,
+    ForcedAttempts,
     RunTurn,
     read_turn,
     stored,
@@ -44,6 +46,14 @@ ERROR_LENGTH_MAX = 300
 
 _UNDONE = (ActorFailed.wire, Unhandled.wire)
 """The failures of an ask whose handler has had no effect."""
+
+
+def has_next_attempt(call: CommandPromise, failed: StepEnded, forced: ForcedAttempts) -> bool:
+    """Return whether the `retries` of a step allow another attempt after one that has failed."""
+    if call.command.sort != STEP or failed.is_final or call.is_cancelled:
+        return False
+    retries: int = call.details.options.retries
+    return failed.attempt - forced.count <= retries
 
 
 def failed_attempt(execution: Execution, at_ns: int, number: int, error: bytes, pause_ns: int) -> RunTurn:
@@ -173,6 +183,22 @@ def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[
         if is_stored and step.key in alike and step.command.sort == STEP and not isinstance(step.error, Refused):
             history[index] = _as_failed_attempt(execution, history[index])
             reopened.add(step.key)
+    reopened |= _drop_failures(backlog, alike, cause)  # the driver has put the arrival of the failed turn back there
+    return cause.key in reopened
+
+
+def reopen_late(cause: CommandPromise, backlog: Backlog, forced_of: Callable[[str], ForcedAttempts]) -> None:
+    """Do the same at the retry, for the calls of that line that have failed while the run was parked."""
+    alike = {key: each for key, each in cause.execution.keyed.items() if _is_same_line(each, cause)}
+    for ended in (each.arrival.message for each in backlog if isinstance(each.arrival, StepArrival)):
+        if ended.key in alike and has_next_attempt(alike[ended.key], ended, forced_of(ended.key)):
+            del alike[ended.key]  # this step goes on by itself, after its pause
+    _drop_failures(backlog, set(alike), cause)
+
+
+def _drop_failures(backlog: Backlog, alike: set[str], cause: CommandPromise) -> set[str]:
+    """Drop the waiting failures of the calls with the keys `alike`. Return the keys of the calls to be made again."""
+    reopened: set[str] = set()
 
     def without_failure(arrival: RunArrival) -> RunArrival | None:
         """Replace a failure that still waits in the backlog. A step without an outcome is made again by itself."""
@@ -183,8 +209,8 @@ def reopen(execution: Execution, cause: CommandPromise, history: MutableMapping[
         reopened.add(arrival.message.key)
         return AskAgainArrival(arrival.message.key) if isinstance(arrival, AnswerArrival) else None
 
-    backlog.replace(without_failure)  # the driver has put the arrival of the failed turn back into the backlog
-    return cause.key in reopened
+    backlog.replace(without_failure)
+    return reopened
 
 
 def _may_repeat(arrival: StepArrival | AnswerArrival, cause: CommandPromise) -> bool:

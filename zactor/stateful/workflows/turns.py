@@ -5,6 +5,7 @@ The messages of a turn are checked before the turn is stored, so that sending ca
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 import msgspec
@@ -43,14 +44,16 @@ from zactor.stateful.workflows.history import (
     stored,
 )
 from zactor.stateful.workflows.messages import StepCancelled
-from zactor.stateful.workflows.retrying import failed_attempt
+from zactor.stateful.workflows.retrying import failed_attempt, has_next_attempt
 from zactor.table import ROW_SIZE_MAX
 from zactor.topics import Topic
 
 _NONE = stored_value(None, "")
 
 
-def step_turn(execution: Execution, ended: StepEnded, now_ns: int, forced: ForcedAttempts | None) -> RunTurn | None:
+def step_turn(
+    execution: Execution, ended: StepEnded, now_ns: int, forced_of: Callable[[str], ForcedAttempts]
+) -> RunTurn | None:
     """Return the turn for the end of an attempt, or None if the run has no use for that."""
     promise = execution.keyed.get(ended.key)
     if promise is None or promise.attempt != ended.attempt:
@@ -60,13 +63,11 @@ def step_turn(execution: Execution, ended: StepEnded, now_ns: int, forced: Force
     if not ended.has_failed:
         is_spared = execution.size > SIZE_MAX and execution.has_ended  # no code can read it
         return RunTurn(now_ns, RETURNED, promise.number, _NONE if is_spared else ended.body)
-    is_final = ended.is_final or promise.is_cancelled
-    counted = ended
-    if forced is not None:
+    forced = forced_of(ended.key)
+    if has_next_attempt(promise, ended, forced):
         counted = msgspec.structs.replace(ended, attempt=ended.attempt - forced.count)  # type: ignore[type-var]
-    if promise.command.sort == STEP and not is_final and counted.attempt <= promise.details.options.retries:
         pause_ns = pause_after(execution.workflow._cell, promise.details.options, counted)
-        if forced is not None and forced.attempt == ended.attempt:
+        if forced.attempt == ended.attempt:
             # If each forced attempt began a whole pause, regular retries would keep the step from ever giving up.
             pause_ns = min(pause_ns, max(0, forced.planned_ns - now_ns))
         return failed_attempt(execution, now_ns, promise.number, ended.body, pause_ns)
