@@ -177,8 +177,7 @@ def test_resources_and_objects_from_outside_of_the_run_are_passed_on(runs):
         await self.step(of_the_test.send, "closure")
         return await self.step(lambda *given: [one is other for one, other in zip(given, made, strict=True)], *made)
 
-    runs.begin(run)
-    assert (runs.result(), MAILER.sent, of_the_test.sent) == ([True, True], ["global"], ["closure"])
+    assert (runs.finish(run), MAILER.sent, of_the_test.sent) == ([True, True], ["global"], ["closure"])
 
 
 class Cursor(itertools.count):
@@ -254,8 +253,7 @@ def upload(name, rows):
 
 @pytest.mark.parametrize("make", [lambda: iter([1, 2]), lambda: io.BytesIO(b"1\n2\n")], ids=["iterator", "buffer"])
 def test_an_iterator_that_can_be_copied_is_whole_for_each_attempt(runs, make):
-    runs.begin(lambda self, go: self.step(upload, "a", make(), retries=1))
-    runs.result()
+    runs.finish(lambda self, go: self.step(upload, "a", make(), retries=1))
     assert totals == [2, 2]
 
 
@@ -266,8 +264,7 @@ def test_an_argument_that_is_used_up_parks_the_run_before_the_next_attempt(virtu
         given = {"map": map(int, rows), "TextIOWrapper": io.TextIOWrapper(io.BytesIO(b"1\n2\n"))}
         await self.step(upload, "a", given.get(kind, rows), retries=3)
 
-    runs.begin(run)
-    virtual.run(60)
+    runs.begin(run, then_s=60)
     assert f"the step upload has failed, and its argument `rows` (a {kind}) is used up" in runs.status().error
     runs.retry()
     runs.result()
@@ -291,12 +288,12 @@ def test_a_second_step_cannot_get_the_same_generator_whatever_the_run_catches(ru
         rows = (each for each in "abc")
         for _ in range(2):
             try:
-                await self.step(list, rows)
+                await self.step(max, rows)
             except Exception:
                 continue
 
     runs.begin(run)
-    assert "(a generator) is used up by an earlier step" in runs.status().error
+    assert "argument 1 (a generator) is used up by an earlier step" in runs.status().error
 
 
 def test_the_fields_of_an_exception_that_is_a_dataclass_reach_the_run(runs):
@@ -309,6 +306,4 @@ def test_the_fields_of_an_exception_that_is_a_dataclass_reach_the_run(runs):
         except Overdrawn as error:
             return error.missing
 
-    runs.begin(run)
-
-    assert runs.result() == 5
+    assert runs.finish(run) == 5

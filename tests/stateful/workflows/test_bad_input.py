@@ -19,6 +19,7 @@ import asyncio, os, random, time, uuid
 from zactor import *
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Go, Note, Reject, Reserve
+class Lines(Stream[str]): ...
 """
 
 
@@ -46,6 +47,8 @@ def module_of(tmp_path, monkeypatch):
         ("async def run(self, go: Go): await self.receive(Late)\nclass Late(Message[None]): ...", "define it before"),
         ("class Plain(Workflow, durable=False): ...", "always durable and keyed"),
         ("class Single(Workflow, keyed=False): ...", "always durable and keyed"),
+        ("async def run(self, go: Lines): ...", "`go` must be annotated with a Message class"),
+        ("nightly = Schedule('0 3 * * *', Go())", "Schedule takes a Cron"),
         ("signals = int", "receives int, but a signal"),
         ("signals = (1,)", "receives 1, but a signal"),
         ("run = 1", "^Flow.run must have the form"),
@@ -64,6 +67,10 @@ def test_signals_are_found_in_methods_unions_and_helpers_also_later_ones(module_
     flow = module_of("""
         class Declared(Message[None]): ...
         class Base(Workflow):
+            __slots__ = ("_cache", "unset")
+            _cache: dict
+            total = property(print, print)
+            nightly = Schedule(Cron("0 3 * * *"), Go())
             async def decision(self):
                 return await self.receive(Approve | kinds.Reject, timeout_s=5)
         class Flow(Base):
@@ -75,6 +82,7 @@ def test_signals_are_found_in_methods_unions_and_helpers_also_later_ones(module_
             return [await flow.receive(Note) for _ in "ab"]
     """).Flow
     assert {each.__name__ for each in flow._signal_classes} == {"Approve", "Reject", "Note", "Declared"}
+    assert {"log", "should_continue_as_new", "after"} <= {name for name in dir(flow) if hasattr(flow, name)}
 
 
 def test_check_finds_the_usual_causes_of_a_run_that_differs(module_of):
@@ -198,18 +206,25 @@ async def forgets_a_step_that_fails(self, go):
         (lambda self, go: asyncio.gather(*asyncio.as_completed(iter([asyncio.sleep(1)]))), "make tasks first"),
         (lambda self, go: OSError().code, "has only attributes that can be stored"),
         (lambda self, go: self.sleep(int(self.patched("x" * 2**20))), "at most 1 MiB is stored"),
+        (lambda self, go: self.sleep(5).cancel(), "only a step can be cancelled"),
         (lambda self, go: self.first(), "at least one"),
         (lambda self, go: self.call(charge), "only by self.step"),
         (lambda self, go: self.after(1, Go()), "has no timers"),
         (lambda self, go: self.continue_as_new(Approve()), "takes a Go, not a Approve"),
         (lambda self, go: self.step(lambda: self.tell(self.other, Go())), "a step cannot call the workflow's"),
+        (lambda self, go: (each for each in ()).throw(BaseException()), "the run raised BaseException"),
+        (lambda self, go: asyncio.gather(*asyncio.as_completed([self.sleep(1), asyncio.gather()])), "tasks first"),
+        (lambda self, go: asyncio.get_running_loop().call_exception_handler({"exception": OSError("own")}), "own"),
+        (lambda self, go: asyncio.sleep(1, (loop := asyncio.get_running_loop()).call_soon(loop.stop)), "of its own"),
+        (lambda self, go: go.missing, "has no attribute 'missing'."),
         (lambda self, go: sys.exit(3), "SystemExit: 3"),
     ],
 )
 def test_a_wrong_call_parks_the_run_and_names_the_fix(runs, run, text):
     runs.begin(run)
     status = runs.status()
-    assert (status.status, text in status.error, runs.left()) == ("parked", True, 10), status
+    assert (status.status, text in f"{status.error}.", runs.left()) == ("parked", True, 10), status
+    assert status.place.startswith(("test_bad_input.py:", "kinds.py:"))
 
 
 @pytest.mark.parametrize(
@@ -226,8 +241,7 @@ def test_a_result_that_cannot_be_stored_fails_its_step_by_name_and_is_not_tried_
         except error as problem:
             return str(problem)
 
-    runs.begin(run)
-    assert runs.result().startswith("the result of the step download ")
+    assert runs.finish(run).startswith("the result of the step download ")
     assert len(calls) == 1
 
 

@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 
-from tests.stateful.workflows.kinds import Approve, Go, Note, calls, charge, failures
+from tests.stateful.workflows.kinds import Approve, Go, Note, calls, charge
 from zactor import Actor, ActorFailed, Attempt, Cancelled, CancelRun, Failure, GetResult, Message, Ref, on
 from zactor.sim.virtual import VirtualWorld
 from zactor.stateful.durable import step_runner
@@ -69,8 +69,7 @@ def test_a_step_keeps_to_its_retries_while_its_passivated_run_has_many_steps_pas
         steps = [self.step(fails_twice, n, retries=1, pause_s=1 if n else 0.1, timeout_s=99) for n in range(go.number)]
         await self.gather(*steps, self.sleep(1000))
 
-    runs.begin(script, number=driver.TURNS_MAX + 10)
-    runs.stage.run(3)
+    runs.begin(script, number=driver.TURNS_MAX + 10, then_s=3)
     for key in "23":  # the node keeps two runs in memory
         runs.begin(script, key, number=1)
 
@@ -100,10 +99,7 @@ def test_signals_keep_their_order_and_the_time_of_a_run_does_not_go_back_with_th
 
 
 def test_a_cancellation_or_a_retry_changes_nothing_of_a_run_that_has_ended(runs):
-    async def script(self, go):
-        return await self.step(charge, 1)
-
-    runs.begin(script)
+    runs.begin(lambda self, go: self.step(charge, 1))
 
     assert [runs.stage.ask("runs:1", each).status for each in (CancelRun(), RetryRun())] == ["done", "done"]
     assert (runs.result(), len(calls)) == ("receipt-1", 1)
@@ -123,8 +119,7 @@ def test_first_of_many_gives_each_result_once_in_the_order_of_their_ends(runs):
             ended.append(left.pop(index))
         return ended
 
-    runs.begin(script)
-    runs.stage.run(2)
+    runs.begin(script, then_s=2)
     runs.crash()
 
     assert runs.result(within=20) == sorted(seconds)
@@ -143,9 +138,7 @@ def test_the_error_of_a_loser_of_first_is_not_lost_and_gather_takes_one_step_twi
             step = self.step(charge, 1)
             return await self.gather(step, step)
 
-    runs.begin(script)
-
-    assert (runs.result(), len(calls)) == (["receipt-1"] * 2, 1)
+    assert (runs.finish(script), len(calls)) == (["receipt-1"] * 2, 1)
 
 
 class Wait(Message[list[str]]):
@@ -213,12 +206,8 @@ class Meddler(Actor):
 
 
 def test_no_stranger_ends_the_step_of_a_run_and_no_actor_erases_a_run(runs):
-    async def script(self, go):
-        return await self.step(charge, 1, retries=1)
-
     runs.stage.add("meddler", Meddler)
-    failures[:] = [OSError()]
-    runs.begin(script)
+    runs.begin(lambda self, go: self.step(charge, 1, retries=1), failures=[OSError()])
     [(_, _, key)] = calls
 
     with pytest.raises(Failure, match="only runs:1 itself"):
@@ -239,9 +228,7 @@ def test_a_run_whose_new_code_ends_where_it_has_waited_is_parked_and_has_no_resu
 
     runs.begin(before)
     runs.script(ends_early)
-    runs.crash()
-
-    runs.tell(Approve())
+    runs.tell(Approve(), after_crash=True)
 
     assert (runs.status().status, "the new code ends" in runs.status().error) == ("parked", True)
 

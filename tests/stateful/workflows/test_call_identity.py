@@ -50,6 +50,11 @@ def test_a_replay_takes_messages_under_their_former_names_and_no_others():
         assert (old.name == "new") == is_same, name
 
 
+def test_a_replay_takes_no_step_that_has_lost_a_wrapper():
+    key_of(charge, recorded=(old := RunCommand(STEP, "old", "", "", function=f"a.wrap+{charge.__module__}.charge")))
+    assert old.name == "old"
+
+
 def test_a_rename_is_suggested_only_if_one_name_is_gone_and_another_has_come():
     for sort, old, new, advice in [
         (RECEIVE, "Gone | SoldOut", "SoldOut | Unknown", "if Unknown is the new name of Gone"),
@@ -59,11 +64,12 @@ def test_a_rename_is_suggested_only_if_one_name_is_gone_and_another_has_come():
         (STEP, "a.wrap+a.old", "a.old", ""),
         (STEP, "a.old", "a.wrap+a.old", ""),
         (STEP, "a.old", "a.<lambda>", ""),
+        (STEP, "pydantic_ai.", "a.new", "these runs need their agent with its old name and tools"),
         (STEP, f"{__name__}.pay", "a.new", ""),
         (STEP, f"{__name__}.charge", "a.new", f"if a.new is the new name of {__name__}.charge"),
     ]:
         commands = [RunCommand(sort, name, "", "", function=name) for name in (old, new)]
-        assert advice_on_renames(*commands).partition(",")[0] == advice
+        assert advice_on_renames(*commands).partition(",")[0].partition(":")[0] == advice
 
 
 class Services:

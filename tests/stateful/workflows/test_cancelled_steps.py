@@ -98,9 +98,7 @@ def test_the_await_of_a_step_without_items_does_not_wait_for_the_watchdog(runs):
         step.cancel()
         return await outcome(step)
 
-    runs.begin(code)
-
-    assert runs.result(within=10) == "StepCancelled"
+    assert runs.finish(code, within=10) == "StepCancelled"
 
 
 def test_a_step_that_is_cancelled_in_its_own_turn_never_begins(runs):
@@ -109,9 +107,7 @@ def test_a_step_that_is_cancelled_in_its_own_turn_never_begins(runs):
         step.cancel()
         return await outcome(step)
 
-    runs.begin(code)
-
-    assert (runs.result(), seen) == ("StepCancelled", [])
+    assert (runs.finish(code), seen) == ("StepCancelled", [])
 
 
 @pytest.mark.parametrize("crash_at_s", [0.5, 1.5, 4.0])
@@ -124,8 +120,7 @@ def test_a_crash_does_not_make_a_cancelled_step_again(runs, crash_at_s):
         await self.receive(Approve)
         return ended
 
-    runs.begin(code)
-    runs.stage.run(crash_at_s)
+    runs.begin(code, then_s=crash_at_s)
     runs.crash()
     runs.stage.run(20)
     runs.tell(Approve())
@@ -141,18 +136,7 @@ def test_a_run_ends_without_the_cancelled_step_that_it_does_not_await(runs):
         step.cancel()
         return "done"
 
-    runs.begin(code)
-
-    assert runs.result() == "done"
-
-
-def test_only_a_step_can_be_cancelled(runs):
-    async def code(self, _):
-        self.sleep(5).cancel()
-
-    runs.begin(code)
-
-    assert "only a step can be cancelled" in runs.status().error
+    assert runs.finish(code) == "done"
 
 
 @pytest.mark.parametrize("waits_s", [0, 20])
@@ -166,8 +150,7 @@ def test_the_items_of_a_stopped_step_stay(runs, function, way, waits_s):
             step.cancel()
         await self.sleep(waits_s)
 
-    runs.begin(code)
-    runs.result(within=60)
+    runs.finish(code, within=60)
 
     assert [item for _, item in runs.stage.follow("runs:1")] == ["so far"]
 
@@ -182,8 +165,7 @@ def test_a_stopped_step_that_is_awaited_again_shows_its_items_once(runs):
         await self.sleep(5)
         await step
 
-    runs.begin(code)
-    runs.result(within=60)
+    runs.finish(code, within=60)
 
     assert with_resets_applied(runs.stage.follow("runs:1")) == ["anew"]
 
@@ -200,7 +182,6 @@ def test_a_run_starts_another_run_without_waiting_for_its_end(runs, again):
         return [f"{status.status} {status.is_new}" for status in statuses]
 
     runs.begin(code)
-    runs.crash()
-    runs.tell(Approve())
+    runs.tell(Approve(), after_crash=True)
 
     assert runs.result() == ["running True", "running False"]

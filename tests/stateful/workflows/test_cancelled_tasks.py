@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 
-from tests.stateful.workflows.kinds import Approve, calls, charge, failures, fee
+from tests.stateful.workflows.kinds import Approve, calls, charge, fee
 from zactor import Cancelled, CancelRun, RunCancelled
 
 
@@ -97,8 +97,7 @@ def test_the_table_of_cancellations(virtual, runs, cancel, outside, caught, wait
         except (caught, Exception) as error:
             return type(error).__name__
 
-    runs.begin(run)
-    assert (runs.result(within=20), made()) == (outside, ["fee"])
+    assert (runs.finish(run, within=20), made()) == (outside, ["fee"])
     assert bool(virtual.logged("tasks_cancelled")) == (cancel is by_the_end)
     assert not virtual.logged("cleanup_cancelled")
 
@@ -113,9 +112,7 @@ def test_a_cancelled_task_begins_no_new_attempt_and_takes_no_signal(runs, timeou
         await asyncio.sleep(10)
         return (await self.receive(Approve)).by, await charging
 
-    failures.append(OSError())
-    runs.begin(run)
-    runs.stage.run(5)
+    runs.begin(run, failures=[OSError()], then_s=5)
     runs.tell(Approve(by="ada"))
     assert len(calls) == 1
     assert tuple(runs.result(within=20)) == ("ada", "receipt-1")
@@ -134,8 +131,7 @@ def test_a_timeout_works_within_a_compensation(runs):
 
     runs.begin(run)
     runs.tell(CancelRun())
-    with pytest.raises(RunCancelled):
-        runs.result()
+    runs.expect_error(RunCancelled)
     assert made() == ["fee"]
 
 
@@ -146,11 +142,9 @@ def test_a_cancel_run_during_a_compensation_is_not_lost_and_cuts_none_without_a_
             await cancel(self, undoing(self))
         await self.sleep(60)
 
-    runs.begin(run)
-    virtual.run(1.5)
+    runs.begin(run, then_s=1.5)
     runs.tell(CancelRun())
-    with pytest.raises(RunCancelled):
-        runs.result()
+    runs.expect_error(RunCancelled)
     assert len(made()) + len(virtual.logged("cleanup_cancelled")) == 1
 
 
@@ -161,8 +155,7 @@ def test_the_end_of_a_cancelled_run_waits_for_a_shielded_coroutine_and_for_all_c
 
     runs.begin(lambda self, go: asyncio.gather(asyncio.shield(commit(self)), undoing(self)))
     runs.tell(CancelRun())
-    with pytest.raises(RunCancelled):
-        runs.result()
+    runs.expect_error(RunCancelled)
     assert made() == ["fee", "charge"]
 
 
@@ -173,15 +166,13 @@ def test_a_compensation_that_fails_behind_a_cancelled_gather_parks_the_run(runs)
         except Cancelled:
             await self.step(charge, 1)
 
-    failures.append(OSError("down"))
-    runs.begin(lambda self, go: asyncio.gather(work(self), return_exceptions=True))
+    runs.begin(lambda self, go: asyncio.gather(work(self), return_exceptions=True), failures=[OSError("down")])
     runs.tell(CancelRun())
     assert (runs.status().status, runs.status().error) == ("parked", "OSError: down")
 
 
 def test_a_cancelled_task_does_not_make_its_run_cancelled(virtual, runs):
-    runs.begin(lambda self, go: by_cancel(self, asyncio.sleep(60)))
-    virtual.run(10)
+    runs.begin(lambda self, go: by_cancel(self, asyncio.sleep(60)), then_s=10)
     assert "nobody has cancelled the run" in runs.status().error
 
 
@@ -213,8 +204,7 @@ def test_a_generator_that_was_left_halfway_is_closed_at_the_end(runs):
             break
         await self.step(charge, 1)
 
-    runs.begin(run)
-    runs.result()
+    runs.finish(run)
     assert made() == ["charge", "fee"]
 
 
@@ -233,8 +223,6 @@ def test_a_cancelled_run_ends_the_work_that_it_leaves_or_warns(virtual, runs, pr
         await self.step(fee, 1)
 
     runs.begin(lambda self, go: protect(work(self)))
-    runs.crash()
-    runs.tell(CancelRun())
-    with pytest.raises(RunCancelled):
-        runs.result()
+    runs.tell(CancelRun(), after_crash=True)
+    runs.expect_error(RunCancelled)
     assert (bool(made()), bool(virtual.logged("tasks_cancelled"))) == (is_made, not is_made)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
-
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Declined, Note, calls, charge
 from zactor import Cancelled, Topic, Workflow
@@ -19,13 +17,13 @@ def test_the_first_given_of_the_failed_steps_that_nobody_awaits_ends_the_run(run
     async def script(self, go):
         self.step(charge, 1, retries=1)
         self.step(refuse, "the second")
+        asyncio.get_running_loop().call_later(0.5, self.step, charge, 2)  # no callback comes after the end
         return "done"
 
-    kinds.failures[:] = [OSError(), Declined("the first")]
-    runs.begin(script)
+    runs.begin(script, failures=[OSError(), Declined("the first")])
 
-    with pytest.raises(Declined, match="the first"):
-        runs.result(within=20)
+    runs.expect_error(Declined, match="the first", within=20)
+    assert [cents for _, cents, _ in calls] == [1, 1]
 
 
 def test_a_group_with_a_bug_beside_a_refusal_parks_the_run(runs):
@@ -57,9 +55,7 @@ def test_the_end_cancels_a_task_before_the_tasks_that_it_has_made(runs):
         await self.sleep(1)
         return "done"
 
-    runs.begin(script)
-
-    assert runs.result(within=20) == "done"
+    assert runs.finish(script, within=20) == "done"
     assert [cents for _, cents, _ in calls] == [1, 2]
 
 
@@ -110,8 +106,7 @@ def test_a_first_message_may_end_its_run_as_a_signal_and_a_replay_repeats_no_eff
     virtual.subscribe(reader := virtual.probe(), "runs.notes")
     shards.tell(Note(text="a"))
     assert reader.expect(Note).text == "a"
-    shards.crash()
-    shards.tell(Note(text="b"))
+    shards.tell(Note(text="b"), after_crash=True)
     assert shards.result() == ["title", "a", "b"]
     measures = virtual.kernel("runs").measures["runs"].about()
     assert measures["counts"]["pages"] == measures["observed"]["length"]["sum"] == 1

@@ -219,8 +219,7 @@ def test_in_a_stage_each_step_has_its_own_context_variables(runs):
         await self.step(lambda: tenant.set("ada") and None)
         return await self.step(tenant.get)
 
-    runs.begin(run)
-    assert (runs.result(), tenant.get()) == ("nobody", "nobody")
+    assert (runs.finish(run), tenant.get()) == ("nobody", "nobody")
 
 
 @pytest.mark.parametrize(("is_async", "text"), [(True, "CallCancelled"), (False, "the function raised CancelledError")])

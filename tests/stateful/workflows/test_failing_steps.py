@@ -205,11 +205,11 @@ def test_a_gateway_keeps_the_last_error_from_its_callers():
 @pytest.mark.parametrize(("wire", "text", "shown"), [(CancelRun.wire, "x", FAILING_TEXT), (GetStatus.wire, "", "")])
 def test_a_gateway_hides_the_last_error_of_each_status_and_invents_none(wire, text, shown):
     status = {"status": "running", "last_error": text}
-    result = dict(status)
+    result = status | {"status": "parked"}
     gateway.REQUESTS.hide_errors(wire, status)
     gateway.REQUESTS.hide_errors(GetResult.wire, result)
 
-    assert (status["last_error"], result["last_error"]) == (shown, text)
+    assert (status["last_error"], result) == (shown, {"status": "parked", "last_error": text})
 
 
 @pytest.mark.parametrize(("asked_s", "most_s"), [(8, 2), (1000, 15)])

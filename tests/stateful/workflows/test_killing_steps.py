@@ -32,18 +32,14 @@ def run_with_kills(stage, crash, seconds):
 
 @pytest.mark.parametrize("failed_before", [0, 1])
 def test_a_run_is_parked_with_the_line_of_its_step_and_goes_on_after_a_retry(runs, failed_before):
-    async def script(self, go):
-        return await self.step(charge, go.number, retries=1)
-
-    runs.script(script)
+    runs.script(lambda self, go: self.step(charge, go.number, retries=1))
     failures[:] = [OSError("down")] * failed_before
     runs.stage.tell("runs:1", Go(number=POISON))
     if failed_before:
         runs.stage.run(0.5)
 
     assert run_with_kills(runs.stage, runs.crash, 90) == 4
-    with pytest.raises(RunParked, match="the step charge seems to kill its process"):
-        runs.result()
+    runs.expect_error(RunParked, match="the step charge seems to kill its process")
     assert runs.status().place.startswith("test_killing_steps.py:")
     runs.retry()
     assert runs.result() == f"receipt-{POISON}"
@@ -51,10 +47,7 @@ def test_a_run_is_parked_with_the_line_of_its_step_and_goes_on_after_a_retry(run
 
 
 def test_runs_whose_steps_were_lost_with_it_end(runs):
-    async def script(self, go):
-        return await self.step(charge, go.number)
-
-    runs.script(script)
+    runs.script(lambda self, go: self.step(charge, go.number))
     for number in range(10, 18):
         runs.stage.tell(f"runs:{number}", Go(number=number))
 

@@ -6,11 +6,13 @@ import pytest
 
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Go, Note, Release, calls, charge, fee
+from tests.stateful.workflows.test_turns import ENTITY
 from zactor import Actor, ActorFailed, Cancelled, GetResult, Message, Ref, RunCancelled, on
 from zactor.stateful.durable import outbox
 from zactor.stateful.workflows import arrivals, driver, execution, turns
 from zactor.stateful.workflows.history import RunTurn, stored
 from zactor.stateful.workflows.messages import EraseRun
+from zactor.stateful.workflows.run_state import new_execution
 
 pytestmark = pytest.mark.costly
 
@@ -54,8 +56,7 @@ def test_no_except_swallows_a_full_history(runs, caught, size):
             except caught:
                 continue
 
-    runs.begin(run)
-    runs.stage.run(1)
+    runs.begin(run, then_s=1)
     assert is_parked(runs, "which is the most: begin a new one with self.continue_as_new")
 
 
@@ -68,13 +69,12 @@ def test_a_loop_that_never_awaits_and_the_retries_of_a_step_reach_the_limit_too(
         except OSError:
             return "it has given up"
 
-    kinds.failures[:] = [OSError()] * 40
-    runs.begin(run, number=1)
-    runs.begin(run, "2")
-    virtual.run(1)
+    runs.begin(run, number=1, failures=[OSError()] * 40)
+    runs.begin(run, "2", then_s=1)
     assert is_parked(runs, "has 40 entries")
     assert (runs.left(), runs.status("2").status) == (10, "parked")
     runs.stage.ask("runs:1", EraseRun())
+    assert [each.target for each in runs.parked()] == ["runs:2"]
     runs.retry()
     assert runs.result("2") == "receipt-1"
 
@@ -87,11 +87,9 @@ def test_the_advice_brings_a_full_run_to_its_end_and_new_runs_never_fill(virtual
                 self.continue_as_new(Go(number=number))
             await self.step(page, size)
 
-    runs.begin(run)
-    virtual.run(1)
+    runs.begin(run, then_s=1)
     assert is_parked(runs, "if self.should_continue_as_new")
-    runs.script(lambda self, go: run(self, go, True))
-    runs.retry()
+    runs.retry(lambda self, go: run(self, go, True))
     runs.tell(Go(), "2")
     assert (runs.result(), runs.result("2"), len(calls)) == (None, None, 120)
 
@@ -108,8 +106,7 @@ def test_a_replay_gives_the_answers_that_should_continue_as_new_gave(runs):
         await self.receive(Approve)
 
     runs.begin(run)
-    runs.crash()
-    runs.tell(Approve())
+    runs.tell(Approve(), after_crash=True)
     assert seen == [[False] * 19 + [True] * 6] * 2
 
 
@@ -142,13 +139,11 @@ def test_results_that_do_not_fit_park_the_run_and_a_cancellation_ends_it(virtual
             raise
 
     virtual.add("other", Pages)
-    runs.begin(run)
-    virtual.run(2)
+    runs.begin(run, then_s=2)
     assert is_parked(runs, "the results of runs:1 exceed 16 MiB")
     assert virtual.logged("handler_failed") == []
     virtual.cancel("runs:1")
-    with pytest.raises(RunCancelled):
-        runs.result()
+    runs.expect_error(RunCancelled)
     assert [cents for name, cents, _ in calls if name == "fee"] == [100, 200]
     assert "ResumeRun" not in [each.message for each in runs.parked()]
 
@@ -159,8 +154,7 @@ def test_results_that_nobody_reads_fill_no_history(runs):
             self.step(page, 700)
         return "done"
 
-    runs.begin(run)
-    assert (runs.result(), len(calls)) == ("done", 39)
+    assert (runs.finish(run), len(calls)) == ("done", 39)
 
 
 def test_results_beyond_the_room_of_a_parked_run_are_made_again(virtual, runs):
@@ -171,8 +165,7 @@ def test_results_beyond_the_room_of_a_parked_run_are_made_again(virtual, runs):
 
     runs.begin(run)
     not_kept = len(virtual.logged("step_result_not_kept"))
-    runs.script(lambda self, go: run(self, go, 1))
-    runs.retry()
+    runs.retry(lambda self, go: run(self, go, 1))
     assert (runs.result(), len(calls) - not_kept, not_kept > 0) == (16, 16, True)
 
 
@@ -189,8 +182,7 @@ def test_a_turn_that_sends_too_much_parks_the_run_and_turns_together_do_not(virt
     virtual.add("other", Pages)
     runs.begin(run)
     assert is_parked(runs, "between two awaits: await self.sleep(0)")
-    runs.script(lambda self, go: run(self, go, 6))
-    runs.retry()
+    runs.retry(lambda self, go: run(self, go, 6))
     runs.result()
     virtual.run(1)
     assert len(calls) == 21
@@ -236,14 +228,11 @@ def test_a_history_in_which_older_code_has_caught_the_limit_replays_as_it_did(mo
             kinds.script.append(type(error).__name__)
         await signal
 
-    def new_execution():
-        return execution.Execution(kinds.Scripted.__new__(kinds.Scripted), "runs:1", "nonce")
-
     kinds.script[:] = [run]
     monkeypatch.setattr(execution, "ENTRIES_MAX", 100)
     turn = RunTurn(0, 0, 0, turns.stored_value(Go(), ""))
-    new_execution().turn(turn)
+    new_execution(ENTITY, "runs:1", "nonce").turn(turn)
     del turn.commands[40:]
     monkeypatch.setattr(execution, "ENTRIES_MAX", 40)
-    new_execution().replay([stored(turn)])
+    new_execution(ENTITY, "runs:1", "nonce").replay([stored(turn)])
     assert kinds.script[1:] == ["HistoryFull"]

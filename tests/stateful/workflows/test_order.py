@@ -10,11 +10,12 @@ import pytest
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Declined, Go, Note, Release, calls, charge, fee
 from tests.stateful.workflows.test_reports import OverLimit
+from tests.stateful.workflows.test_turns import ENTITY
 from zactor import Actor, ActorFailed, Cancelled, CancelRun, GetResult, Ref, on
 from zactor.stateful.durable import step_runner
 from zactor.stateful.durable.outcomes import stored_value
-from zactor.stateful.workflows.execution import Execution
 from zactor.stateful.workflows.history import CANCELLED, RETURNED, STARTED, RunTurn, stored
+from zactor.stateful.workflows.run_state import new_execution
 
 
 def amounts(name="charge"):
@@ -61,8 +62,7 @@ def test_a_parked_run_decides_as_it_would_have_without_the_pause(virtual, runs, 
         other.expect(Release)
         other.reply(None)
     virtual.run(100)
-    runs.script(lambda self, go: run(self, go, 1))
-    runs.retry()
+    runs.retry(lambda self, go: run(self, go, 1))
     assert ("too late", "in time")[runs.result()] == winner
 
 
@@ -78,13 +78,11 @@ def test_a_retry_takes_a_late_one_only_if_the_timeout_would_park_the_run_again(v
     virtual.begin()
     for key, caught, result in (("1", (), "taken"), ("2", Exception, "too late")):
         virtual._backend.heap.pause("stock")
-        runs.begin(run, key)
-        virtual.run(2)
+        runs.begin(run, key, then_s=2)
         virtual._backend.heap.resume("stock")
         runs.tell(Approve(), key)
         virtual.run(3)
-        runs.script(lambda self, go, caught=caught: run(self, go, caught))
-        runs.retry()
+        runs.retry(lambda self, go, caught=caught: run(self, go, caught))
         assert runs.result(key) == result
 
 
@@ -125,8 +123,7 @@ def test_a_cancellation_that_has_waited_for_a_parked_run_lets_no_step_begin(virt
 
     runs.begin(run)
     virtual.cancel("runs:1")
-    runs.script(lambda self, go: run(self, go, 1))
-    runs.retry()
+    runs.retry(lambda self, go: run(self, go, 1))
     virtual.run(30)
     assert (runs.status().status, calls) == ("cancelled", [])
 
@@ -138,8 +135,7 @@ def test_a_run_that_outlives_its_cancellation_finishes_the_steps_that_nobody_awa
             await self.receive(Approve)
         return "done"
 
-    kinds.failures[:] = [OSError()]
-    runs.begin(run)
+    runs.begin(run, failures=[OSError()])
     virtual.cancel("runs:1")
     runs.crash()
     assert (runs.result(within=20), amounts()) == ("done", [1, 1])
@@ -154,8 +150,7 @@ def test_a_cancellation_after_the_end_of_the_code_cancels_only_the_next_history(
         if continues:
             self.continue_as_new(Go(number=1))
 
-    kinds.failures[:] = [OSError()]
-    runs.begin(run)
+    runs.begin(run, failures=[OSError()])
     virtual.cancel("runs:1")
     runs.crash()
     virtual.run(20)
@@ -167,14 +162,11 @@ def test_a_cancellation_in_an_older_history_leaves_the_steps_that_nobody_awaits(
         self.step(charge, 1)
         await self.receive(Approve)
 
-    def new_execution():
-        return Execution(kinds.Scripted.__new__(kinds.Scripted), "runs:1", "nonce")
-
     kinds.script[:] = [run]
-    first, turns = new_execution(), [RunTurn(0, STARTED, 0, stored_value(Go(), "")), RunTurn(1, CANCELLED, 0, b"")]
+    first, second = (new_execution(ENTITY, "runs:1", "nonce") for _ in range(2))
+    turns = [RunTurn(0, STARTED, 0, stored_value(Go(), "")), RunTurn(1, CANCELLED, 0, b"")]
     for turn in turns:
         first.turn(turn)
-    second = new_execution()
     second.replay(map(stored, turns))
     second.turn(RunTurn(2, RETURNED, 0, stored_value("", "")))
     assert isinstance(second.main.error, Cancelled)
@@ -190,8 +182,7 @@ def test_a_step_that_nobody_awaits_ends_the_run_alike_whenever_it_fails(virtual,
         await self.sleep(sleep_s)
         return "done"
 
-    kinds.failures[:] = [error]
-    runs.begin(run)
+    runs.begin(run, failures=[error])
     runs.crash()
     virtual.run(10)
     status = runs.status()
@@ -214,8 +205,7 @@ def test_the_refusal_of_a_child_keeps_its_attributes_and_its_cause(runs):
 
     runs.begin(run, "child")
     runs.begin(run)
-    runs.crash()
-    runs.tell(Approve())
+    runs.tell(Approve(), after_crash=True)
     assert runs.result() == (5, "visa does not have 5", "KeyError('limit')")
 
 
@@ -258,6 +248,17 @@ async def in_a_branch(self):
     return (await self.gather(self.step(charge, 1), other()))[0]
 
 
+async def before_a_branch_and_a_race(self):
+    async def release():
+        async with lease(self):
+            await self.first(*(self.sleep(0) for _ in range(8)))
+
+    try:
+        return await self.step(charge, 1)
+    finally:
+        await self.gather(release())
+
+
 async def before_its_await(self):
     charging = self.step(charge, 1)
     await self.sleep(1)
@@ -265,10 +266,9 @@ async def before_its_await(self):
         return await charging
 
 
-@pytest.mark.parametrize("run", [in_a_finally, in_a_with, in_a_branch, before_its_await])
+@pytest.mark.parametrize("run", [in_a_finally, in_a_with, in_a_branch, before_a_branch_and_a_race, before_its_await])
 def test_an_error_that_passes_a_cleanup_parks_the_run_before_it_and_a_retry_goes_on(virtual, runs, run):
-    kinds.failures[:] = [OSError("down")] * 2
-    runs.begin(lambda self, go: run(self))
+    runs.begin(lambda self, go: run(self), failures=[OSError("down")] * 2)
     for _ in range(2):
         virtual.run(2)
         assert (runs.status().error, amounts("fee"), runs.left()) == ("OSError: down", [], 10)
@@ -287,9 +287,7 @@ def test_a_cleanup_runs_at_once_if_the_error_is_caught_after_it(runs):
             with contextlib.suppress(OSError):
                 await in_a_with(self)
 
-    kinds.failures[:] = [OSError()] * 5
-    runs.begin(run)
-    runs.result()
+    runs.finish(run, failures=[OSError()] * 5)
     assert (len(amounts("fee")), len(replays)) == (5, 2)
 
 
@@ -301,8 +299,7 @@ def test_no_retry_makes_a_step_again_whose_compensation_has_run(runs):
             await self.step(fee, -100)
             raise
 
-    kinds.failures[:] = [OSError("down")]
-    runs.begin(run)
+    runs.begin(run, failures=[OSError("down")])
     with pytest.raises(ActorFailed):
         runs.retry()
     assert "the run has gone on after this error of `charge`, so no retry makes that again" in runs.status().error
@@ -319,9 +316,7 @@ def test_one_retry_is_enough_for_a_fan_out_that_an_outage_has_failed(virtual, ru
         for step in steps if how == "one by one" else ():
             await step
 
-    kinds.failures[:] = [OSError()] * 5
-    runs.begin(run)
-    virtual.run(2)
+    runs.begin(run, failures=[OSError()] * 5, then_s=2)
     runs.retry()
     assert (runs.result(), sorted(amounts())) == (None, sorted([*range(5)] * 2))
 
@@ -336,9 +331,9 @@ def test_a_run_is_parked_at_its_own_line_with_the_first_error_of_a_group(runs):
 
     runs.begin(run)
     assert runs.status().place == f"test_order.py:{run.__code__.co_firstlineno + 1}"
-    kinds.failures[:] = [ExceptionGroup("tasks", [KeyError("tea")])]
-    runs.begin(grouped, "2")
+    runs.begin(grouped, "2", failures=[ExceptionGroup("tasks", [KeyError("tea")])])
     assert runs.status("2").error.endswith("the first is KeyError: 'tea'")
+    assert runs.stage.retry("runs:2").status == "running"
 
 
 @pytest.mark.parametrize("how", ["steps", "tasks", "gather"])
@@ -353,9 +348,7 @@ def test_a_retry_repeats_no_step_that_was_refused_has_succeeded_or_stands_in_ano
         await steps[1]
         return [type(each).__name__ for each in await self.gather(*steps, return_exceptions=True)], self.history_length
 
-    kinds.failures[:] = [KeyError(), OSError(), OSError(), Declined()]
-    runs.begin(run)
-    virtual.run(2)
+    runs.begin(run, failures=[KeyError(), OSError(), OSError(), Declined()], then_s=2)
     runs.retry()
     assert (*runs.result(), sorted(amounts()[5:])) == (["KeyError", "str", "str", "Declined", "str"], 6, [1, 2])
 
@@ -368,9 +361,7 @@ def test_no_retry_takes_back_the_error_of_a_task_from_which_something_has_follow
         await self.step(fee, int(task.done()))
         await task
 
-    kinds.failures[:] = [OSError()]
-    runs.begin(run)
-    virtual.run(2)
+    runs.begin(run, failures=[OSError()], then_s=2)
     assert "no retry makes that again" in virtual.retry("runs:1").error
 
 
@@ -382,8 +373,7 @@ def test_a_retry_repeats_the_calls_of_its_line_that_have_failed_after_the_run_wa
             await each
 
     virtual.add("other", Cashier)
-    kinds.failures[:] = [OSError()] * 3
-    runs.begin(run)
+    runs.begin(run, failures=[OSError()] * 3)
     runs.crash()
     runs.retry()
     assert (runs.result(), amounts()) == (None, [0, 1, 2] * 2)
@@ -396,8 +386,7 @@ def test_a_late_failure_stands_if_it_is_a_refusal_has_retries_left_or_is_of_anot
         await steps[0]
         return [type(each).__name__ for each in await self.gather(*steps, return_exceptions=True)]
 
-    kinds.failures[:] = [OSError(), Declined(), *[OSError()] * 4]
-    runs.begin(run)
+    runs.begin(run, failures=[OSError(), Declined(), *[OSError()] * 4])
     virtual.retry("runs:1")
     virtual.run(5)
     assert amounts()[6:] == [0, 3, 4]

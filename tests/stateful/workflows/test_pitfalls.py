@@ -9,7 +9,6 @@ import urllib.error
 
 import pytest
 
-from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Declined, Go, Note, Release, calls, charge, fee
 from zactor import Cancelled, RunCancelled
 from zactor.stateful.durable.stored_errors import error_from, stored_error
@@ -27,10 +26,8 @@ def test_temporal_python_1578_and_673_and_dbos_688_concurrent_work_replays_in_it
         await self.receive(Approve)
         return order
 
-    runs.begin(run)
-    virtual.run(60)
-    runs.crash()
-    runs.tell(Approve())
+    runs.begin(run, then_s=60)
+    runs.tell(Approve(), after_crash=True)
     assert runs.result() == ["b", "receipt-10", "c", "receipt-20", "a", "receipt-30"]
 
 
@@ -42,11 +39,9 @@ def test_temporal_python_429_the_first_of_several_that_are_ready_together_is_alw
         for _ in range(3):
             await self.receive(Note)
 
-    runs.begin(run)
-    runs.stage.run(1)
+    runs.begin(run, then_s=1)
     for _ in range(3):
-        runs.crash()
-        runs.tell(Note(text=""))
+        runs.tell(Note(text=""), after_crash=True)
     assert winners == [0] * 4
 
 
@@ -86,9 +81,7 @@ def test_temporal_python_528_work_that_was_begun_is_done_before_the_run_ends(run
         self.tell(self.stock["tea"], Release())
         return "done"
 
-    kinds.failures[:] = [OSError()]
-    runs.begin(run)
-    assert (runs.result(), len(calls), runs.left()) == ("done", 2, 11)
+    assert (runs.finish(run, failures=[OSError()]), len(calls), runs.left()) == ("done", 2, 11)
 
 
 def test_dbos_go_174_a_run_goes_on_under_new_code_that_takes_the_same_way(runs):
@@ -119,10 +112,8 @@ def test_dbos_544_and_java_226_many_starts_with_one_key_make_one_run(virtual, ru
 
 
 def test_dbos_444_an_exception_can_say_that_it_is_not_to_be_retried(runs):
-    kinds.failures[:] = [Declined("stolen")]
-    runs.begin(lambda self, go: self.step(charge, 1, retries=9))
-    with pytest.raises(Declined, match="stolen"):
-        runs.result()
+    runs.begin(lambda self, go: self.step(charge, 1, retries=9), failures=[Declined("stolen")])
+    runs.expect_error(Declined, match="stolen")
     assert len(calls) == 1
 
 
@@ -148,8 +139,7 @@ def test_restate_943_a_cancellation_reaches_sleeps_and_signals_in_all_branches(v
 
     runs.begin(lambda self, go: self.gather(branch(self, self.sleep(1e6)), branch(self, self.receive(Note))))
     virtual.cancel("runs:1")
-    with pytest.raises(RunCancelled):
-        runs.result()
+    runs.expect_error(RunCancelled)
     assert len(calls) == 2
 
 

@@ -237,6 +237,10 @@ def test_a_run_without_a_turn_has_no_answer(runs, ask):
     runs.begin(lambda self, go: 1 / 0)
     with pytest.raises(RunParked, match="before its first await"):
         ask()
+    runs.stage.cancel("runs:1")
+    runs.script(lambda self, go: self.gather())
+    with pytest.raises(RunNotReplayable, match=r"was cancelled here; the new code returns$"):
+        ask()
 
 
 def test_a_run_answers_between_two_histories_and_to_another_run(virtual, runs, ask):
@@ -279,12 +283,18 @@ class NodeRow(NamedTuple):
     parts: Any
 
 
+@dataclasses.dataclass
+class Tallied(Exception):
+    parts: Any
+
+
 class Path(list):
     pass
 
 
 IDLE = Tally()
 NAMES = {Node(()): "gold"}
+SHOWN_NAMES = functools.partial(print, NAMES)
 
 
 @pytest.mark.parametrize("kind", [Node, NodeStruct, NodeModel, NodeRow, SimpleNamespace])
@@ -297,7 +307,7 @@ def test_a_query_sees_the_same_identities_as_its_run(runs, ask, kind):
             self.current.parts[0] in self.done,
             self.path[0] in self.done,
             self.current.parts[1] is self.current.parts,
-            self.current.parts[2:] == [self, date(2027, 1, 1)],
+            self.current.parts[2:] == [self, date(2027, 1, 1), Tally, operator, fee],
         ]
         self.current.parts.clear()
         return found
@@ -309,7 +319,7 @@ def test_a_query_sees_the_same_identities_as_its_run(runs, ask, kind):
         self.path = Path([Node(())])
         self.done = set(self.path)
         self.current = kind(parts=list(self.path))
-        self.current.parts.extend([self.current.parts, self, date(2027, 1, 1)])
+        self.current.parts.extend([self.current.parts, self, date(2027, 1, 1), Tally, operator, fee])
         self.nodes = [self.current]
         await self.receive(Approve)
 
@@ -347,6 +357,10 @@ IS_LARGE = greater_than(9)
         (lambda ranks: weakref.ref(*ranks), lambda held, node: held() is node),
         (lambda ranks: Table({1: [*ranks]}), lambda held, node: held[1] == [node]),
         (lambda ranks: (Tally, operator, fee, *ranks), lambda held, node: held == (Tally, operator, fee, node)),
+        (lambda ranks: Tallied(*ranks), lambda held, node: held.parts is node and len(held.args) == 1),
+        (lambda ranks: Node.__new__(Node), lambda held, node: not hasattr(held, "parts")),
+        (lambda ranks: asyncio.get_running_loop(), lambda held, node: held is None),
+        (lambda ranks: SHOWN_NAMES, lambda held, node: held is SHOWN_NAMES),
         (frozenset, operator.contains),
         (dict.keys, operator.contains),
         (MappingProxyType, operator.contains),

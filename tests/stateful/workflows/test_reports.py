@@ -46,10 +46,8 @@ def after_a_crash(runs, function):
         seen.append(await function(self))
         await self.receive(Approve)
 
-    runs.begin(run)
-    runs.stage.run(10)
-    runs.crash()
-    runs.tell(Approve())
+    runs.begin(run, then_s=10)
+    runs.tell(Approve(), after_crash=True)
     assert runs.status().status == "done", runs.status().error
     assert len(seen) > 1
     assert all(each == seen[0] for each in seen)
@@ -68,8 +66,7 @@ def test_temporal_python_126_207_and_578_models_and_dataclasses_keep_their_class
     signup = Signup(at=datetime(2026, 3, 2, 1, 15, tzinfo=UTC))
     virtual.start("runs:1", Join(signup=signup))
     virtual.run(1)
-    shards.crash()
-    shards.tell(Approve())
+    shards.tell(Approve(), after_crash=True)
     assert shards.result() == signup
 
 
@@ -97,8 +94,7 @@ def test_dbos_371_a_refusal_with_arguments_of_its_own_ends_a_run(runs):
         raise OverLimit("visa", cents=5)
 
     runs.begin(run)
-    with pytest.raises(OverLimit, match=r"^visa does not have 5$"):
-        runs.result()
+    runs.expect_error(OverLimit, match=r"^visa does not have 5$")
 
 
 def test_httpx_1990_the_error_of_a_status_has_its_response(runs):
@@ -172,8 +168,7 @@ def test_dbos_705_run_and_steps_may_have_decorators(virtual, shards):
     virtual.add("runs", Wrapped, shards=1)
     virtual.start("runs:1", Go())
     shards.tell(Approve())
-    with pytest.raises(Refused, match="receipt-5"):
-        shards.result()
+    shards.expect_error(Refused, match="receipt-5")
     assert [(cents, len(key)) for _, cents, key in calls] == [(5, 32), (0, 32)]
 
 
@@ -204,8 +199,7 @@ def test_temporal_python_1109_new_code_that_draws_before_an_id_does_not_change_i
 
     runs.begin(code(draws_more=False))
     runs.script(code(draws_more=True))
-    runs.crash()
-    runs.tell(Approve())
+    runs.tell(Approve(), after_crash=True)
     assert len({number for _, number, _ in calls}) == 1
     assert "self.rng" in runs.status().error
 
@@ -222,8 +216,7 @@ def test_temporal_typescript_1935_and_cadence_java_451_ids_differ_by_run_and_not
         runs.begin(run, key)
         runs.status(key)
         runs.tell(Note(text=""), key)
-        runs.crash()
-        runs.tell(Approve(), key)
+        runs.tell(Approve(), key, after_crash=True)
     assert len(seen) == len({number for _, number in seen}) == 2
 
 
@@ -245,8 +238,7 @@ def test_temporal_ui_3156_and_python_1224_a_cancelled_loop_cleans_up_and_its_sle
     runs.tell(CancelRun())
     virtual.run(40)
     assert runs.status().status == "running"
-    with pytest.raises(RunCancelled):
-        runs.result(within=30)
+    runs.expect_error(RunCancelled, within=30)
     assert [cents for _, cents, _ in calls] == [0]
 
 
@@ -258,8 +250,7 @@ def test_temporal_python_700_a_cancelled_run_can_wait_for_its_step(virtual, runs
         except Cancelled:
             return f"refund {await payment}"
 
-    failures.append(OSError())
-    runs.begin(run)
+    runs.begin(run, failures=[OSError()])
     runs.tell(CancelRun())
     assert runs.result(within=10) == "refund receipt-1"
 
@@ -284,11 +275,9 @@ def test_dapr_dotnet_1683_and_docs_3892_a_late_signal_goes_to_the_next_receive(v
             seen.append(index)
         return seen
 
-    runs.begin(run)
-    virtual.run(6)
+    runs.begin(run, then_s=6)
     runs.tell(Reject())
-    runs.crash()
-    runs.tell(Approve())
+    runs.tell(Approve(), after_crash=True)
     assert runs.result() == [2, 1, 0]
 
 
@@ -308,8 +297,7 @@ def test_restate_typescript_122_a_callback_may_come_before_its_step_has_ended(vi
         await self.step(charge, 1, retries=1, pause_s=5)
         return (await self.receive(Note, timeout_s=0)).text
 
-    failures.append(OSError())
-    runs.begin(run)
+    runs.begin(run, failures=[OSError()])
     runs.tell(Note(text="early"))
     assert runs.result(within=10) == "early"
 

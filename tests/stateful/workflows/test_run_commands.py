@@ -81,7 +81,9 @@ def test_a_dry_run_changes_nothing_however_the_runs_are_chosen(commands, capsys)
     for command in (cli.cancel, cli.retry):
         for addresses, flags in [(["jobs:parked"], {}), (["jobs"], {"is_all": True}), (["jobs"], {"prefix": "p"})]:
             command(addresses, is_dry_run=True, **flags)
-            assert "jobs:parked" in capsys.readouterr().out
+            assert (commands.code, "jobs:parked" in capsys.readouterr().out) == (OK, True)
+        command(["jobs"], prefix="p", is_dry_run=True, as_json=True)
+        assert json.loads(capsys.readouterr().out)["run"] == "jobs:parked"
 
     assert (commands.cancelled(), commands.stage.status("jobs:parked").status) == ([], "parked")
 
@@ -90,11 +92,17 @@ def test_a_cancel_takes_only_the_named_runs_and_none_if_one_name_is_wrong(comman
     for command in (cli.cancel, cli.retry):
         with pytest.raises(UserError, match="a run needs a key"):
             command(["jobs:fails", "jobs"])
+        with pytest.raises(UserError, match=f"NODE:KEY.* all {'parked' if command is cli.retry else 'running'} and"):
+            command()
+        with pytest.raises(UserError, match="The workflows are: jobs"):
+            command(["unknown"])
         with pytest.raises(UserError, match="names a single run"):
             command(["jobs:waits"], error="down")
         with pytest.raises(UserError, match="--prefix is empty"):
             command(["jobs"], prefix="", only="parked")
 
+    with pytest.raises(UserError, match="write jobs:KEY"):
+        cli.status("jobs")
     cli.cancel(["jobs:waits"])
     assert (commands.cancelled(), capsys.readouterr().err) == (["waits"], "")
     cli.cancel(["jobs:parked"])
@@ -128,6 +136,8 @@ def test_an_empty_error_selects_no_run_and_a_prefix_is_the_beginning_of_a_key():
         wanted(error="")
 
     assert [wanted(prefix="a").fits(key, RunStatus("running")) for key in ("ab", "ba", "Ab")] == [True, False, False]
+    cut = [RunStatus(status, error="x" * 1000) for status in ("parked", "refused")]
+    assert [wanted(status="parked", error="y").may_fit("a", each) for each in cut] == [True, False]
 
 
 def test_the_failure_of_one_run_fails_the_command_and_stops_no_other(jobs, capsys):

@@ -116,6 +116,7 @@ def test_a_signal_before_the_start_waits_and_one_without_a_start_is_erased(virtu
     assert virtual.ask("checkouts:1", Place()) == "receipt-500"
     virtual.run(7 * DAY + 1)
     assert virtual.ask("checkouts#0", CountShard()).stored == 0
+    assert [each["key"] for each in virtual.logged("signals_not_received")] == ["2"]
 
 
 def test_a_run_that_waits_for_long_is_not_in_memory(virtual, shop):
@@ -167,8 +168,7 @@ def test_a_cancelled_step_begins_no_attempt_unless_it_is_awaited_again(virtual, 
             await self.receive(Approve)
             return await charging
 
-    kinds.failures[:] = [OSError()]
-    runs.begin(run)
+    runs.begin(run, failures=[OSError()])
     virtual.ask("runs:1", CancelRun())
     runs.crash()
     virtual.run(100)
@@ -184,8 +184,7 @@ def test_keys_differ_between_steps_runs_and_runs_of_one_key(virtual, runs):
             self.continue_as_new(Go(number=1))
 
     runs.begin(run)
-    runs.begin(run, "2")
-    virtual.run(8 * DAY)
+    runs.begin(run, "2", then_s=8 * DAY)
     runs.begin(run)
     assert len({key for *_, key in calls}) == len(calls) == 12
 
@@ -215,8 +214,7 @@ def test_gather_raises_the_first_error_or_returns_all(runs):
         except TimeoutError as error:
             return [repr(each) for each in found], str(error), await self.gather()
 
-    kinds.failures[:] = [KeyError("a")]
-    runs.begin(run)
+    runs.begin(run, failures=[KeyError("a")])
     assert runs.result() == (["KeyError('a')", "'receipt-2'"], "no Note has come in 1 s", [])
 
 
@@ -228,8 +226,7 @@ def test_time_and_random_numbers_are_the_same_in_a_replay(virtual, runs):
         await self.sleep(DAY)
         return self.wall_ns() - seen[0][0]
 
-    runs.begin(run)
-    virtual.run(DAY / 2)
+    runs.begin(run, then_s=DAY / 2)
     runs.crash()
     assert round(runs.result(within=DAY) / 1e9) == DAY
     assert len(seen) > 1
@@ -252,8 +249,7 @@ def test_a_replay_and_unloading_have_no_effects_and_log_nothing(virtual, runs):
 
     runs.begin(run)
     for _ in range(2):
-        runs.crash()
-        runs.tell(Note(text=""))
+        runs.tell(Note(text=""), after_crash=True)
     assert (calls, runs.left(), virtual.logged("left")) == ([], 10, [])
     runs.tell(Note(text=""))
     assert (len(calls), runs.left(), len(virtual.logged("left"))) == (1, 11, 2)
@@ -269,21 +265,18 @@ def test_an_exception_parks_a_run_without_effects_and_corrected_code_goes_on(run
     runs.begin(run)
     runs.tell(Approve())
     runs.tell(Note(text="meanwhile"))
-    with pytest.raises(RunParked, match="ZeroDivisionError"):
-        runs.result()
+    runs.expect_error(RunParked, match="ZeroDivisionError")
     with pytest.raises(ActorFailed, match="ZeroDivisionError"):
         runs.retry()
     (parked,) = runs.parked()
     assert (parked.target, parked.because.partition(":")[0], runs.left()) == ("runs:1", "test_runs.py", 10)
 
-    runs.script(lambda self, go: run(self, go, 2))
-    runs.retry()
+    runs.retry(lambda self, go: run(self, go, 2))
     assert (runs.result(), runs.left(), runs.parked()) == ((0.5, "meanwhile"), 11, ())
 
 
 def test_a_step_whose_error_has_parked_the_run_is_tried_again(runs):
-    kinds.failures[:] = [KeyError("a bug")]
-    runs.begin(lambda self, go: self.step(charge, 5))
+    runs.begin(lambda self, go: self.step(charge, 5), failures=[KeyError("a bug")])
     assert runs.status().status == "parked"
     runs.retry()
     assert runs.result() == "receipt-5"
@@ -307,8 +300,8 @@ def test_a_run_that_differs_is_parked_with_both_lines_and_has_no_effect(runs):
     text = "the run did `charge` here; the new code does `tell Release` ({}); the old line was {}"
     assert runs.status().error == text.format(*lines)
     assert (len(calls), runs.left()) == (1, 10)
-    runs.script(old)
-    runs.retry()
+    assert runs.parked()[0].because == runs.status().error
+    runs.retry(old)
     assert runs.result() == "ada"
 
 
@@ -341,8 +334,7 @@ def test_a_full_history_names_continue_as_new_and_corrected_code_goes_on(runs, m
     runs.tell(Note(text="kept"))
     runs.begin(run)
     assert "has 20 entries, which is the most: begin a new one with self.continue_as_new" in runs.status().error
-    runs.script(lambda self, go: run(self, go, 20))
-    runs.retry()
+    runs.retry(lambda self, go: run(self, go, 20))
     assert runs.result() == "kept"
 
 
@@ -352,8 +344,7 @@ def test_a_run_that_never_waits_for_long_lets_others_work(runs):
             await self.sleep(0)
         return self.history_length
 
-    runs.begin(run)
-    assert runs.result() == 600
+    assert runs.finish(run) == 600
 
 
 class Crash(Message[int]):
@@ -532,8 +523,7 @@ def test_the_function_of_a_step_logs_through_self_and_signals_that_are_left_are_
 
 
 def test_the_signal_that_ends_a_run_is_not_among_those_that_are_left(virtual, runs):
-    runs.script(lambda self, go: self.receive(Note))
-    runs.tell(Go())
+    runs.begin(lambda self, go: self.receive(Note))
     runs.tell(Note(text="last"))
     assert virtual.status("runs:1").status == "done"
     assert virtual.logged("signals_not_received") == []
@@ -546,9 +536,7 @@ def test_a_step_that_loses_a_race_keeps_its_retries_for_a_later_await(virtual, r
         await self.sleep(10)
         return len(calls), await charging
 
-    kinds.failures[:] = [OSError()]
-    runs.begin(run)
-    assert runs.result(within=20) == (1, "receipt-1")
+    assert runs.finish(run, failures=[OSError()], within=20) == (1, "receipt-1")
 
 
 def test_results_wait_for_a_parked_run_in_their_order(virtual, runs):
@@ -559,8 +547,7 @@ def test_results_wait_for_a_parked_run_in_their_order(virtual, runs):
 
     runs.begin(run)
     runs.crash()
-    runs.script(lambda self, go: run(self, go, 1))
-    runs.retry()
+    runs.retry(lambda self, go: run(self, go, 1))
     assert runs.result() == len(calls) == 300
 
 
@@ -583,9 +570,7 @@ def test_a_compensation_that_is_not_awaited_is_made_before_a_refusal_ends_the_ru
         self.step(charge, -5, retries=1)
         raise Declined("no")
 
-    kinds.failures[:] = [OSError()]
-    runs.begin(run)
+    runs.begin(run, failures=[OSError()])
     runs.crash()
-    with pytest.raises(Declined):
-        runs.result()
+    runs.expect_error(Declined)
     assert len(calls) == 2

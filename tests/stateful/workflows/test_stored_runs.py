@@ -23,6 +23,7 @@ from zactor.stateful.workflows.arrivals import (
 )
 from zactor.stateful.workflows.capacity import SentAmounts
 from zactor.stateful.workflows.history import RunCommand, RunHeader, RunTurn, read_turn, stored
+from zactor.stateful.workflows.recorded_state import state_without_places
 from zactor.stateful.workflows.retention import RetentionLoss, expiry_ns
 from zactor.stateful.workflows.run_values import RunTables, migrated
 from zactor.values.stored import dumps
@@ -84,6 +85,8 @@ def test_a_full_run_leaves_out_only_new_results_and_answers(monkeypatch: pytest.
     left_out = Backlog([*(Arrived(NOW_NS, each) for each in new), *kept]).write(table, 11)
 
     assert (left_out, len(table)) == (new, 1 + len(kept))
+    for size, run_size in ((10, 11), (11, 10)):
+        assert not Backlog([Arrived(NOW_NS, new[0])]).write(Table({0: bytes(size)}), run_size)
 
 
 def test_a_cancellation_overtakes_all_arrivals_once_and_leaves_their_order() -> None:
@@ -152,3 +155,13 @@ def test_each_sort_of_arrival_outlives_a_migration_and_has_its_classes_among_the
     shapes = with_shapes(None, frozenset((Go, RunStatus, Declined)))
 
     assert migrated(tables, shapes, history.PARKED) == (tables, shapes)
+    assert migrated(tables, shapes, history.WITHDRAWN)[0] == tables
+    unknown = RunTables([], [((1, Go.wire), dumps(Go()).replace(b"Go", b"No"))], [])
+    assert migrated(unknown, None, history.RUNNING)[0] == unknown  # a version without shapes has left it unread, too
+
+
+def test_the_recorded_state_of_a_parked_run_is_that_of_0_6_which_stored_no_cause() -> None:
+    old = {history.HEADER: stored(RunHeader(history.PARKED))}
+    before, now = dumps(old), dumps(old | {history.CAUSE: "key"})
+
+    assert state_without_places([now], now) == state_without_places([before], before)

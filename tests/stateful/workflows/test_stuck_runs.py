@@ -62,9 +62,7 @@ def compensated(failing):
 def test_a_parked_run_that_is_cancelled_compensates_and_ends_without_another_attempt(
     virtual, runs, failing, has_crashed
 ):
-    kinds.failures[:] = [OSError()]
-    runs.begin(compensated(failing))
-    virtual.run(5)
+    runs.begin(compensated(failing), failures=[OSError()], then_s=5)
     assert (runs.status().status, runs.left()) == ("parked", 9)
     made = list(calls)
     if has_crashed:
@@ -84,8 +82,7 @@ def test_a_run_that_was_parked_before_its_first_await_ends_too(virtual, runs):
     runs.begin(run)
 
     assert (virtual.cancel("runs:1").status, runs.parked()) == ("cancelled", ())
-    with pytest.raises(RunCancelled):
-        runs.result()
+    runs.expect_error(RunCancelled)
     assert list(virtual.query("select status from runs")) == [("cancelled",)]
     virtual.run(100 * 86_400)
     with pytest.raises(NoSuchEntity):
@@ -93,8 +90,7 @@ def test_a_run_that_was_parked_before_its_first_await_ends_too(virtual, runs):
 
 
 def test_a_cancellation_that_0_4_has_left_waiting_is_taken_at_the_next(virtual, runs, monkeypatch):
-    kinds.failures[:] = [OSError()]
-    runs.begin(compensated(by_a_step))
+    runs.begin(compensated(by_a_step), failures=[OSError()])
     with monkeypatch.context() as patch:
         patch.setattr(driver, "replays_rules_of_0_4", lambda _cell: True)
         assert virtual.cancel("runs:1").status == "parked"
@@ -138,8 +134,7 @@ def test_a_retry_ends_the_pause_of_each_step_for_good_and_repeats_no_attempt_tha
     async def run(self, go):
         return await self.gather(*(self.step(charge, cents, retries=2, pause_s=5000) for cents in (1, 2)))
 
-    kinds.failures[:] = [OSError(), OSError()]
-    runs.begin(run)
+    runs.begin(run, failures=[OSError(), OSError()])
 
     for _ in range(2):
         virtual.retry("runs:1")
@@ -154,9 +149,7 @@ def test_the_whole_error_of_a_second_failing_step_is_shown_when_the_first_has_en
     async def run(self, go):
         await self.gather(self.step(charge, 1, retries=1, pause_s=5000), self.step(charge, 2, retries=1, pause_s=5))
 
-    kinds.failures[:] = [OSError("x" * 2000 + "first"), OSError("second")]
-    runs.begin(run)
-    virtual.run(60)
+    runs.begin(run, failures=[OSError("x" * 2000 + "first"), OSError("second")], then_s=60)
 
     assert runs.status().last_error.endswith("first")
 
@@ -168,8 +161,7 @@ def test_a_failing_step_that_is_awaited_again_is_shown_and_can_be_retried(virtua
         await self.receive(Approve)
         return await payment
 
-    kinds.failures.append(OSError("down"))
-    runs.begin(run)
+    runs.begin(run, failures=[OSError("down")])
     runs.tell(Approve())
     assert (runs.status().attempt, runs.status().last_error) == (2, "OSError: down")
     virtual.retry("runs:1")

@@ -24,7 +24,6 @@ from tests.stateful.workflows.kinds import (
     Scripted,
     calls,
     charge,
-    failures,
     fee,
     script,
 )
@@ -176,8 +175,7 @@ def test_asyncio_sleep_is_durable_and_has_the_line_of_the_user(virtual, runs):
             await asyncio.sleep(3600)
         return round(asyncio.get_running_loop().time() - began_s)
 
-    runs.begin(run)
-    virtual.run(1000)
+    runs.begin(run, then_s=1000)
     runs.crash()
     assert (runs.status().waits_for, line_at(runs.status().place)) == ("sleep", "await asyncio.sleep(3600)")
     assert runs.result(within=3000) == 3600
@@ -190,8 +188,7 @@ def test_equal_times_end_together_as_in_asyncio(runs):
         await tasks[-1]
         return len(done)
 
-    runs.begin(run)
-    assert runs.result() == 3
+    assert runs.finish(run) == 3
 
 
 def test_the_debugger_stops_in_the_task_that_goes_on(runs):
@@ -212,8 +209,7 @@ def test_as_completed_begins_bare_coroutines_in_the_order_given(runs):
         for each in asyncio.as_completed([*(paid(self, cents) for cents in range(1, 40)), self.step(charge, 0)]):
             await each
 
-    runs.begin(run)
-    runs.result()
+    runs.finish(run)
     assert charged() == list(range(40))
 
 
@@ -233,8 +229,7 @@ def test_anyio_cancels_the_oldest_task_first(runs):
             await anyio.sleep(2)
             group.cancel_scope.cancel()
 
-    runs.begin(run)
-    runs.result()
+    runs.finish(run)
     assert charged() == list(range(20))
 
 
@@ -251,8 +246,7 @@ def test_a_scope_of_anyio_waits_for_a_compensation_without_spinning(runs):
             await self.gather(work(self))
         return scope.cancelled_caught
 
-    runs.begin(run)
-    assert (runs.result(), charged()) == (True, [1])
+    assert (runs.finish(run), charged()) == (True, [1])
 
 
 def test_first_in_a_loop_awaits_each_step_once_and_still_cancels_its_losers(runs, monkeypatch):
@@ -269,8 +263,7 @@ def test_first_in_a_loop_awaits_each_step_once_and_still_cancels_its_losers(runs
     awaited = []
     awaits = execution.Execution.awaits
     monkeypatch.setattr(execution.Execution, "awaits", lambda *values: awaited.append(awaits(*values)))
-    failures.append(OSError())
-    runs.begin(run, number=4)
+    runs.begin(run, number=4, failures=[OSError()])
 
     assert list(map(tuple, runs.result())) == [(f"receipt-{cents}",) * 2 for cents in range(1, 30)]
     assert (len(calls), len(awaited)) == (30, 41)
@@ -363,8 +356,7 @@ def test_httpx_in_a_run_parks_it_before_it_connects(runs):
 def test_a_full_history_parks_a_run_with_tasks(runs, monkeypatch):
     monkeypatch.setattr(execution, "ENTRIES_MAX", 4)
     runs.begin(with_a_semaphore)
-    with pytest.raises(Exception, match=r"parked at test_tasks.py.*HistoryFull"):
-        runs.result()
+    runs.expect_error(Exception, match=r"parked at test_tasks.py.*HistoryFull")
 
 
 def test_a_run_that_only_a_cancellation_can_wake_says_where_its_tasks_wait(virtual, runs):
@@ -378,6 +370,7 @@ def test_a_run_that_only_a_cancellation_can_wake_says_where_its_tasks_wait(virtu
     text, _, places = runs.status().waits_for.partition(": its tasks wait at ")
     assert text == "nothing but a cancellation"
     assert [line_at(place)[:15] for place in places.split(", ")] == ["await asyncio.g", "await queue.get"]
+    assert places.startswith(runs.status().place + ",")
     assert virtual.ask("runs:1", CancelRun()).status == "cancelled"
 
 
@@ -431,9 +424,7 @@ async def fails_through_a_finally(self, go):
 
 @pytest.mark.parametrize("run", [each for name, each in list(globals().items()) if name.startswith("fails_")])
 def test_the_error_of_a_step_in_a_task_parks_the_run_and_a_retry_makes_that_step_again(virtual, runs, run):
-    failures.append(OSError("down"))
-    runs.begin(run)
-    virtual.run(5)
+    runs.begin(run, failures=[OSError("down")], then_s=5)
     status = runs.status()
     assert (status.status, "OSError: down" in status.error) == ("parked", True)
     assert "self.step(charge" in line_at(status.place)
@@ -444,10 +435,8 @@ def test_the_error_of_a_step_in_a_task_parks_the_run_and_a_retry_makes_that_step
 
 
 def test_a_refusal_in_a_group_ends_the_run(runs):
-    failures.append(Declined("no"))
-    runs.begin(fails_in_a_group)
-    with pytest.raises(Declined):
-        runs.result()
+    runs.begin(fails_in_a_group, failures=[Declined("no")])
+    runs.expect_error(Declined)
 
 
 def test_a_second_error_of_a_gather_is_logged(virtual, runs):
@@ -456,9 +445,7 @@ def test_a_second_error_of_a_gather_is_logged(virtual, runs):
             await asyncio.gather(paid(self, 1), paid(self, 2, 1))
         await asyncio.sleep(3)
 
-    failures.extend([OSError("first"), OSError("second")])
-    runs.begin(run)
-    runs.result()
+    runs.finish(run, failures=[OSError("first"), OSError("second")])
     (event,) = virtual.logged("task_failed")
     assert "second" in str(event)
 
@@ -467,8 +454,7 @@ def test_a_retry_after_a_timeout_takes_the_signal_that_came_late(virtual, runs):
     async def run(self, go):
         return (await asyncio.wait_for(self.receive(Approve), 1)).by
 
-    runs.begin(run)
-    virtual.run(2)
+    runs.begin(run, then_s=2)
     runs.tell(Approve(by="ada"))
     assert runs.status().status == "parked"
     runs.retry()
@@ -536,8 +522,7 @@ def test_continue_as_new_in_a_task_cannot_be_swallowed(runs):
                 await asyncio.gather(renew(self), return_exceptions=True)
         return go.number
 
-    runs.begin(run)
-    assert (runs.result(), charged()) == (1, [7])
+    assert (runs.finish(run), charged()) == (1, [7])
 
 
 @pytest.mark.parametrize("is_patched", [True, False])

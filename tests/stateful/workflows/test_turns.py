@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import itertools
 import re
 
 import pytest
 
-from tests.stateful.workflows.kinds import Go, Left, Scripted, charge, fee, script
-from zactor import GetStatus, Ref, new_arguments
-from zactor.stateful.durable.durable_asks import answer_of
+from tests.stateful.workflows.kinds import Go, Left, Place, Scripted, charge, fee, script
+from zactor import GetStatus, Ref, Refused, new_arguments
+from zactor.stateful.durable.durable_asks import answer_of, failure_of
 from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.workflows import history, python_marks, turns
+from zactor.stateful.workflows.arrivals import AnswerArrival, CancelArrival, StepArrival
 from zactor.stateful.workflows.capacity import RESERVE_ENTRIES, RESERVE_SIZE, RESULTS_SIZE_MAX, HistoryFull
 from zactor.stateful.workflows.checking import RunCheck
 from zactor.stateful.workflows.history import ENTRIES_MAX, RETURNED, SIZE_MAX, RunHeader, RunTurn, stored
@@ -82,6 +84,19 @@ def test_a_check_names_five_differences_and_none_that_has_parked_its_run_already
     assert re.fullmatch(f".*the signal Go is still queued.* in Scripted; see.*\n{UPGRADE}.*\nor wait until.*", text)
 
 
+def test_a_check_tries_only_the_waiting_results_of_open_calls_on_their_new_types():
+    execution, turn = begun(lambda self: self.gather(self.ask(Ref("other"), Left()), self.step(charge)))
+    ask, step = execution.keyed
+    turn.commands[0].result_type = turn.commands[1].result_type = 1
+    ended = functools.partial(StepEnded, step="", key=step, attempt=1, body=dumps(1))
+    harmless = [CancelArrival(), *map(StepArrival, (ended(key="gone"), ended(has_failed=True)))]
+    harmless.append(AnswerArrival(failure_of(ask, Refused())))
+    for more in ([], [StepArrival(ended())], [AnswerArrival(answer_of(ask, Place, "text"))]):
+        check = RunCheck("runs", ENTITY)
+        check.add(StoredRun("1", RunHeader("parked"), [stored(turn)], [], arrivals=list(map(stored, harmless + more))))
+        assert bool(check.objection()) == bool(more)
+
+
 def test_a_row_has_the_function_of_a_step_once_and_a_type_only_for_a_declared_result():
     def calls(self):
         self.tell(Ref("other"), GetStatus())
@@ -116,7 +131,7 @@ def test_a_full_history_drops_only_the_results_that_no_code_waits_for_and_has_ro
     ask, step = execution.keyed.values()
 
     def kept(key=step.key, attempt=1):
-        found = turns.step_turn(execution, StepEnded(step="", key=key, attempt=attempt, body=b"result"), 0, None)
+        found = turns.step_turn(execution, StepEnded(step="", key=key, attempt=attempt, body=b"result"), 0, {}.get)
         return found is not None and found.body == b"result"
 
     assert [kept("unknown"), kept(attempt=2)] == [False, False]
@@ -128,6 +143,8 @@ def test_a_full_history_drops_only_the_results_that_no_code_waits_for_and_has_ro
         assert kept() == is_answered == (not excess or state == "running")
     execution.size = RESULTS_SIZE_MAX - len(stored(turn))
     assert turns.row_of(execution, turn) == stored(turn)
+    execution.is_live, execution.size = True, SIZE_MAX // 2
+    assert execution.should_continue_as_new
     assert turns.row_of(*begun(lambda self: self.gather(), size=RESULTS_SIZE_MAX))
 
 

@@ -44,11 +44,13 @@ def one_by_one(works):
     [
         (lambda self, go: one_by_one(pay(self) for _ in range(3)), ""),
         (lambda self, go: one_by_one(self.step(fee, 1) for _ in range(3)), "has begun before"),
+        (lambda self, go: one_by_one(self.sleep(0) for _ in range(3)), ""),
+        (lambda self, go: one_by_one([self.step(fee, 1)] * 2), ""),
+        (lambda self, go: self.gather(*(one_by_one([pay(self), self.step(fee, 1)]) for _ in "ab")), "has begun before"),
     ],
 )
 def test_a_lock_without_effect_has_one_warning_with_its_line(virtual, runs, run, text):
-    runs.begin(run)
-    runs.result()
+    runs.finish(run)
 
     warnings = virtual.logged("lock_without_effect")
     assert len(warnings) == bool(text)

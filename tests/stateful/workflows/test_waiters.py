@@ -82,7 +82,6 @@ def test_a_waiter_follows_its_run_through_a_new_history_and_a_failover(stage, sh
     waiter = stage.start_ask("runs:1", Echo(number=1, continues=True), 10)
     stage.run(1)
     shards.tell(Proceed())
-    shards.crash()
-    shards.tell(Proceed())
+    shards.tell(Proceed(), after_crash=True)
 
     assert waiter.result() == 1

@@ -84,6 +84,36 @@ async def each_as_completed_has_its_own_steps_and_all_tasks_has_the_run(self):
         assert [await each for each in asyncio.as_completed([self.step(charge, cents)])] == [f"receipt-{cents}"]
 
 
+async def two_tasks_race_for_their_own_and_for_shared_commands(self):
+    never = [self.sleep(99) for _ in range(8)]
+    for others in (never, [self.sleep(99) for _ in range(8)]):
+        soon = self.sleep(1)
+        assert await self.gather(self.first(soon, *never), self.first(*others, soon)) == [(0, None), (8, None)]
+
+
+async def a_callback_sets_a_timer_and_an_unread_future_fails_no_run(self):
+    loop, event = asyncio.get_running_loop(), asyncio.Event()
+    loop.call_soon(loop.call_later, 1, event.set)
+    loop.create_future().set_exception(OSError())
+    await event.wait()
+
+
+async def a_task_that_was_woken_can_be_cancelled_until_it_has_ended(self):
+    task = asyncio.create_task((event := asyncio.Event()).wait())
+    await asyncio.sleep(0)
+    event.set()
+    assert task.cancel()
+    await asyncio.wait([task])
+    assert (task.cancelled(), task.cancel()) == (True, False)
+
+
+async def a_lambda_takes_keywords_and_may_name_a_variable_without_a_value(self):
+    number = 1
+    assert await self.step(lambda items: items.pop() + number, items=(given := [1])) == 2
+    later = await self.step(lambda: number or later)
+    assert (given, later) == ([1], 1)
+
+
 @pytest.mark.parametrize("program", list(filter(asyncio.iscoroutinefunction, globals().values())))
 def test_a_program_sees_the_same_in_a_replay(runs, program):
     after_a_crash(runs, program)

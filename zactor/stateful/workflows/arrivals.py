@@ -85,14 +85,14 @@ class Backlog(deque[Arrived]):
         """Add the arrivals that earlier transactions have stored."""
         self.extend(Arrived(key & WALL_MASK, read_arrival(row), has_waited=True) for key, row in table.items())
 
-    def write(self, table: Table[int, bytes], run_size: int) -> list[RunArrival]:
+    def write(self, table: Table[int, bytes], run_size: int) -> list[StepArrival | AnswerArrival]:
         """Store all arrivals. Return the new results and answers for which there is no room."""
-        left_out: list[RunArrival] = []
+        left_out: list[StepArrival | AnswerArrival] = []
         size = sum(map(len, table.values())) if run_size > ARRIVALS_SIZE_MAX else 0
         for each in self:
             row = stored(each.arrival)
-            is_new_result = not each.has_waited and isinstance(each.arrival, StepArrival | AnswerArrival)
-            if is_new_result and size > ARRIVALS_SIZE_MAX:
+            lacks_room = not each.has_waited and size > ARRIVALS_SIZE_MAX
+            if lacks_room and isinstance(each.arrival, StepArrival | AnswerArrival):
                 left_out.append(each.arrival)
                 continue
             key = each.at_ns + len(table)  # the lowest bits of a time are free
@@ -141,7 +141,8 @@ def give_stored_form(arrival: AnswerArrival, history: Iterable[bytes]) -> None:
     instead, within an extension that each reader of answers takes. So the answer follows changes of classes.
     """
     value = arrival.message.value
-    if value is None or value.wire == _STORED:
+    assert value is not None, "the caller has seen that it is no failure"
+    if value.wire == _STORED:
         return
     with contextlib.suppress(Exception):
         asked: Any = class_named(*_class_of_ask(history, int(arrival.message.key[-4:], 16)).split(":"))

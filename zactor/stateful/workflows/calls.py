@@ -505,7 +505,7 @@ def origin_of(address: str) -> int:
 
 def advice_on_renames(old: RunCommand, new: RunCommand) -> str:
     """Return how to declare a rename, if the recorded name is gone and the new command may be that one. Else ""."""
-    if old.sort != new.sort or (old.name, old.function) == (new.name, new.function):
+    if old.sort != new.sort:
         return ""
     if old.sort != STEP:
         come = [name for name in new.name.split(" | ") if name not in old.name.split(" | ")]

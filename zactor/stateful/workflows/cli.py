@@ -178,10 +178,11 @@ def cancel(
     wanted = selection_of(only, prefix, error, since, until, sql, will_act=True)
 
     async def work(client: TopologyClient) -> int:
-        if not _names_runs(client, address or [], wanted, CANCEL, is_all=is_all):
+        named = address or []
+        if not _names_runs(client, named, wanted, CANCEL, is_all=is_all):
             many = ManyRuns(client, CANCEL, timeout_s, as_json=as_json)
-            return await many.run(_started_nodes(client, address), wanted, is_dry_run=is_dry_run)
-        for each in dict.fromkeys(address or ()):
+            return await many.run(_started_nodes(client, named), wanted, is_dry_run=is_dry_run)
+        for each in dict.fromkeys(named):
             found = await (client.status if is_dry_run else client.cancel)(each, timeout_s)
             _show(each, found, as_json)
             if found.status == PARKED and found.is_cancelled:

@@ -380,7 +380,7 @@ class RunDriver:
             because = f"{ARRIVALS_SIZE_MAX >> 20} MiB of results wait for {run.context.name} already"
             if isinstance(arrival, AnswerArrival):
                 run.context.park(arrival.message, f"{because}; retry the run, and then this answer")
-            elif isinstance(arrival, StepArrival):  # the watchdog makes the step again when the run goes on
+            else:  # the watchdog makes the step again when the run goes on
                 run.log("warning", "step_result_not_kept", step=arrival.message.step, because=because)
 
     # --- turns
@@ -436,10 +436,11 @@ class RunDriver:
             # Code that has ended cannot get it. The next history does, if there is one: see `_end`.
             return None if execution.has_ended else RunTurn(run.now_ns, CANCELLED, ALL_STEPS, b"")
         promise = execution.keyed.get(arrival.key if isinstance(arrival, AskAgainArrival) else arrival.message.key)
-        if promise is not None and isinstance(arrival, AnswerArrival):
+        if promise is None:
+            return None
+        if isinstance(arrival, AnswerArrival):
             return answer_turn(promise, arrival.message, run.now_ns)
-        if promise is not None:
-            self._effects.ask(promise, wrapped(promise.details))
+        self._effects.ask(promise, wrapped(promise.details))
         return None
 
     def _awaited_signal(self, execution: Execution) -> _AwaitedSignal | None:
@@ -529,7 +530,7 @@ class RunDriver:
     def _look_ahead(self, execution: Execution, turn: RunTurn) -> Execution:
         """Return the execution to go on with: another one if an error leaves `run` after the cleanups of this turn."""
         run = self.run
-        errors = [(each.command.place, type(each.error)) for each in execution.new_errors if each.error is not None]
+        errors = [(each.command.place, type(each.error)) for each in execution.new_errors]
         sort = execution.cleanups[0].command.place, *errors
         if sort in execution.caught or all(issubclass(kind, Refused) for _, kind in errors):
             return execution
@@ -555,10 +556,9 @@ class RunDriver:
             self._effects.repeat_lost(execution)
             if run.execution is None:
                 return
-        has_calls = bool(execution.in_flight)  # before the next line, which may park the run
-        if has_calls and self._effects.permitted is not None:
+        if self._effects.permitted is not None:
             self._effects.attempt_permitted(execution)
-        if has_calls and self._effects.needs_watchdog(execution):
+        if execution.in_flight and self._effects.needs_watchdog(execution):
             span_ns = max(WATCHDOG_NS_MIN, min(run.now_ns - execution.now_ns, WATCHDOG_NS_MAX))
             watchdog_ns = min(run.header.alarm_ns or _NEVER, run.now_ns + span_ns)
             alarm_ns = min(alarm_ns or watchdog_ns, watchdog_ns)
@@ -600,7 +600,7 @@ class RunDriver:
             run.end_trace(header.status)
         run.context.note_waiting(is_waiting=False)
         self._warn_of_signals()
-        if header.status == REFUSED and error is not None:
+        if isinstance(error, Refused):
             self._log_refusal(error)
         run.context.cell.measured().count(f"runs_{header.status}", 1)
         run.context.effect(run.context.wake_askers)
@@ -663,10 +663,11 @@ class RunDriver:
     def _log_commit(self, execution: Execution, turn: RunTurn) -> None:
         """Log a turn after the commit. `crash_at_every_await` listens for this event."""
         context = self.run.context
-        has_result = turn.event in (RETURNED, RAISED)
         fields = {"key": context.key, "turn": execution.turns, "waits_for": turn.waits_for, "place": turn.place}
-        if has_result and execution.woken is not None and execution.woken.command.sort == STEP:
-            fields["idempotency_key"] = execution.woken.key
+        if turn.event in (RETURNED, RAISED):
+            assert execution.woken is not None, "this turn has given a command its result"
+            if execution.woken.command.sort == STEP:
+                fields["idempotency_key"] = execution.woken.key
         context.effect(context.hold, context.cell.kernel.log, "debug", context.cell, TURN_COMMITTED, fields)
 
     def _log_warnings(self, execution: Execution) -> None:

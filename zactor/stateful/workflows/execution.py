@@ -241,6 +241,9 @@ class Execution:
         assert self.keyed == calls, "a result finds each open step or ask, and no other"
         assert self.in_flight.keys() <= set(calls.values()), "only open steps and asks are in flight"
         assert self.unseen_errors.keys() <= self.failed.keys(), "only a failed call has an unseen error"
+        assert all(each.key for each in self.failed), "only steps and asks count as failed calls"
+        assert self.race is None, "a decided race leaves its losers at the end of its turn"
+        assert not self.loop.warnings, "the warnings of a stored turn are logged"
         times = set(self.times)
         for promise in promises:
             self._assert_goes_on(promise, has_time=(promise.due_ns, promise.number) in times)
@@ -250,7 +253,12 @@ class Execution:
         assert promise.waiters or promise not in self.awaited, "an awaited command has a waiter"
         if promise.command.sort == RECEIVE:
             assert (promise in self.receiving) == bool(promise.waiters), "a signal goes only to an awaited `receive`"
+        if promise.waiters and promise.command.name != TIMEOUT:
+            assert promise in self.awaited, "a command is awaited until its last waiter has left"
         if promise.is_abandoned:
+            assert promise.command.sort == STEP, "only a step is abandoned"
+            assert not promise.waiters, "an awaited step is not abandoned"
+            assert not promise.is_cancelled, "a cancelled step is not abandoned, since its end must come"
             assert promise not in self.in_flight, "the watchdog does not repeat an abandoned step"
         elif promise.command.sort == STEP:
             assert (promise in self.in_flight) != has_time, "a wanted step is either in flight or in a pause"
@@ -322,7 +330,8 @@ class Execution:
             turn.waits_for = command.name if command.sort == STEP else str(command)
             turn.place = command.place
             return
-        if self.main is not None and not self.main.is_done:
+        assert self.main is not None
+        if not self.main.is_done:
             self._describe_wait(turn)
 
     def _describe_wait(self, turn: RunTurn) -> None:
@@ -732,9 +741,10 @@ class Execution:
         while self.times:
             due_ns, number = self.times[0]
             promise = self.open.get(number)
-            is_wanted = promise is not None and (promise.waiters or promise.command.sort == STEP)
-            if promise is not None and is_wanted and promise.due_ns == due_ns and not promise.is_abandoned:
-                return promise
+            if promise is not None and promise.due_ns == due_ns:
+                is_wanted = promise.waiters or promise.command.sort == STEP
+                if is_wanted and not promise.is_abandoned:
+                    return promise
             heapq.heappop(self.times)
         return None
 

@@ -131,7 +131,8 @@ def row_of(execution: Execution, turn: RunTurn) -> bytes:
     if len(row) > ROW_SIZE_MAX - 16:  # the table also counts the row's key, and the header of the bytes
         raise row_full(len(row))
     size_max = RESULTS_SIZE_MAX + RESERVE_SIZE if execution.is_cancelled else RESULTS_SIZE_MAX
-    if execution.size + len(row) > size_max and not (execution.main and execution.main.is_done):
+    assert execution.main is not None
+    if execution.size + len(row) > size_max and not execution.main.is_done:
         raise results_full(execution.address)
     return row
 

@@ -1,11 +1,13 @@
 """The values of tools: the defaults that a schema gives, the approved parts, and what a replay would miss. Pure."""
 
+import enum
 import uuid
 from types import SimpleNamespace
 
 import pytest
 from pydantic import BaseModel, Field
 
+from zactor import RunStatus
 from zactor.stateful.workflows.agents.approved import PendingCall, approved_arguments, digests_of
 from zactor.stateful.workflows.agents.defaults import with_changed_defaults, with_defaults
 from zactor.stateful.workflows.agents.replay_checks import ChangeWatch, variables_of, varying_defaults
@@ -42,6 +44,14 @@ def test_each_part_of_the_arguments_has_a_digest_unless_a_factory_has_made_it():
     values["ring"].append(values["ring"])
     call = PendingCall({}, {}, {}, SimpleNamespace(validate_python=lambda *_, **__: values), None)
     assert list(digests_of(call)) == ["map", "map.'a b'", "map.1", "ticket", "ticket.id", "ring"]
+
+
+def test_a_set_of_members_is_approved_with_their_values_and_a_class_has_no_fields():
+    values = {"sizes": {enum.Enum("Size", {"big": 1}).big}, "kind": RunStatus}
+    call = PendingCall({}, {}, {}, SimpleNamespace(validate_python=lambda *_, **__: values), None)
+    digests = digests_of(call)
+    values["sizes"] = {enum.Enum("Size", {"big": 2}).big}
+    assert (list(digests), approved_arguments(call, {}, digests).changed) == (["sizes", "kind"], ["sizes"])
 
 
 def test_changed_data_and_varying_defaults_are_found_once_and_clients_are_ignored():

@@ -69,8 +69,7 @@ class _CallRecord(NamedTuple):
 
 def _pending(call: ToolCallPart, context: RunContext[object]) -> PendingCall:
     tool = context.tool_manager.tools.get(call.tool_name) if context.tools else None
-    schema = {} if tool is None else tool.tool_def.parameters_json_schema
-    validator = None if tool is None else tool.args_validator
+    schema, validator = ({}, None) if tool is None else (tool.tool_def.parameters_json_schema, tool.args_validator)
     return PendingCall(call.args or {}, call.args_as_dict(), schema, validator, context.validation_context)
 
 

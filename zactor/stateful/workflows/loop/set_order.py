@@ -53,9 +53,9 @@ class GivenOrder:
 
     def __init__(self, frame: FrameType) -> None:
         # asyncio runs `{ensure_future(f) for f in set(fs)}`. The list is `fs` until Python 3.12, and `aws` later.
-        given = frame.f_locals.get("fs", frame.f_locals.get("aws"))
+        given: Any = frame.f_locals.get("fs", frame.f_locals.get("aws"))
         is_ordered = isinstance(given, Collection) and not isinstance(given, set | frozenset)  # a generator is used up
-        awaitables = list(dict.fromkeys(given or ())) if is_ordered else []
+        awaitables = list(dict.fromkeys(given)) if is_ordered else []
         # asyncio asks for no task for a future, so the calls of `create_task` would not match the list.
         self.is_known = is_ordered and not any(map(asyncio.isfuture, awaitables))
         self.left: list[Any] = awaitables[::-1] if self.is_known else []  # `DrivenLoop._next_given` pops these
