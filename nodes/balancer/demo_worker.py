@@ -99,7 +99,7 @@ class DemoWorker(Actor):
         if isinstance(message, Order):
             self._begin(message.number)
         if self.breaks_one_in and not self.rng.randrange(self.breaks_one_in):
-            raise Broken("it needs a new start")
+            raise Broken("simulated fault: this worker needs a restart")
         await self._take_time()
         return self.ref.name
 
@@ -134,7 +134,7 @@ class DemoWorker(Actor):
     async def _take_time(self) -> None:
         since_ns = self.now_ns() - self._begun_ns
         if self.fails_every and since_ns % self.fails_every >= self.fails_every - self.fails_for:
-            raise Burnt("not now")
+            raise Burnt("simulated fault: this worker is temporarily failing")
         if self.stalls_every and since_ns % self.stalls_every >= self.stalls_every - self.stalls_for:
             await self.sleep((self.stalls_every - since_ns % self.stalls_every) / 1e9)
         await self.sleep(self.rng.expovariate(1e9 / self.takes))

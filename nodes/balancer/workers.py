@@ -235,7 +235,7 @@ class PoolWorker:
     def is_well(self) -> bool:
         """Whether the worker is healthy enough to get requests.
 
-        A stalled worker still counts as healthy if it handles several requests in parallel.
+        A worker that is taking far longer than usual counts as unhealthy, unless it handles requests in parallel.
         """
         if self.ejected_until_ns or self.is_draining or self.is_stuck or not self.weight:
             return False
@@ -266,7 +266,7 @@ class PoolWorker:
         return 0 if self.held else self.batch or 1
 
     def is_idle_since(self, since_ns: int) -> bool:
-        """Return whether the worker has held no request from `since_ns` until now."""
+        """Return whether the worker has been idle the whole time since `since_ns`."""
         return not self.held and max(self.answered_ns, self.failed_ns, self.given_back_ns) < since_ns
 
     def begun_ns(self) -> int:
@@ -290,8 +290,8 @@ class PoolWorker:
     def least_ns(self, request: Request, now_ns: int) -> float:
         """Estimate the shortest time in which the worker could answer `request`, including the wait in its queue.
 
-        The estimate normally adds the worker's usual service time to that wait. But if the request's timeout is shorter
-        than the service time, the request is assumed to be a quick one, and nothing is added.
+        The estimate is normally the wait plus the worker's usual service time. A request whose timeout is shorter than
+        that service time is assumed to be quick, so its estimate is just the wait.
         """
         is_quick = request.deadline_ns - request.arrived_ns < self.execution_ns
         own_count = 0 if is_quick else 1

@@ -149,13 +149,13 @@ def write_footer(chunk: int, size: int, checksums: Sequence[int]) -> bytes:
 def read_footer(footer: bytes, name: SealedName) -> bytes:
     """Return the packed checksums in a footer. Raises `Corrupt` if the footer is damaged, or is of another chunk."""
     if len(footer) != footer_size(name.size) or name.size > CHUNK_SIZE_MAX:
-        raise Corrupt(f"the footer has {len(footer)} bytes; {footer_size(name.size)} were written")
+        raise Corrupt(f"the chunk's footer has {len(footer)} bytes; expected {footer_size(name.size)}")
     chunk, size, magic, version, checksum = TAIL.unpack(footer[-TAIL.size :])
     if magic != MAGIC or crc32c(footer[:-4]) != checksum:
-        raise Corrupt("the footer is not what was written")
+        raise Corrupt("the chunk's footer is damaged")
     if version != VERSION:
-        raise Corrupt(f"the footer has version {version}; version {VERSION} is understood")
+        raise Corrupt(f"the footer has version {version}, but only version {VERSION} is supported")
     packed = footer[: -TAIL.size]
     if (chunk, size, crc32c(packed)) != (name.chunk, name.size, name.crc):
-        raise Corrupt(f"the footer is that of chunk {chunk:016x} of {size} bytes")
+        raise Corrupt(f"the footer belongs to a different chunk: {chunk:016x}, of {size} bytes")
     return packed

@@ -127,11 +127,11 @@ class TooManyLinks(Refused):
 
 
 class NotAFolder(Refused):
-    """The request needs a folder, such as a parent in a path, and found a file."""
+    """A folder was expected, but the path or one of its parents is a file."""
 
 
 class IsAFolder(Refused):
-    """The request needs a file, and found a folder."""
+    """A file was expected, but the path is a folder."""
 
 
 class NotEmpty(Refused):
@@ -139,11 +139,11 @@ class NotEmpty(Refused):
 
 
 class BadPath(Refused):
-    """The path is not valid: for example it is relative, is too long, or has '..' as a name."""
+    """The path is not valid: for example it is relative, is too long, or has a '..' component."""
 
 
 class Loop(Refused):
-    """Symbolic links lead in a circle, or a folder would be moved below itself."""
+    """Symbolic links form a loop, or you tried to move a folder into itself."""
 
 
 class NoRoom(Refused):
@@ -151,7 +151,7 @@ class NoRoom(Refused):
 
 
 class FileTooLarge(Refused):
-    """The file would exceed the limit on its size, on its number of chunks, or on its number of written ranges."""
+    """The file would have too many bytes, too many chunks, or too many separately written byte ranges."""
 
 
 class LeaseExpired(Refused):
@@ -202,13 +202,13 @@ class Replaced(Refused):
 
 
 class ReadOnly(Refused):
-    """The name belongs to a snapshot, which cannot be changed (EROFS)."""
+    """The path is inside a snapshot, and snapshots are read-only (EROFS)."""
 
 
 class NotUpgraded(Refused):
-    """The request needs a feature that a metadata server or the client may be too old to support.
+    """A metadata server or the client may be too old for a feature that the request needs.
 
-    Examples of such features are hard links, and files that consist of byte ranges.
+    Examples of such features are hard links, and modifying a file in place.
     """
 
 

@@ -40,7 +40,7 @@ def join(folder: str, name: str) -> str:
 def single_name(name: str) -> bytes:
     """Return the name of one entry in UTF-8. Raises `BadPath`."""
     if not name or "/" in name:
-        raise BadPath(f"{name!r} is not a single name")
+        raise BadPath(f"invalid file name {name!r}: it must not be empty or contain '/'")
     return plain_name(name) or split(f"/{name}")[0]
 
 
@@ -77,15 +77,15 @@ def _encode(text: str, what: str) -> bytes:
     except UnicodeEncodeError:
         raise BadPath(f"the {what} {text!r} is not valid Unicode") from None
     if len(encoded) > PATH_SIZE_MAX:
-        raise BadPath(f"a {what} of {len(encoded)} bytes; the limit is {PATH_SIZE_MAX}")
+        raise BadPath(f"the {what} is too long: {len(encoded)} bytes; the limit is {PATH_SIZE_MAX}")
     return encoded
 
 
 def _check_name(name: bytes, path: str) -> None:
     if not name:
-        raise BadPath(f"the path {path!r} has an empty part; write '/' once, and none at its end")
+        raise BadPath(f"the path {path!r} must not contain '//' or end with '/'")
     if name in (b".", b".."):
-        raise BadPath(f"the path {path!r} has a {name.decode()!r} in it")
+        raise BadPath(f"the path {path!r} must not have {name.decode()!r} as a component")
     _check_size(name, path)
 
 

@@ -358,7 +358,7 @@ NEEDS_NODE = object()
 
 
 def _no_extension(_code: int, _content: memoryview) -> None:
-    raise ValueError("an object")
+    raise ValueError("the value contains a msgpack extension type")
 
 
 _decode = msgspec.msgpack.Decoder(ext_hook=_no_extension).decode

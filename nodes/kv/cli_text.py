@@ -67,7 +67,7 @@ def parse_condition(written: str) -> op.Condition:
         raise UserError(f"{relation!r} in {written!r} is not one of {' '.join(get_args(op.Relation))}")
     is_number = expected.isascii() and expected.isdigit()
     if target != "value" and not is_number:
-        raise UserError(f"{expected!r} in {written!r} must be a number to be compared with the {target}")
+        raise UserError(f"{expected!r} in {written!r} must be a number, since it is compared with the key's {target}")
     value = typed(expected) if target == "value" else int(expected)
     return op.Condition(typed(key), cast("op.Target", target), cast("op.Relation", relation), value)
 

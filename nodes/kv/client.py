@@ -224,7 +224,7 @@ class KvClient:
     ) -> Awaitable[Any]:
         """Send any query to the store, such as a `Get` or a `Range`.
 
-        The store's answer is passed to the function `take`, and you get the result of that function.
+        The result is `take(answer)`. By default, `take` returns the store's answer unchanged.
         """
         if question.__class__ is not op.Get or not 0 < len(question.key) <= op.KEY_SIZE_MAX:
             check_limits(question)
@@ -334,7 +334,10 @@ class KvClient:
         await self._session.ask(Rewind(given=revision))
 
     async def renew(self) -> None:
-        """Keep an idle client's session alive. Otherwise the session expires, and the next change opens a new one."""
+        """Keep the client's session alive while the client is idle.
+
+        If you do not call this, the session expires, and the client opens a new session for its next write.
+        """
         await self._session.renew()
 
     async def close(self) -> None:

@@ -39,14 +39,16 @@ class LeaseTable:
         """Return the record of the lease with this id. Raises `NoLease`."""
         held = self.by_id.get(lease)
         if held is None:
-            raise NoLease(f"there is no lease {lease}: it has ended, or never was")
+            raise NoLease(f"there is no lease {lease}: it has ended, or never existed")
         return held
 
     def check_room(self, lease: int, count: int = 1) -> None:
         """Check that a lease exists and may have `count` more keys. Raises `NoLease` and `TooMuch`."""
         self.find(lease)
         if len(self._keys[lease]) + count > LEASE_KEYS_MAX:
-            raise TooMuch(f"lease {lease} has {len(self._keys[lease])} keys of {LEASE_KEYS_MAX}; take another one")
+            raise TooMuch(
+                f"lease {lease} has {len(self._keys[lease])} keys, and the limit is {LEASE_KEYS_MAX}; use another lease"
+            )
 
     def keys(self, lease: int) -> list[bytes]:
         """Return the keys of a lease, in order."""
@@ -82,7 +84,7 @@ class LeaseTable:
     def grant(self, lease: int, ttl_ns: int, time_ns: int) -> None:
         """Create a lease that expires `ttl_ns` after `time_ns`. Raises `TooMuch` beyond `LEASES_MAX` leases."""
         if len(self.by_id) >= LEASES_MAX:
-            raise TooMuch(f"there are {LEASES_MAX} leases; use one for several keys, or revoke some")
+            raise TooMuch(f"too many leases: the limit is {LEASES_MAX}; share a lease among keys, or revoke some")
         self._set(StoredLease(lease, ttl_ns, time_ns + ttl_ns))
         self._keys[lease] = {}
         heappush(self._ends, (time_ns + ttl_ns, lease))

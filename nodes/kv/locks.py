@@ -299,5 +299,5 @@ class Election:
         await self.lock.change_value(value)
 
     async def resign(self) -> None:
-        """Give up the leadership or the candidacy, so that the next candidate leads."""
+        """Withdraw from the election. If this candidate is the leader, the next candidate takes over."""
         await self.lock.release()

@@ -119,7 +119,7 @@ def check_size(key: bytes, value: bytes) -> None:
     if len(value) > VALUE_SIZE_MAX:
         raise value_too_large(f"{len(value)} bytes")
     if not 0 < len(key) <= KEY_SIZE_MAX:
-        raise TooMuch(f"a key has 1 to {KEY_SIZE_MAX} bytes, this one has {len(key)}")
+        raise TooMuch(f"a key must have 1 to {KEY_SIZE_MAX} bytes, but this one has {len(key)}")
 
 
 # --- items
@@ -180,7 +180,9 @@ Relation = Literal["=", "!=", "<", ">"]
 
 
 class Condition(msgspec.Struct, frozen=True, array_like=True):
-    """A condition of a transaction: compares the value, the version, a revision or the lease of a key with `expected`.
+    """A condition of a transaction, which compares one property of a key with `expected`.
+
+    `target` selects the property: the key's value, its version, one of its revisions, or its lease.
 
     If the key does not exist, its version, revisions and lease count as 0. A comparison of its value is then true only
     for the relation `!=`.
@@ -418,7 +420,7 @@ class Status(msgspec.Struct, frozen=True, array_like=True, tag="i"):
 
 
 class Changes(msgspec.Struct, frozen=True, array_like=True, tag="c"):
-    """The next changes that a watch has found, in order.
+    """A batch of changes from `KvClient.watch`, oldest first.
 
     `items` has all changes up to and including `revision`. To resume the watch later, start at `revision + 1`.
     """

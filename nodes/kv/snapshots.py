@@ -152,5 +152,5 @@ def _decode_head(part: bytes) -> StoreHead:
     if not isinstance(head, StoreHead):
         raise Corrupt("a snapshot is damaged: it does not begin with a header")
     if head.format != FORMAT:
-        raise Corrupt(f"a snapshot in format {head.format}; this version reads {FORMAT}")
+        raise Corrupt(f"the snapshot has format {head.format}, but this version reads {FORMAT}")
     return head

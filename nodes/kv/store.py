@@ -25,12 +25,14 @@ import msgspec
 
 from zactor.errors import Refused
 from zactor.message import UNDECODABLE, encode
+from zactor.replication.old_wording import old_text
 from zactor.replication.statemachine import Entry, WatchAnswer, frozen_snapshot
 
 from . import operations as op
 from .backlog import Backlog
 from .items import Items, weight
 from .leases import LeaseTable
+from .old_refusals import OLD_REFUSALS
 from .operations import is_in
 from .renumbering import Renumbering
 from .snapshots import freeze, restore
@@ -47,6 +49,7 @@ class Store:
     answer_type = op.Outcome | op.Answer | op.Changes | op.RevisionPart
 
     _refusal_of_former_watch = op.Compacted  # see `zactor.replication.reads`
+    _has_old_wording = False  # a replay sets this; see `zactor.replication.old_wording`
     _origin = 0
 
     def __init__(self) -> None:
@@ -98,11 +101,15 @@ class Store:
             operation = op.decode_operation(body)
             return encode(self._operations[operation.__class__](operation))
         except Refused as error:
-            return encode(op.Denied(self.revision, error.wire, str(error)))
+            return encode(self._denied(error))
         except UNDECODABLE as error:
             if not body:  # an empty entry only advances the time
                 return b""
-            return encode(op.Denied(self.revision, Refused.wire, f"this is nothing that the store does: {error}"))
+            return encode(self._denied(Refused(f"the store cannot decode this change: {error}")))
+
+    def _denied(self, error: Refused) -> op.Denied:
+        text = old_text(str(error), OLD_REFUSALS) if self._has_old_wording else str(error)
+        return op.Denied(self.revision, error.wire, text)
 
     def end_session(self, session: int) -> None:
         """Do nothing: no key belongs to a session. A key that should vanish with its client needs a lease."""
@@ -412,7 +419,10 @@ def check(transaction: op.Transaction) -> None:
     """Raise `Refused` for a condition of the wrong type, and `Conflicting` if an outcome changes a key twice."""
     for condition in transaction.conditions:
         if isinstance(condition.expected, bytes) is not (condition.target == "value"):
-            raise Refused(f"a condition compares a {condition.target} with a {type(condition.expected).__name__}")
+            raise Refused(
+                f"a condition cannot compare a key's {condition.target} with an object of type "
+                f"{type(condition.expected).__name__}"
+            )
     for steps in (transaction.success, transaction.failure):
         puts: dict[bytes, None] = {}
         for step in steps:
@@ -424,7 +434,7 @@ def check(transaction: op.Transaction) -> None:
             if isinstance(step, op.Delete):
                 key = next((key for key in puts if is_in(key, step.key, step.end)), None)
                 if key is not None:
-                    raise op.Conflicting(f"the transaction puts and deletes {key!r}")
+                    raise op.Conflicting(f"a transaction cannot both put and delete {key!r}")
 
 
 def holds(condition: op.Condition, item: op.Item | None) -> bool:
@@ -472,7 +482,9 @@ def plan_delete(store: Store, delete: op.Delete) -> tuple[list[bytes], op.Delete
     keys, more = keys_to_delete(store, delete)
     previous = tuple([store.items.by_key[key] for key in keys]) if delete.previous else ()
     if size_of(previous) > op.ANSWER_SIZE_MAX:
-        raise op.TooMuch(f"previous values have more than {op.ANSWER_SIZE_MAX} bytes; delete them with a limit")
+        raise op.TooMuch(
+            f"cannot return more than {op.ANSWER_SIZE_MAX} bytes of previous values; pass `limit` to delete fewer keys"
+        )
     return keys, op.Deleted(store.revision, len(keys), more, previous)
 
 
@@ -482,5 +494,5 @@ def keys_to_delete(store: Store, delete: op.Delete) -> tuple[list[bytes], bool]:
     keys = list(islice(store.items.keys(delete.key, delete.end), limit + 1))
     more = len(keys) > limit
     if more and not delete.limit:
-        raise op.TooMuch(f"the range has more than {limit} keys; delete them with a limit, until there are no more")
+        raise op.TooMuch(f"the range has more than {limit} keys; pass `limit` to delete them in batches")
     return keys[:limit], more

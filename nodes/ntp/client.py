@@ -338,7 +338,11 @@ class NtpClient(Actor):
             self._send(source, result)
             return
         if result == "jumped":
-            self.log.warning("source_jumped", source=source.name, because="four answers contradict the earlier ones")
+            self.log.warning(
+                "source_jumped",
+                source=source.name,
+                because="the source's last four time samples disagree with its earlier samples",
+            )
         elif result.startswith("kiss "):
             code = result.removeprefix("kiss ")
             self.log.warning("kiss_of_death", source=source.name, code=code, rule="RFC 5905 7.4")

@@ -25,7 +25,7 @@ class Quorums(msgspec.Struct, frozen=True, array_like=True):
         count = len(set(self.acceptors))
         if not count or count < len(self.acceptors):
             raise UserError(
-                f"acceptors: expected one at least, and each once, found {', '.join(self.acceptors) or '-'}"
+                f"acceptors: expected at least one name and no duplicates, found {', '.join(self.acceptors) or '-'}"
             )
         for name, size in (("phase1", self.phase1), ("phase2", self.phase2)):
             if not 1 <= size <= count:

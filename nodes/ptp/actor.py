@@ -391,7 +391,9 @@ class PtpClock(Actor):
             return
         if self._estimator.add(measurement.exchange, measurement.bound_ns) == "jumped":
             self.log.warning(
-                "source_jumped", source=self._core.master, because="four answers contradict the earlier ones"
+                "source_jumped",
+                source=self._core.master,
+                because="the source's last four time samples disagree with its earlier samples",
             )
             self._servo = PiServo()
         if self._estimator.is_contradicted:

@@ -145,7 +145,7 @@ def test_a_leader_replaces_a_snapshot_that_arrives_damaged(stage: Simulated, kin
     machine.flip(snapshot, 8 * 300_000)
 
     stage.until(lambda: far.has_caught_up)
-    assert "of no use here" in stage.logged("snapshot_not_sent")[0]["because"]
+    assert "snapshot cannot be used" in stage.logged("snapshot_not_sent")[0]["because"]
     assert far.carried_bytes < 2.2 * size
 
 

@@ -58,7 +58,7 @@ class Policy:
 
         Return None (also named `HOLD`) to leave the request in the queue. The balancer then asks again later.
 
-        `workers` has the workers that are healthy and have a free slot, and is never empty.
+        `workers` contains only healthy workers with a free slot. It is never empty.
         """
         raise NotImplementedError
 
@@ -82,7 +82,7 @@ class Policy:
         """Called when a worker has answered or refused a request, `took_ns` after the request was sent."""
 
     def on_error(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
-        """Called when a request that was sent to `worker` fails, is cancelled or is withdrawn, and so has no answer.
+        """Called when a request to `worker` ends without an answer: it failed, or was cancelled or withdrawn.
 
         Do not use this event to estimate latency. A worker that fails at once would seem to be the fastest.
         """

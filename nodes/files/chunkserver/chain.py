@@ -156,7 +156,7 @@ class ForwardedRequest:
         if successor is None:
             return
         if self._answer is None:
-            raise ChainBroken(f"{successor.ref.name}: it is down: {successor.down}")
+            raise ChainBroken(f"{successor.ref.name}: this server is down: {successor.down}")
         try:
             await self._answer
             successor.has_answered = True

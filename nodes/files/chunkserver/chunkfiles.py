@@ -297,7 +297,7 @@ class ChunkFiles:
         wrong = bad_block(content, checksums)
         if wrong is not None:
             self._forget_footer(name.chunk)
-            raise Corrupt(f"block {first + wrong} is not what was written")
+            raise Corrupt(f"block {first + wrong} is damaged: its checksum is wrong")
         return Piece(content, checksums)
 
     async def footer(self, name: SealedName) -> bytes:

@@ -225,7 +225,7 @@ class SegmentStore:
         stored = await self._disk.read(self._file(location.segment), location.offset, OVERHEAD + location.size)
         content = content_of(stored, chunk, location.crc)
         if content is None:
-            raise Corrupt(f"its record in {self._file(location.segment)} is not what was written")
+            raise Corrupt(f"the chunk's record in {self._file(location.segment)} is damaged")
         return Piece(content, block_checksums(content))
 
     async def contents(self, locations: dict[int, ChunkLocation]) -> dict[int, bytes]:
@@ -251,7 +251,7 @@ class SegmentStore:
                 at = location.offset - start
                 content = content_of(stored[at : at + OVERHEAD + location.size], chunk, location.crc)
                 if content is None:
-                    raise Corrupt(f"the record of chunk {chunk:016x} is not what was written")
+                    raise Corrupt(f"the record of chunk {chunk:016x} is damaged")
                 contents[chunk] = content
         return contents
 

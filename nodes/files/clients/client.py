@@ -139,7 +139,7 @@ class FilesClient:
     def origin(self) -> int | None:
         """The cluster id of the file system, or None if no server has answered this client yet.
 
-        The id changes if the file system starts over with a new metadata log.
+        The id changes if the metadata log is created anew, for example after its state was deleted.
         """
         origin: int | None = vars(self).get("origin", self._metadata.origin)
         return origin
@@ -163,7 +163,7 @@ class FilesClient:
         mtime_ns: int | None = None,
         progress: Progress | None = None,
     ) -> Stat:
-        """Store a file, and return its `Stat` once it is on the disks. The file appears whole or not at all.
+        """Store a file atomically, and return its `Stat` once the data has been written to disk.
 
         If file servers fail during the call, the call continues as long as one copy of each chunk is left. If `source`
         supports `seek`, the call can continue even after all copies of a chunk are lost.
@@ -355,7 +355,7 @@ class FilesClient:
 
         The reader *pins* its version, so that the servers do not free it. `pin=False` saves two writes to the metadata
         log, but a read then raises `Replaced` if the file was replaced or removed meanwhile.
-        A client whose key has only the right `read` never pins.
+        If the client's access key is read-only, the file is never pinned.
         """
         if pin and self._metadata.level == "linearizable":
             with suppress(Forbidden):  # a pin is a change, which the right `read` does not allow
@@ -489,7 +489,7 @@ class FilesClient:
         await self._metadata.change(MakeLink(path, target), Done)
 
     async def hard_link(self, source: str, path: str, *, replace: bool = False) -> Stat:
-        """Give the file or symbolic link `source` the additional name `path`, as link(2) does. Return its `Stat`.
+        """Create a hard link at `path` to the file or symbolic link `source`, and return its `Stat`.
 
         Bytes that you `append` under one name are visible under all names of the file. In contrast, `put` stores a new
         file under one name, and the other names keep the old content.
@@ -508,7 +508,9 @@ class FilesClient:
         await self._metadata.change(Remove(path), Done)
 
     async def rename(self, path: str, to: str, replace: bool = True) -> None:
-        """Rename a file or folder atomically. Unlike rename(2), this removes `path` even if `to` is a hard link to it.
+        """Rename the file or folder `path` to `to`, atomically.
+
+        If both paths are hard links to the same file, `path` is removed, whereas rename(2) would do nothing.
 
         Raises:
             AlreadyExists: `to` exists, and `replace` is False.
@@ -519,11 +521,11 @@ class FilesClient:
         await self._metadata.change(Rename(path, to, replace), Done)
 
     async def chmod(self, path: str, mode: int) -> None:
-        """Set the permissions of a file or folder. They are stored, and not enforced."""
+        """Set the permissions of a file or folder. zactor stores them, but does not enforce them."""
         await self._metadata.change(SetMode(path, mode), Done)
 
     async def set_time(self, path: str, mtime_ns: int) -> None:
-        """Set the time of the last change of a file or folder, in nanoseconds since 1970."""
+        """Set the modification time of a file or folder, in nanoseconds since 1970."""
         await self._metadata.change(SetTime(path, mtime_ns), Done)
 
     async def set_xattrs(self, path: str, values: Mapping[bytes, bytes | None]) -> Stat:

@@ -148,7 +148,7 @@ class Files:
             self._client.close()
 
     def run(self, work: Callable[[FilesClient], Coroutine[Any, Any, A]]) -> A:
-        """Call the async function `work` with the `FilesClient`, in the client's thread, and return its result."""
+        """Run `await work(client)` in the background thread, and return the result. `client` is the `FilesClient`."""
         return self._client.run(lambda _client: work(self._files))
 
     # --- content
@@ -273,7 +273,7 @@ class Files:
         self.run(lambda files: files.symlink(path, target))
 
     def hard_link(self, source: str, path: str, *, replace: bool = False) -> Stat:
-        """Give the file `source` the additional name `path`, as link(2) does. See `FilesClient.hard_link`."""
+        """Create a hard link at `path` to the file `source`. See `FilesClient.hard_link`."""
         return self.run(lambda files: files.hard_link(source, path, replace=replace))
 
     def remove(self, path: str) -> None:
@@ -288,11 +288,11 @@ class Files:
         self.run(lambda files: files.rename(path, to, replace))
 
     def chmod(self, path: str, mode: int) -> None:
-        """Set the permissions of a file or folder. They are stored, and not enforced."""
+        """Set the permissions of a file or folder. zactor stores them, but does not enforce them."""
         self.run(lambda files: files.chmod(path, mode))
 
     def set_time(self, path: str, mtime_ns: int) -> None:
-        """Set the time of the last change of a file or folder, in nanoseconds since 1970."""
+        """Set the modification time of a file or folder, in nanoseconds since 1970."""
         self.run(lambda files: files.set_time(path, mtime_ns))
 
     def set_xattrs(self, path: str, values: Mapping[bytes, bytes | None]) -> Stat:
@@ -405,7 +405,7 @@ class Files:
         return self.run(lambda files: trees.get_tree(files, path, local, resume=resume, progress=progress))
 
     def remove_tree(self, path: str) -> int:
-        """Remove a file, or a folder with its whole content. Return the number of removed names. Raises `NotFound`."""
+        """Remove a file, or a folder with its contents. Return how many entries were removed. Raises `NotFound`."""
         return self.run(lambda files: trees.remove_tree(files, path))
 
     def walk(self, path: str) -> Iterator[tuple[str, Stat]]:

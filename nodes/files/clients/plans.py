@@ -225,7 +225,7 @@ class TransferPlanner:
             earlier = self._written_by.get(folder)
             if earlier is not None and earlier.found.kind != "folder":
                 raise NotAFolder(
-                    f"{pair.target} needs {folder} to be a folder, but the file {earlier.source} goes there"
+                    f"cannot create {pair.target}: its parent {folder} is also the target of the file {earlier.source}"
                 )
             self._parent_folders.add(folder)
             folder = folder.rpartition("/")[0]

@@ -368,7 +368,8 @@ class _ArchiveRestorer:
             if not f"{path}/".startswith(f"{self._path}/"):
                 fix = "remove the link, or restore that part into its target"
                 raise Refused(
-                    f"was skipped, since its path leads through a link out of the folder, to {path or '/'}; {fix}"
+                    "was skipped, since its path leads through a link that points outside of the target folder, "
+                    f"to {path or '/'}; {fix}"
                 )
         return "/".join([path, *parts[-1:]])
 

@@ -101,7 +101,9 @@ class RequestsById:
 
     def _check_era(self, era: int) -> None:
         if era not in (0, self._superblock.era):
-            raise OtherEra("the file system was restored or replaced since the file was found; open it again")
+            raise OtherEra(
+                "the file system was restored or replaced after this file was looked up; open the file again"
+            )
 
     def _make(self, change: op.MakeEntry, time_ns: int) -> op.Stat:
         resolved = self._free_place(change.place)
@@ -218,16 +220,16 @@ class RequestsById:
     def _prepare_store(self, change: op.StoreFile, time_ns: int) -> tuple[ResolvedPath, Facts]:
         """Check where a `StoreFile` goes, and return that name and the facts of the new version."""
         if change.is_append and (change.written is None or change.place is not None):
-            raise BadCommit("an append needs a put, and a file that exists")
+            raise BadCommit("an append requires uploaded data and an existing file")
         if change.place is not None:
             resolved = self._free_place(change.place)
             if not ROOT < change.id < self._superblock.next_inode or change.id in self._tables.keys_by_id:
-                raise BadCommit(f"{change.id} is no reserved id")
+                raise BadCommit(f"the file id {change.id} was not reserved, or is already in use")
             return resolved, Facts(time_ns, change.id)
         resolved, inode = self._find(change.id)
         name = resolved.name.decode()
         if self._inodes.file(inode) is None or self._tables.facts(inode).special:
-            raise BadCommit(f"{name} is no regular file")
+            raise BadCommit(f"{name} is not a regular file")
         self._tree.check_writable(resolved, name)
         check_expected(op.Part(name, change.expected), inode)
         return resolved, self._contents.next_facts(inode, time_ns)
@@ -289,7 +291,7 @@ class RequestsById:
         try:
             content = self._inodes.version(inode, wanted.reads_ranges, resolved.name)
         except NotFound:
-            raise FileGone(f"the file {wanted.id} has no such version any more") from None
+            raise FileGone(f"the requested version of file {wanted.id} no longer exists") from None
         return op.Found(self._superblock.era, index, content.stat, resolved.parent, content.chunks, content.ranges)
 
     def _lock_state(self, lasting_id: int, lock: op.FileLock, index: int) -> op.LockState:
@@ -332,7 +334,7 @@ class RequestsById:
     def _free_place(self, place: op.Place) -> ResolvedPath:
         resolved = self._resolve(place)
         if resolved.inode is not None:
-            raise AlreadyExists(f"there is a {place.name} already")
+            raise AlreadyExists(f"{place.name} already exists")
         self._tree.check_writable(resolved, place.name)
         return resolved
 

@@ -111,7 +111,9 @@ class ContentChanges:
         if change.attributes:
             size = sum(len(name.encode()) + len(value) for name, value in change.attributes)
             if size > ATTRIBUTES_SIZE_MAX:
-                raise AttributesTooLarge(f"attributes of {size} bytes; a file has at most {ATTRIBUTES_SIZE_MAX}")
+                raise AttributesTooLarge(
+                    f"the attributes are too large: {size} bytes, but the limit is {ATTRIBUTES_SIZE_MAX}"
+                )
         try:
             resolved = self._tree.resolve_new_file(change.path, replace=change.replace)
         except NotFound:
@@ -198,4 +200,4 @@ def check_expected(change: _NewFile | op.Part, inode: int | None) -> None:
         return
     if inode is None:
         raise NotFound(f"there is no file {change.path}; version {change.expected} was expected")
-    raise OtherVersion(f"{change.path} is version {inode}; {change.expected} was expected")
+    raise OtherVersion(f"{change.path} has version {inode}, but version {change.expected} was expected")

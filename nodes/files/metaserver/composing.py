@@ -84,10 +84,10 @@ class FileComposer:
             check_expected(wanted, inode)
             parts[inode] = _Part(resolved, file)
         if len(parts) != len(change.parts):
-            raise BadCommit("a file is named twice among the parts; copy it first")
+            raise BadCommit("the same file is listed twice in `parts`; to repeat a file, make a copy of it first")
         has_composed = any(part.file.chunks == COMPOSED for part in parts.values())
         if len(parts) > 1 and has_composed and not self._must_share(parts):
-            raise BadCommit("a part is composed itself; copy it first")
+            raise BadCommit("a file that was made by `compose` cannot be used as a part; make a copy of it first")
         return parts
 
     def _must_share(self, parts: dict[int, _Part]) -> bool:
@@ -100,7 +100,7 @@ class FileComposer:
         """Return the checksum of a file that has all chunks of the parts. Raises `FileTooLarge`."""
         crcs = [stored.crc for inode, part in parts.items() for _, _, stored in self._inodes.pieces(inode, part.file)]
         if len(crcs) > CHUNKS_MAX:
-            raise FileTooLarge(f"the parts have {len(crcs)} chunks; a file has at most {CHUNKS_MAX}")
+            raise FileTooLarge(f"the combined file would have {len(crcs)} chunks, but the limit is {CHUNKS_MAX}")
         return file_checksum(crcs)
 
     def _ranges_of(self, parts: dict[int, _Part]) -> RangeList | None:
@@ -117,7 +117,7 @@ class FileComposer:
             for each in self._inodes.ranges(inode, part.file):
                 ranges.add(each.size, each.chunk, each.offset)
             if len(ranges) > RANGES_MAX or ranges.size > FILE_SIZE_MAX:
-                raise FileTooLarge(f"the parts have more than {RANGES_MAX} ranges, or {FILE_SIZE_MAX} bytes")
+                raise FileTooLarge(f"the combined file would exceed {RANGES_MAX} byte ranges or {FILE_SIZE_MAX} bytes")
         return ranges
 
     # --- the two ways

@@ -119,9 +119,9 @@ class FolderSnapshots:
         self._check_new(change.name)
         _, source = self._tree.inode(change.path)
         if source not in self._tables.folders:
-            raise NotAFolder(f"{change.path} is not a folder; a snapshot is of a folder, and a copy keeps a file")
+            raise NotAFolder(f"{change.path} is not a folder; only folders have snapshots, so copy the file instead")
         if source in self._tables.read_only:
-            raise BadPath(f"{change.path} is in {op.SNAPSHOTS}, and never changes; name a folder outside of it")
+            raise BadPath(f"cannot take a snapshot of {change.path}; choose a folder outside of {op.SNAPSHOTS}")
 
         tables = self._tables
         if not self.by_name:
@@ -142,9 +142,9 @@ class FolderSnapshots:
             raise BadPath(f"{name!r} cannot be the name of a snapshot; give a name without '/', such as monday")
         split(f"/{name}")  # raises for any other name that no folder can have
         if name in self.by_name:
-            raise AlreadyExists(f"there is a snapshot {name} already; choose another name, or remove that snapshot")
+            raise AlreadyExists(f"the snapshot {name} already exists; choose another name, or remove that snapshot")
         if not self.by_name and self._tables.find(ROOT, FOLDER_NAME) is not None:
-            raise AlreadyExists(f"snapshots need the name {op.SNAPSHOTS}, which is taken; rename or remove it first")
+            raise AlreadyExists(f"snapshots are kept in {op.SNAPSHOTS}, but that path is in use; rename or remove it")
         if len(self.by_name) >= SNAPSHOTS_MAX:
             raise TooMany(f"there are {SNAPSHOTS_MAX} snapshots, which is the limit; remove some")
         if len(self._unfinished) >= UNFINISHED_MAX:

@@ -89,7 +89,7 @@ class Inodes:
         """Return the `Stat` and all chunks of the file with this inode. Raises `NotFound`, `NotUpgraded`."""
         file = self.file(inode)
         if file is None or not all(stored.servers for stored in chunks_of(file)):  # ranges may keep only some chunks
-            raise NotFound(f"version {inode} of a file is gone")
+            raise NotFound(f"version {inode} of the file no longer exists")
         return self._content(name, inode, file, reads_ranges)
 
     def _content(self, name: bytes, inode: int, file: FileInode, reads_ranges: bool) -> op.Content:

@@ -54,10 +54,10 @@ class LockTable:
         before = self._locks.get(file, [])
         locks = _with(before, wanted)
         if len(locks) > max(FILE_LOCKS_MAX, len(before)):
-            raise TooMany(f"a file has at most {FILE_LOCKS_MAX} locks")
+            raise TooMany(f"too many locks: a file can have at most {FILE_LOCKS_MAX}")
         files = self._files.get(wanted.session, set())
         if wanted.kind != "none" and file not in files and len(files) >= SESSION_FILES_MAX:
-            raise TooMany(f"a mount has locks on at most {SESSION_FILES_MAX} files")
+            raise TooMany(f"too many locked files: a mount can lock at most {SESSION_FILES_MAX}")
         self._replace(file, wanted.session, locks)
 
     def add(self, file: int, lock: FileLock) -> None:

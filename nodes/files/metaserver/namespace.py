@@ -41,6 +41,7 @@ from typing import Any, TypeAlias
 from zactor.errors import Refused
 from zactor.message import UNDECODABLE, encode
 from zactor.moved.members import MEMBERS_OF_A_NAMESPACE, keep_former_members
+from zactor.replication.old_wording import old_text
 from zactor.replication.statemachine import Entry, frozen_snapshot
 
 from .. import operations as op
@@ -56,6 +57,7 @@ from .keyorder import page_of_keys
 from .lifetimes import FileLifetimes
 from .locks import LockTable
 from .naming import NameChanges
+from .old_refusals import OLD_REFUSALS
 from .open_files import FreedChunk, Pins, Writes
 from .relocating import relocate
 from .servers import ServerTable
@@ -100,6 +102,7 @@ class Namespace:
     query_type = op.Question
     answer_type = tuple[op.Outcome, ...] | op.Answer
     _enclosing_types = (op.GetDated, op.Dated)  # see `zactor.recording.machines`
+    _has_old_wording = False  # a replay sets this; see `zactor.replication.old_wording`
 
     def __init__(self) -> None:
         self._index = 0  # of the last entry
@@ -194,9 +197,10 @@ class Namespace:
         try:
             changes = op.decode_operations(entry.body)
         except UNDECODABLE as error:
-            return encode((op.Denied(Refused.wire, f"these are no changes of a namespace: {error}"),))
+            return encode((self._denied(Refused(f"the metadata server cannot decode these changes: {error}")),))
         if len(changes) > op.OPERATIONS_MAX:
-            return encode((op.Denied(Refused.wire, f"{len(changes)} changes; one body has {op.OPERATIONS_MAX}"),))
+            too_many = Refused(f"the request has {len(changes)} changes, but the limit is {op.OPERATIONS_MAX}")
+            return encode((self._denied(too_many),))
         if not self.superblock.allowed_format and not _CHANGES_OF_THE_FORMAT.isdisjoint(map(type, changes)):
             return encode((op.Denied(NotUpgraded.wire, "not all metadata servers are known to run 0.6 or later"),))
         if not self.superblock.era and not _CHANGES_BY_ID.isdisjoint(map(type, changes)):
@@ -221,8 +225,12 @@ class Namespace:
         try:
             outcome = self._handlers[type(change)](change, entry)
         except Refused as error:
-            return op.Denied(error.wire, str(error))
+            return self._denied(error)
         return DONE if outcome is None else outcome
+
+    def _denied(self, error: Refused) -> op.Denied:
+        text = old_text(str(error), OLD_REFUSALS) if self._has_old_wording else str(error)
+        return op.Denied(error.wire, text)
 
     def _pin(self, change: op.Pin, entry: Entry) -> op.Content:
         """Pin a file for a reader, and return its `Stat` and chunks.
@@ -242,7 +250,7 @@ class Namespace:
 
     def _add_pin(self, session: int, inode: int, chunk_count: int) -> None:
         if self._pinned_chunks + chunk_count > CHUNKS_MAX:
-            raise TooMany(f"the answer to one body shows at most {CHUNKS_MAX} chunks; pin fewer files at once")
+            raise TooMany(f"the requested files have more than {CHUNKS_MAX} chunks in total; open fewer files at once")
         self.pins.add(session, inode)
         self._pinned_chunks += chunk_count
 

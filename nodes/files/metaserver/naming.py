@@ -39,7 +39,7 @@ class NameChanges:
         source, _ = self._tree.inode(change.source, follow=False)
         goal = self._tree.resolve(change.path, follow=False)
         if goal.inode is not None and not change.replace:
-            raise AlreadyExists(f"there is a {change.path} already")
+            raise AlreadyExists(f"{change.path} already exists")
         stat = self._tree.add_name(source, goal, change.source, change.path, entry.time_ns)
         if goal.inode is not None:
             self._lifetimes.unlinked(goal.inode)
@@ -59,7 +59,7 @@ class NameChanges:
         self._tree.check_writable(resolved, change.path)
         is_folder = inode in self._tree.tables.folders
         if inode == ROOT or is_folder != change.is_folder:
-            raise NotFound(f"{change.path} is not the key of a {'folder' if change.is_folder else 'file'}")
+            raise NotFound(f"the key {change.path} does not refer to a {'folder' if change.is_folder else 'file'}")
         if is_folder:
             self._tree.imply(inode, entry.time_ns)
         else:

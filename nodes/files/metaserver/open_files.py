@@ -62,7 +62,7 @@ class Writes:
         """Return the open put with this inode. Raises `LeaseExpired` unless `session` has such a put."""
         put = self.puts.get(inode)
         if put is None or put.session != session:
-            raise LeaseExpired(f"inode {inode} is not a put in flight of this session; begin again")
+            raise LeaseExpired(f"this session has no upload in progress for inode {inode}; start the upload again")
         return put
 
     # --- while a put is open
@@ -72,7 +72,7 @@ class Writes:
         Raises `NoRoom`, `FileTooLarge` or `TooMany`, and then opens no put at all.
         """
         if len(self._held.get(session, ())) + len(sizes) > PUTS_MAX:
-            raise TooMany(f"a session has at most {PUTS_MAX} puts in flight; commit or abandon some")
+            raise TooMany(f"too many uploads in progress: a session can have at most {PUTS_MAX}; finish or cancel some")
         self._check_space(sizes, copies, chunk_size)
         places: list[ChunkPlace] = []
         try:
@@ -95,7 +95,7 @@ class Writes:
         for size in sizes:
             chunks = -(-(size or 0) // chunk_size)
             if chunks > CHUNKS_MAX:
-                raise FileTooLarge(f"{size} bytes are more than {CHUNKS_MAX} chunks of {chunk_size}")
+                raise FileTooLarge(f"{size} bytes exceed a file's limit of {CHUNKS_MAX} chunks of {chunk_size} bytes")
             total += footprint(size or 0) + chunks * footprint(0)
         if not fits(rooms, total, copies):
             raise self._servers.no_room(copies, total)
@@ -121,7 +121,7 @@ class Writes:
         place = put.places.get(change.index)
         if place is None:
             if change.index >= CHUNKS_MAX:
-                raise FileTooLarge(f"a file has at most {CHUNKS_MAX} chunks of {put.chunk_size} bytes")
+                raise FileTooLarge(f"the file is too large: the limit is {CHUNKS_MAX} chunks of {put.chunk_size} bytes")
             size = min(change.size, put.chunk_size)
             place = self._place(chunk_id(change.inode, change.index), size, put.copies)
             put.places[change.index] = place
@@ -136,11 +136,13 @@ class Writes:
         place = self.put(session, change.inode).places.get(change.index)
         if place is None or place.version != change.version:
             at = "was not allocated" if place is None else f"is at version {place.version}"
-            raise StaleVersion(f"chunk {change.index} of inode {change.inode} {at}, not at {change.version}")
+            raise StaleVersion(f"chunk {change.index} of inode {change.inode} {at}; expected version {change.version}")
         wanted = {self._servers.number(name) for name in change.keep}
         keep = tuple([number for number in place.servers if number in wanted])
         if len(keep) != len(wanted):
-            raise StaleVersion(f"the chain is {', '.join(self._servers.names(place.servers))}; keep some of these")
+            raise StaleVersion(
+                f"`keep` may only list servers of this chunk: {', '.join(self._servers.names(place.servers))}"
+            )
         avoid = [self._servers.numbers[name] for name in change.avoid if name in self._servers.numbers]
         room = place.reserved
         added = self._servers.place(chunk_id(change.inode, change.index), room, change.add, keep, avoid)
@@ -170,13 +172,16 @@ class Writes:
         if chunk.version != place.version:
             raise BadCommit(f"chunk {index} is at version {place.version}, not {chunk.version}")
         if chunk.size != put.chunk_size and not (is_last and 0 < chunk.size < put.chunk_size):
-            raise BadCommit(f"chunk {index} has {chunk.size} bytes; all but the last have {put.chunk_size}, none has 0")
+            raise BadCommit(
+                f"chunk {index} has {chunk.size} bytes; "
+                f"expected {put.chunk_size} (the last chunk may be smaller, but not empty)"
+            )
         servers = tuple([self._servers.number(name) for name in chunk.servers])
         if len(set(servers)) != len(servers) or len(servers) < put.copies:
             raise BadCommit(f"chunk {index} is on {chunk.servers}; it must be on {put.copies} different servers")
         if any(number not in place.servers for number in servers):
             raise BadCommit(
-                f"chunk {index} is on {chunk.servers}, but its chain is {self._servers.names(place.servers)}"
+                f"chunk {index} is on {chunk.servers}, but was assigned to {self._servers.names(place.servers)}"
             )
         return StoredChunk(chunk.size, chunk.crc, servers)
 
@@ -221,7 +226,7 @@ class Pins:
         """Add `times` pins of a session on a file. Raises `TooMany`."""
         held = self.held.get(session, {})
         if inode not in held and len(held) >= PINS_MAX:
-            raise TooMany(f"a session reads at most {PINS_MAX} files at once; end some")
+            raise TooMany(f"too many open files: a session can read at most {PINS_MAX} at once; close some")
         held[inode] = held.get(inode, 0) + times
         self.held[session] = held
         self.counts[inode] = self.counts.get(inode, 0) + times

@@ -26,7 +26,7 @@ def relocate(namespace: Namespace, change: op.Relocate) -> None:
     old_servers = tuple([servers.number(name) for name in change.was])
     new_servers = tuple([servers.number(name) for name in change.servers])
     if not new_servers or len(set(new_servers)) != len(new_servers):
-        raise Refused(f"a chunk cannot be on {change.servers}; name one server or more, each once")
+        raise Refused(f"cannot move a chunk to {change.servers}; list at least one server, without duplicates")
     file = namespace.inodes.file(change.inode)
     chunks = list(chunks_of(file)) if file is not None else []
     if file is None or change.index >= len(chunks) or chunks[change.index].servers != old_servers:

@@ -70,13 +70,14 @@ class ServerTable:
         for other, server in enumerate(self.table):
             if server.store == report.store and other != number:
                 raise WrongVolume(
-                    f"{report.server} has the store {report.store:#x}, which is that of {server.name}; "
-                    "give each server the folder that it had"
+                    f"{report.server} is using the data folder with id {report.store:#x}, "
+                    f"which belongs to {server.name}; "
+                    "give each server its original folder"
                 )
             if server.store != report.store and other == number and report.used:
                 raise WrongVolume(
-                    f"{report.server} has the store {report.store:#x}, and had {server.store:#x} before; "
-                    "give it the folder that it had, or an empty one"
+                    f"{report.server} is using the data folder with id {report.store:#x} instead of {server.store:#x}; "
+                    "give the server its original folder, or an empty one"
                 )
         known = ServerRecord(report.server, report.store, report.zone, report.capacity, report.used, report.room)
         if number is not None:
@@ -104,7 +105,7 @@ class ServerTable:
         """Return the number of the server with this name. Raises `NotFound` if that server has never reported."""
         number = self.numbers.get(name)
         if number is None:
-            raise NotFound(f"no file server {name} ever reported")
+            raise NotFound(f"there is no file server {name}, or it has never connected")
         return number
 
     def record(self, name: str) -> ServerRecord | None:

@@ -255,5 +255,5 @@ def decode_head(part: bytes) -> NamespaceHead:
     if not isinstance(head, NamespaceHead):
         raise Corrupt("a snapshot is damaged: it does not begin with a header")
     if head.format > FORMAT:
-        raise Corrupt(f"a snapshot in format {head.format}; this version reads up to {FORMAT}")
+        raise Corrupt(f"the snapshot has format {head.format}, but this version reads up to {FORMAT}")
     return head

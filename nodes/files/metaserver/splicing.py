@@ -91,7 +91,7 @@ class SpliceChanges:
         """Return the ranges of the version that follows `old`. Raises `FileTooLarge`."""
         name = resolved.name.decode()
         if size > FILE_SIZE_MAX:
-            raise FileTooLarge(f"{name} would have {size} bytes; a file has at most {FILE_SIZE_MAX}")
+            raise FileTooLarge(f"{name} would have {size} bytes, but the limit is {FILE_SIZE_MAX}")
         ranges = RangeList() if resolved.inode is None else self._inodes.ranges(resolved.inode, old)
         edit = ranges.patched(patches, kept_size, size)
         if len(edit.ranges) > RANGES_MAX:
@@ -149,7 +149,7 @@ class SpliceChanges:
             offset += joined.size
         edit = ranges.patched(patches, file.size, file.size)
         if not patches or len(edit.ranges) > RANGES_MAX:
-            raise StaleVersion("the file has been written since the join began")
+            raise StaleVersion("the file was modified while its chunks were being merged")
 
         self._contents.keep_put(change.inode, chunks)
         self._tables.set_leaf(inode, edit.ranges.record(file))
@@ -164,7 +164,7 @@ class SpliceChanges:
         """Return the inode and the record of the present version of a file. Raises `StaleVersion`."""
         inode = self._lifetimes.logs.get(log_id)
         if inode is None:
-            raise StaleVersion("the file has gone, or was replaced")
+            raise StaleVersion("the file was removed or replaced")
         file = self._tables.leaf(inode)
         assert isinstance(file, SharedFileInode), "only such a file has a `log_id`"
         return inode, file
@@ -173,15 +173,21 @@ class SpliceChanges:
 def _check_splice(change: op.SpliceFile, old_size: int) -> None:
     """Raise `BadCommit` unless the sizes and the spans of a change describe a file."""
     if change.is_append or change.kept_size > min(old_size, change.size):
-        raise BadCommit(f"a file of {change.size} bytes cannot keep {change.kept_size} of {old_size}, or be an append")
+        raise BadCommit(
+            f"invalid in-place write: it must not be an append, and `kept_size` ({change.kept_size}) must not exceed "
+            f"the old size ({old_size}) or the new size ({change.size})"
+        )
     end = 0
     for span in change.spans:
         if span.start < end or span.start + span.size > change.size:
-            raise BadCommit(f"the span at {span.start} overlaps the one before, or ends behind {change.size}")
+            raise BadCommit(
+                f"the range at offset {span.start} overlaps the previous range, "
+                f"or ends past the file size {change.size}"
+            )
         end = span.start + span.size
     put_size = 0 if change.written is None else change.written.size
     if sum(span.size for span in change.spans) != put_size:
-        raise BadCommit(f"the spans do not add up to the {put_size} bytes of the put")
+        raise BadCommit(f"the written ranges do not add up to the {put_size} bytes that were uploaded")
 
 
 def _laid_out(inode: int, chunks: Sequence[StoredChunk], spans: Sequence[op.Span]) -> Iterator[FileRange]:

@@ -66,14 +66,14 @@ class Superblock(msgspec.Struct):
     def format(self, change: Format) -> None:
         """Set the volume. Raises `AlreadyExists` if the file system has another volume already."""
         if self.volume and self.volume != change.volume:
-            raise AlreadyExists(f"this is the volume {self.volume:#x}; it cannot become another one")
+            raise AlreadyExists(f"the file system already has the volume id {self.volume:#x}, which cannot be changed")
         self.volume = change.volume
 
     def configure(self, change: Configure) -> None:
         """Set the number of copies, and the size of new chunks. Raises `Refused` for a size that cannot work."""
         if change.chunk_size % BLOCK_SIZE or not 0 < change.chunk_size <= CHUNK_SIZE_MAX:
             raise Refused(
-                f"a chunk size of {change.chunk_size}; it must be a multiple of {BLOCK_SIZE} up to {CHUNK_SIZE_MAX}"
+                f"invalid chunk size {change.chunk_size}: it must be a multiple of {BLOCK_SIZE} up to {CHUNK_SIZE_MAX}"
             )
         self.copies = change.copies
         self.chunk_size = change.chunk_size
@@ -85,7 +85,10 @@ class Superblock(msgspec.Struct):
     def allow_format(self, change: AllowFormat) -> None:
         """Accept the changes of the latest format from now on. Raises `Refused` for another one, or without ids."""
         if change.number != FORMAT or not self.era:
-            raise Refused(f"format {change.number} cannot be allowed; format {FORMAT} can, once ids are allowed")
+            raise Refused(
+                f"cannot enable format {change.number}: "
+                f"only format {FORMAT} is supported, and file ids must be enabled first"
+            )
         self.allowed_format = change.number
 
     def begin_era(self, index: int) -> None:

@@ -145,7 +145,7 @@ class NameTree:
             name = todo.pop()
             parent = resolved.inode
             if parent is None:
-                raise NotFound(f"there is no {resolved.name.decode()!r} in the path {path}")
+                raise NotFound(f"the folder {resolved.name.decode()!r} in the path {path} does not exist")
             if parent not in tables.folders:
                 raise NotAFolder(f"{resolved.name.decode()!r} in the path {path} is not a folder")
             if name in (b"", b"."):
@@ -161,7 +161,7 @@ class NameTree:
             if isinstance(record, SymlinkInode):
                 links += 1
                 if links > LINKS_MAX:
-                    raise Loop(f"{path} leads over more than {LINKS_MAX} symbolic links")
+                    raise Loop(f"{path} goes through more than {LINKS_MAX} symbolic links")
                 todo.extend(split_target(record.target)[::-1])
                 resolved = self._resolved_folder(ROOT if record.target[0] == "/" else parent)
         return resolved
@@ -280,7 +280,7 @@ class NameTree:
         read_only = self.tables.read_only
         if resolved.parent in read_only or resolved.inode in read_only:
             raise ReadOnly(
-                f"{path} is read-only, since {SNAPSHOTS} has the snapshots; "
+                f"{path} is read-only, like everything in {SNAPSHOTS}; "
                 "copy files out with zactor fs cp, or remove a snapshot with: zactor fs snapshot --remove NAME"
             )
 
@@ -295,7 +295,7 @@ class NameTree:
             self.check_writable(resolved, path)
         if resolved.inode is not None:
             if not replace:
-                raise AlreadyExists(f"there is a {path} already")
+                raise AlreadyExists(f"{path} already exists")
             if resolved.inode in self.tables.folders:
                 raise IsAFolder(f"{path} is a folder")
         return resolved
@@ -305,7 +305,7 @@ class NameTree:
         resolved = self.resolve(path, follow=False)
         if resolved.inode is not None:
             if is_implied or not self.make_permanent(resolved.inode, mode, time_ns):
-                raise AlreadyExists(f"there is a {path} already")
+                raise AlreadyExists(f"{path} already exists")
             self._new_inode()  # stays unused; stored logs count on that
             return
         self.check_writable(resolved, path)
@@ -337,10 +337,10 @@ class NameTree:
                 break
             resolved = self._walk(above[-1], [name], path, 0, absolute=False)
             if resolved.inode is None:
-                raise NotFound(f"{name.decode()!r} in the path {path} is a link that leads nowhere")
+                raise NotFound(f"{name.decode()!r} in the path {path} is a broken symbolic link")
             if resolved.inode not in self.tables.folders:
                 if len(above) == len(names):
-                    raise AlreadyExists(f"there is a {path} already, and it is not a folder")
+                    raise AlreadyExists(f"{path} already exists, and is not a folder")
                 raise NotAFolder(f"{name.decode()!r} in the path {path} is not a folder")
             above.append(resolved.inode)
         missing = names[len(above) - 1 :]
@@ -368,7 +368,7 @@ class NameTree:
             split_target(target)  # stored logs count on its stricter check
         resolved = self.resolve(path, follow=False)
         if resolved.inode is not None:
-            raise AlreadyExists(f"there is a {path} already")
+            raise AlreadyExists(f"{path} already exists")
         self.check_writable(resolved, path)
         self.add_link(resolved, target, time_ns)
 
@@ -388,14 +388,14 @@ class NameTree:
         inode = source.inode
         assert inode is not None, "the source was found"
         if inode in tables.folders:
-            raise IsAFolder(f"{path} is a folder, and a folder has only one name; make a symbolic link")
+            raise IsAFolder(f"{path} is a folder, and folders cannot have hard links; make a symbolic link")
         if goal.inode in tables.folders:
             raise IsAFolder(f"{to} is a folder")
         self.check_writable(source, path)
         self.check_writable(goal, to)
         if goal.inode != inode:
             if tables.link_count(tables.id_of(inode)) >= HARD_LINKS_MAX:
-                raise TooManyLinks(f"{path} has {HARD_LINKS_MAX} names, which is the limit; copy it")
+                raise TooManyLinks(f"{path} has {HARD_LINKS_MAX} hard links, which is the limit; copy it instead")
             tables.will_change(source.parent, source.name)
             tables.link(goal.parent, goal.name, inode, time_ns)
             self.stamp(inode, time_ns)
@@ -420,7 +420,7 @@ class NameTree:
         self.check_writable(resolved, path)
         folder = self.tables.folders.get(inode)
         if folder is not None and folder.count:
-            raise NotEmpty(f"the folder {path} is not empty: {folder.count} names are in it")
+            raise NotEmpty(f"the folder {path} is not empty (entries: {folder.count})")
         self.tables.unlink(resolved.parent, resolved.name, time_ns)
         self._invalidate_cache(inode)
 
@@ -489,13 +489,13 @@ class NameTree:
         """Raise unless a rename may replace `inode`: a folder replaces only an empty folder, and a file no folder."""
         folder = self.tables.folders.get(inode)
         if not replace:
-            raise AlreadyExists(f"there is a {path} already")
+            raise AlreadyExists(f"{path} already exists")
         if folder is None and by_folder:
-            raise NotAFolder(f"{path} is not a folder; a folder takes the place of an empty folder alone")
+            raise NotAFolder(f"{path} is not a folder; a folder can only replace an empty folder")
         if folder is not None and not by_folder:
-            raise IsAFolder(f"{path} is a folder; a file takes the place of a file alone")
+            raise IsAFolder(f"{path} is a folder; a file can only replace another file")
         if folder is not None and folder.count:
-            raise NotEmpty(f"the folder {path} is not empty: {folder.count} names are in it")
+            raise NotEmpty(f"the folder {path} is not empty (entries: {folder.count})")
 
     def forget_paths(self) -> None:
         """Clear the cache of paths, since a folder has lost its name."""
@@ -527,7 +527,7 @@ class NameTree:
         resolved, inode = self.inode(path, follow=False)
         record = None if inode in self.tables.folders else self.tables.leaf(inode)
         if not isinstance(record, SymlinkInode):
-            raise NotFound(f"{path} is no symbolic link")
+            raise NotFound(f"{path} is not a symbolic link")
         self.check_writable(resolved, path)
         self.set_at(resolved, inode, time_ns, mtime_ns=mtime_ns)
 

@@ -20,16 +20,20 @@ def changed_xattrs(old: Xattrs, values: Iterable[tuple[bytes, bytes | None]], mu
     new = dict(old)
     for name, value in values:
         if not name.startswith(USER_PREFIX) or not len(USER_PREFIX) < len(name) <= NAME_SIZE_MAX or b"\0" in name:
-            raise BadPath(f"{name!r} names no extended attribute; expected user.NAME, in up to {NAME_SIZE_MAX} bytes")
+            raise BadPath(
+                f"invalid extended attribute name {name!r}; expected user.NAME, at most {NAME_SIZE_MAX} bytes"
+            )
         if must_exist and name not in new:
             raise NoSuchXattr(f"there is no extended attribute {name!r}")
         if must_exist is False and name in new:
-            raise AlreadyExists(f"there is an extended attribute {name!r} already")
+            raise AlreadyExists(f"the extended attribute {name!r} already exists")
         if value is None:
             new.pop(name, None)
         else:
             new[name] = value
     size = sum(len(name) + len(value) for name, value in new.items())
     if size > XATTRS_SIZE_MAX:
-        raise AttributesTooLarge(f"extended attributes of {size} bytes; a file has at most {XATTRS_SIZE_MAX}")
+        raise AttributesTooLarge(
+            f"the extended attributes are too large: {size} bytes, but the limit is {XATTRS_SIZE_MAX}"
+        )
     return tuple(sorted(new.items()))

@@ -42,7 +42,7 @@ TOP = "/p/q/r/w"
 EMPTY = f"{TOP}/e"
 
 STRICTER = re.compile(
-    "have the same target|is a source itself|is a link, but|is moved twice|leads nowhere|is a broken link"
+    "have the same target|is a source itself|is a link, but|is moved twice|leads nowhere|is a broken (symbolic )?link"
 )
 """The reasons for which zactor may refuse what GNU does."""
 

@@ -73,7 +73,7 @@ def test_a_footer_of_another_length_is_refused(cut: int, more: bytes) -> None:
 def test_a_footer_of_another_chunk_is_refused() -> None:
     content, other = content_of(100), content_of(101)[1:]
     for wrong in (write_footer(8, 100, block_checksums(content)), write_footer(7, 100, block_checksums(other))):
-        with pytest.raises(Corrupt, match="the footer is that of chunk"):
+        with pytest.raises(Corrupt, match="the footer belongs to a different chunk"):
             read_footer(wrong, name_of(content))
 
 

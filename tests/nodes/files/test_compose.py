@@ -111,7 +111,7 @@ def test_what_is_no_part_is_refused_and_nothing_has_changed(machine: Machine) ->
             compose(machine, "/new/x", *parts, below="/")
     with pytest.raises(AlreadyExists):
         compose(machine, "/a", "/a", "/b", replace=False)
-    with pytest.raises(OtherVersion, match=f"/b is version {versions['b']}; {versions['a']} was expected"):
+    with pytest.raises(OtherVersion, match=f"/b has version {versions['b']}, but version {versions['a']} was expected"):
         machine.do(op.Compose("/x", (op.Part("/a", versions["a"]), op.Part("/b", versions["a"]))))
 
     assert machine.namespace.digest() == before

@@ -327,9 +327,9 @@ def test_locks_have_limits_and_can_always_be_given_up(machine, monkeypatch) -> N
     machine.lock(CLIENT, "shared", 0, 0)
     machine.lock(CLIENT, "shared", 2, 2)
 
-    with pytest.raises(TooMany, match="a file has at most"):
+    with pytest.raises(TooMany, match="too many locks"):
         machine.lock(CLIENT, "shared", 4, 4)
-    with pytest.raises(TooMany, match="at most 1 files"):
+    with pytest.raises(TooMany, match="can lock at most 1"):
         machine.do(op.SetLock(ANY, 10, op.FileLock(1, "shared")))
     machine.do(op.DropLocks(ANY))
     assert not machine.namespace.locks

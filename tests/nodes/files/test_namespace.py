@@ -43,18 +43,18 @@ def stat(machine: Machine, path: str, *, follow: bool = True) -> op.Stat:
         ("", "does not begin"),
         ("a", "does not begin"),
         ("a/b", "does not begin"),
-        ("//", "empty part"),
-        ("/a/", "empty part"),
-        ("/a//b", "empty part"),
-        ("/./a", "'.' in it"),
-        ("/a/..", "'..' in it"),
+        ("//", "must not contain '//' or end with '/'"),
+        ("/a/", "must not contain '//' or end with '/'"),
+        ("/a//b", "must not contain '//' or end with '/'"),
+        ("/./a", "'.' as a component"),
+        ("/a/..", "'..' as a component"),
         ("/a\0b", "control character"),
         ("/a\nb", "control character"),
         ("/a\x7f", "control character"),
         ("/a\x85b", "control character"),
         ("/" + "n" * 256, "256 bytes"),
         ("/" + "ä" * 128, "256 bytes"),
-        ("/" + "/".join(["ä" * 127] * 17), "path of"),
+        ("/" + "/".join(["ä" * 127] * 17), "path is too long"),
     ],
 )
 def test_a_bad_path_is_refused_with_the_reason(machine: Machine, path: str, reason: str) -> None:
@@ -491,7 +491,7 @@ def test_a_file_may_appear_only_in_the_place_of_the_version_that_was_expected(ma
     late = machine.written(7, "/a", expected=first.inode)
     second = machine.put("/a", 6, expected=first.inode)
 
-    with pytest.raises(OtherVersion, match=f"/a is version {second.inode}; {first.inode} was expected"):
+    with pytest.raises(OtherVersion, match=f"/a has version {second.inode}, but version {first.inode} was expected"):
         machine.do(late)
     with pytest.raises(OtherVersion):
         machine.do(op.Create("/a", replace=True, expected=first.inode))

@@ -205,11 +205,11 @@ def test_what_is_committed_must_be_what_was_given(machine: Machine) -> None:
         "add up": ((seal(first, MIB),), MIB + 5),
         "was not allocated": ((seal(first, MIB), seal(second, MIB), seal(second, 5)), 2 * MIB + 5),
         "version": ((op.SealedChunk(MIB, 7, 2, first.servers), seal(second, 5)), MIB + 5),
-        "all but the last": ((seal(first, MIB - 1), seal(second, 6)), MIB + 5),
-        "none has 0": ((seal(first, MIB), seal(second, 0)), MIB),
+        "the last chunk may be smaller": ((seal(first, MIB - 1), seal(second, 6)), MIB + 5),
+        "but not empty": ((seal(first, MIB), seal(second, 0)), MIB),
         "2 different servers": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] * 2), seal(second, 5)), MIB + 5),
         "must be on 2": ((op.SealedChunk(MIB, 7, 1, first.servers[:1]), seal(second, 5)), MIB + 5),
-        "its chain is": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] + elsewhere), seal(second, 5)), MIB + 5),
+        "was assigned to": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] + elsewhere), seal(second, 5)), MIB + 5),
     }
     for reason, (chunks, size) in bad.items():
         with pytest.raises(BadCommit, match=reason):
@@ -373,7 +373,7 @@ def test_only_a_file_can_be_pinned(machine: Machine) -> None:
 
 # --- servers
 def test_a_server_keeps_its_store(machine: Machine) -> None:
-    with pytest.raises(WrongVolume, match="had 0x64 before"):
+    with pytest.raises(WrongVolume, match="instead of 0x64"):
         machine.do(op.Report("s0", 999, "", 2, 1, 1), 0)
     with pytest.raises(WrongVolume, match="that of s0"):
         machine.do(op.Report("s1", 100, "", 1, 0, 1), 0)
@@ -387,7 +387,7 @@ def test_an_empty_store_may_take_the_place_of_another(machine: Machine) -> None:
     machine.do(op.Report("s0", 999, "", 1, 0, 1), 0)
 
     assert machine.namespace.servers.table[0].store == 999
-    with pytest.raises(WrongVolume, match="had 0x3e7 before; give it the folder that it had, or an empty one"):
+    with pytest.raises(WrongVolume, match="instead of 0x3e7; give the server its original folder, or an empty one"):
         machine.do(op.Report("s0", 100, "", 2, 1, 1), 0)
 
 
@@ -580,7 +580,7 @@ def test_a_server_that_left_the_chain_has_no_say_in_the_commit(machine: Machine)
     first, second = begun.places[0].servers
     place = machine.do(op.Rechain(begun.inodes[0], 0, 1, (second,), add=1, avoid=(first,)))
 
-    with pytest.raises(BadCommit, match="its chain is"):
+    with pytest.raises(BadCommit, match="was assigned to"):
         machine.do(op.Commit(begun.inodes[0], "/a", 5, 0, (op.SealedChunk(5, 7, place.version, (first, second)),)))
 
 

@@ -186,7 +186,7 @@ def test_a_composition_of_several_parts_is_a_new_file_and_leaves_a_part_its_othe
     assert machine.ask(op.GetShares("/cb")).own == 0
     chunks = machine.chunks("/cb") + machine.chunks("/a")
     whole = op.Compose("/all", (op.Part("/cb"), op.Part("/a")))
-    with pytest.raises(BadCommit, match="composed itself"):
+    with pytest.raises(BadCommit, match="cannot be used as a part"):
         machine.do(whole)
     machine.do(op.MakeHardLink("/cb", "/twin"))
 

@@ -161,12 +161,12 @@ def test_a_snapshot_keeps_the_owner_of_the_root_and_is_refused_with_a_short_colu
 @pytest.mark.parametrize(
     ("change", "error", "text"),
     [
-        (op.RemoveKey("/", is_folder=True), NotFound, "/ is not the key of a folder"),
-        (op.RemoveKey("/f", is_folder=True), NotFound, "/f is not the key of a folder"),
+        (op.RemoveKey("/", is_folder=True), NotFound, "/ does not refer to a folder"),
+        (op.RemoveKey("/f", is_folder=True), NotFound, "/f does not refer to a folder"),
         (op.TakeSnapshot("/", ".."), BadPath, "cannot be the name of a snapshot"),
-        (op.RemoveKey("/d"), NotFound, "/d is not the key of a file"),
+        (op.RemoveKey("/d"), NotFound, "/d does not refer to a file"),
         (op.RemoveEntry(ANY, op.Place(ROOT, "none")), NotFound, "there is no file or folder none"),
-        (op.Create("/dangling", replace=True, below="/"), NotFound, "there is no 'x' in the path /dangling"),
+        (op.Create("/dangling", replace=True, below="/"), NotFound, "'x' in the path /dangling does not exist"),
     ],
 )
 def test_a_refusal_names_its_cause_and_changes_nothing(machine, change, error, text) -> None:
@@ -228,7 +228,7 @@ def test_a_new_file_cannot_be_an_append(machine) -> None:
     put = machine.written(10, "")
     written = op.Written(put.inode, put.size, put.checksum, put.chunks)
 
-    with pytest.raises(BadCommit, match="an append needs a put, and a file that exists"):
+    with pytest.raises(BadCommit, match="an append requires uploaded data and an existing file"):
         machine.do(op.StoreFile(ANY, new_id, written, PLAIN, place=op.Place(ROOT, "a"), is_append=True))
 
 
@@ -255,7 +255,7 @@ def test_a_new_chain_needs_the_present_version_and_may_avoid_an_unknown_server(m
     (inode,) = machine.do(op.Begin((10,))).inodes
 
     assert machine.do(op.Rechain(inode, 0, 1, ("s0",), 1, ("unknown",))) == op.Placed(2, ("s0", "s1"))
-    for index, text in ((0, "is at version 2, not at 1"), (1, "was not allocated")):
+    for index, text in ((0, "is at version 2; expected version 1"), (1, "was not allocated")):
         with pytest.raises(StaleVersion, match=text):
             machine.do(op.Rechain(inode, index, 1, ()))
 

@@ -40,7 +40,7 @@ def stage() -> Stage:
 def test_a_flipped_bit_is_named_set_aside_and_healed(stage: Stage, block: int) -> None:
     flip(stage, min(block * BLOCK_SIZE + 77, len(CONTENT) - 1))
 
-    with pytest.raises(Corrupt, match=f"chunk 0000000000050000 on store/0: block {block} is not what was written"):
+    with pytest.raises(Corrupt, match=f"chunk 0000000000050000 on store/0: block {block} is damaged"):
         stage.read_all(A, len(CONTENT))
 
     found = stage.survey(A)
@@ -68,7 +68,7 @@ def test_a_flipped_bit_in_a_footer_is_found_too(at: int) -> None:
     stage.kill(A)
     stage.restart(A)
 
-    with pytest.raises(Corrupt, match="the footer"):
+    with pytest.raises(Corrupt, match="footer"):
         stage.ask(A, ReadChecksums(chunk=CHUNK))
 
     assert stage.survey(A).damaged == (CHUNK,)
@@ -98,7 +98,7 @@ def test_a_chunk_that_became_longer_is_set_aside_at_the_start(stage: Stage) -> N
 def test_a_chunk_that_is_cut_while_the_server_runs_is_found_when_it_is_read(stage: Stage) -> None:
     del stage.sealed_file(A, CONTENT)[500_000:]
 
-    with pytest.raises(Corrupt, match="the footer has 0 bytes"):
+    with pytest.raises(Corrupt, match="the chunk's footer has 0 bytes"):
         stage.read_all(A, len(CONTENT))
 
 
@@ -154,7 +154,7 @@ def test_the_chunk_of_another_name_is_not_taken_for_this_one(stage: Stage) -> No
     stage.sealed_file(A, CONTENT)[:] = stage.sealed_file(A, other, chunk)
     stage.restart(A)
 
-    with pytest.raises(Corrupt, match="that of chunk 0000000000090000"):
+    with pytest.raises(Corrupt, match="a different chunk: 0000000000090000"):
         stage.read(A, 100)
 
 
@@ -166,7 +166,7 @@ def test_a_flipped_bit_of_a_small_chunk_is_found_and_healed(stage: Stage) -> Non
     segment = stage.disk.files[A, "00000001.open"]
     segment[segment.index(b"small one") + 3] ^= 1
 
-    with pytest.raises(Corrupt, match="chunk 0000000000060000 on store/0: its record"):
+    with pytest.raises(Corrupt, match="chunk 0000000000060000 on store/0: the chunk's record"):
         stage.read(A, 100, SMALL)
 
     assert stage.survey(A).damaged == (SMALL,)

@@ -150,7 +150,7 @@ def test_a_server_that_was_down_is_passed_on_to_again(stage: Stage) -> None:
     stage.put(b"before", NAMES, chunk_id(6, 0))
     stage.kill(B)
     stage.run(1.0)
-    with pytest.raises(ChainBroken, match=r"^store/1: it is down"):
+    with pytest.raises(ChainBroken, match=r"^store/1: this server is down"):
         stage.put(CONTENT, NAMES, chunk_id(7, 0))
     stage.restart(B)
 

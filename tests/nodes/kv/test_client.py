@@ -65,7 +65,7 @@ def test_a_refusal_of_the_store_is_raised_as_itself(virtual: Stage) -> None:
             await client.put(b"a", b"1", lease=77)
         with pytest.raises(op.NoLease):
             await client.leased(77)
-        with pytest.raises(op.TooMuch, match="a key has 1 to 65536 bytes, this one has 0"):
+        with pytest.raises(op.TooMuch, match="a key must have 1 to 65536 bytes, but this one has 0"):
             await client.put(b"", b"no key is empty")
         large = bytes(op.VALUE_SIZE_MAX + 1)
         with pytest.raises(op.TooMuch, match="a value has at most 1MiB"):

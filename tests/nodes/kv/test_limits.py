@@ -26,7 +26,7 @@ LARGE = bytes(op.VALUE_SIZE_MAX)
         (op.Transaction(success=tuple(op.Put(b"%d" % each, LARGE) for each in range(5))), "at most 4MiB"),
         (op.Put(b"k", LARGE + b"!"), r"at most 1MiB \(1048576 bytes\), this one has 1048577 bytes"),
         (op.CompareAndSet(b"k", LARGE + b"!", b""), "a value has at most"),
-        (op.Delete(b"k", LARGE), "a key has 1 to 65536 bytes"),
+        (op.Delete(b"k", LARGE), "a key must have 1 to 65536 bytes"),
         (op.Delete(b"a", b"b", limit=10_001), "at most 10000 keys"),
         (op.Grant(1_000_000), "between 100ms"),
         (op.Revoke(0), "there is no lease 0"),
@@ -38,7 +38,7 @@ def test_a_change_beyond_a_limit_is_refused_at_once(request_: Any, said: str) ->
 
 
 def test_a_question_for_an_empty_key_is_refused_at_once() -> None:
-    with pytest.raises(op.TooMuch, match="a key has 1 to"):
+    with pytest.raises(op.TooMuch, match="a key must have 1 to"):
         KvClient(AsyncClient(), Ref("kv")).get(b"")
 
 

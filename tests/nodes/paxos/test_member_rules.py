@@ -139,7 +139,7 @@ def test_a_snapshot_is_loaded_only_if_it_is_whole_of_a_live_ballot_and_brings_ne
 
     with pytest.raises(NotLeader):
         send(LOW, 2, content)
-    with pytest.raises(Refused, match="the snapshot is of no use here"):
+    with pytest.raises(Refused, match="the received snapshot cannot be used"):
         send(HIGH, 1, content[:-1])
     assert send(HIGH, 2, content) == len(content)
 

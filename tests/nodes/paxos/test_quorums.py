@@ -68,7 +68,7 @@ def test_a_quorum_of_nobody_or_of_more_than_all_is_refused(phase1: int, phase2: 
 
 @pytest.mark.parametrize("acceptors", ["", "aba"])
 def test_there_is_an_acceptor_and_each_is_there_once(acceptors: str) -> None:
-    with pytest.raises(UserError, match="expected one at least, and each once"):
+    with pytest.raises(UserError, match="expected at least one name and no duplicates"):
         flexible(acceptors)
 
 

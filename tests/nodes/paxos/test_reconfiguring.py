@@ -41,7 +41,7 @@ def _little_patience(monkeypatch: pytest.MonkeyPatch) -> None:
         ({"known": None}, ("kv/2",), "kv/2 did not report its identity: .*it is busy"),
         ({"before_answer": [DEPOSED]}, ("kv/2",), "kv/0 does not lead"),
         ({}, ("kv/9",), "kv/9 is not an acceptor of this topology"),
-        ({}, (MEMBER,), "each once, found kv/0~"),
+        ({}, (MEMBER,), "no duplicates, found kv/0~"),
     ],
     ids=["behind", "full", "lineage", "silent", "deposed", "unknown", "twice"],
 )

@@ -54,7 +54,7 @@ def findings(text: str, changes: dict[str, str]) -> list[str]:
         (
             ROLES,
             {"acceptors: a, peers: l": "acceptors: [], peers: l"},
-            ["p.links.acceptors: acceptors: expected one at least, and each once, found -"],
+            ["p.links.acceptors: acceptors: expected at least one name and no duplicates, found -"],
         ),
         (ROLES, {"peers: [p, l]": "peers: []"}, ["a.links.peers: expected at least one proposer"]),
         (ROLES, {"peers: l": "peers: []"}, []),

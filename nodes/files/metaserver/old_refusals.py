@@ -1,0 +1,126 @@
+"""The words in which the metadata server refused changes up to version 0.6.0. Only replays use them."""
+
+OLD_REFUSALS = {
+    "the file system was restored or replaced after this file was looked up; open the file again": (
+        "the file system was restored or replaced since the file was found; open it again"
+    ),
+    "an append requires uploaded data and an existing file": "an append needs a put, and a file that exists",
+    "the file id {} was not reserved, or is already in use": "{} is no reserved id",
+    "{} is not a regular file": "{} is no regular file",
+    "the requested version of file {} no longer exists": "the file {} has no such version any more",
+    "{} already exists": "there is a {} already",
+    "the attributes are too large: {} bytes, but the limit is {}": "attributes of {} bytes; a file has at most {}",
+    "{} has version {}, but version {} was expected": "{} is version {}; {} was expected",
+    "the same file is listed twice in `parts`; to repeat a file, make a copy of it first": (
+        "a file is named twice among the parts; copy it first"
+    ),
+    "a file that was made by `compose` cannot be used as a part; make a copy of it first": (
+        "a part is composed itself; copy it first"
+    ),
+    "the combined file would have {} chunks, but the limit is {}": "the parts have {} chunks; a file has at most {}",
+    "the combined file would exceed {} byte ranges or {} bytes": "the parts have more than {} ranges, or {} bytes",
+    "{} is not a folder; only folders have snapshots, so copy the file instead": (
+        "{} is not a folder; a snapshot is of a folder, and a copy keeps a file"
+    ),
+    "cannot take a snapshot of {}; choose a folder outside of {}": (
+        "{} is in {}, and never changes; name a folder outside of it"
+    ),
+    "the snapshot {} already exists; choose another name, or remove that snapshot": (
+        "there is a snapshot {} already; choose another name, or remove that snapshot"
+    ),
+    "snapshots are kept in {}, but that path is in use; rename or remove it": (
+        "snapshots need the name {}, which is taken; rename or remove it first"
+    ),
+    "version {} of the file no longer exists": "version {} of a file is gone",
+    "too many locks: a file can have at most {}": "a file has at most {} locks",
+    "too many locked files: a mount can lock at most {}": "a mount has locks on at most {} files",
+    "the requested files have more than {} chunks in total; open fewer files at once": (
+        "the answer to one body shows at most {} chunks; pin fewer files at once"
+    ),
+    "the key {} does not refer to a {}": "{} is not the key of a {}",
+    "this session has no upload in progress for inode {}; start the upload again": (
+        "inode {} is not a put in flight of this session; begin again"
+    ),
+    "too many uploads in progress: a session can have at most {}; finish or cancel some": (
+        "a session has at most {} puts in flight; commit or abandon some"
+    ),
+    "{} bytes exceed a file's limit of {} chunks of {} bytes": "{} bytes are more than {} chunks of {}",
+    "the file is too large: the limit is {} chunks of {} bytes": "a file has at most {} chunks of {} bytes",
+    "chunk {} of inode {} {}; expected version {}": "chunk {} of inode {} {}, not at {}",
+    "`keep` may only list servers of this chunk: {}": "the chain is {}; keep some of these",
+    "chunk {} has {} bytes; expected {} (the last chunk may be smaller, but not empty)": (
+        "chunk {} has {} bytes; all but the last have {}, none has 0"
+    ),
+    "chunk {} is on {}, but was assigned to {}": "chunk {} is on {}, but its chain is {}",
+    "too many open files: a session can read at most {} at once; close some": (
+        "a session reads at most {} files at once; end some"
+    ),
+    "cannot move a chunk to {}; list at least one server, without duplicates": (
+        "a chunk cannot be on {}; name one server or more, each once"
+    ),
+    "{} is using the data folder with id {}, which belongs to {}; give each server its original folder": (
+        "{} has the store {}, which is that of {}; give each server the folder that it had"
+    ),
+    "{} is using the data folder with id {} instead of {}; give the server its original folder, or an empty one": (
+        "{} has the store {}, and had {} before; give it the folder that it had, or an empty one"
+    ),
+    "there is no file server {}, or it has never connected": "no file server {} ever reported",
+    "the file was removed or changed while its parts were being merged": (
+        "the file has gone, or no longer has these parts"
+    ),
+    "{} would have {} bytes, but the limit is {}": "{} would have {} bytes; a file has at most {}",
+    "the file was modified while its chunks were being merged": "the file has been written since the join began",
+    "the file was removed or replaced": "the file has gone, or was replaced",
+    "invalid in-place write: it must not be an append, and `kept_size` ({}) must not exceed the old size "
+    "({}) or the new size ({})": ("a file of {2} bytes cannot keep {0} of {1}, or be an append"),
+    "the range at offset {} overlaps the previous range, or ends past the file size {}": (
+        "the span at {} overlaps the one before, or ends behind {}"
+    ),
+    "the written ranges do not add up to the {} bytes that were uploaded": (
+        "the spans do not add up to the {} bytes of the put"
+    ),
+    "the file system already has the volume id {}, which cannot be changed": (
+        "this is the volume {}; it cannot become another one"
+    ),
+    "invalid chunk size {}: it must be a multiple of {} up to {}": (
+        "a chunk size of {}; it must be a multiple of {} up to {}"
+    ),
+    "cannot enable format {}: only format {} is supported, and file ids must be enabled first": (
+        "format {} cannot be allowed; format {} can, once ids are allowed"
+    ),
+    "the folder {} in the path {} does not exist": "there is no {} in the path {}",
+    "{} goes through more than {} symbolic links": "{} leads over more than {} symbolic links",
+    "{} is read-only, like everything in {}; copy files out with zactor fs cp, or remove a snapshot "
+    "with: zactor fs snapshot --remove NAME": (
+        "{} is read-only, since {} has the snapshots; copy files out with zactor fs cp, or remove a snapshot "
+        "with: zactor fs snapshot --remove NAME"
+    ),
+    "{} in the path {} is a broken symbolic link": "{} in the path {} is a link that leads nowhere",
+    "{} already exists, and is not a folder": "there is a {} already, and it is not a folder",
+    "{} is a folder, and folders cannot have hard links; make a symbolic link": (
+        "{} is a folder, and a folder has only one name; make a symbolic link"
+    ),
+    "{} has {} hard links, which is the limit; copy it instead": "{} has {} names, which is the limit; copy it",
+    "the folder {} is not empty (entries: {})": "the folder {} is not empty: {} names are in it",
+    "{} is not a folder; a folder can only replace an empty folder": (
+        "{} is not a folder; a folder takes the place of an empty folder alone"
+    ),
+    "{} is a folder; a file can only replace another file": "{} is a folder; a file takes the place of a file alone",
+    "{} is not a symbolic link": "{} is no symbolic link",
+    "invalid extended attribute name {}; expected user.NAME, at most {} bytes": (
+        "{} names no extended attribute; expected user.NAME, in up to {} bytes"
+    ),
+    "the extended attribute {} already exists": "there is an extended attribute {} already",
+    "the extended attributes are too large: {} bytes, but the limit is {}": (
+        "extended attributes of {} bytes; a file has at most {}"
+    ),
+    "invalid file name {}: it must not be empty or contain '/'": "{} is not a single name",
+    "the {} is too long: {} bytes; the limit is {}": "a {} of {} bytes; the limit is {}",
+    "the path {} must not contain '//' or end with '/'": (
+        "the path {} has an empty part; write '/' once, and none at its end"
+    ),
+    "the path {} must not have {} as a component": "the path {} has a {} in it",
+    "the metadata server cannot decode these changes: {}": "these are no changes of a namespace: {}",
+    "the request has {} changes, but the limit is {}": "{} changes; one body has {}",
+}
+"""Maps each present text to its old text; see `zactor.replication.old_wording`."""
