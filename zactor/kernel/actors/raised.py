@@ -31,6 +31,12 @@ def quoting(error: BaseException, failure: F) -> F:
     return failure
 
 
+def remember_places(error: BaseException) -> None:
+    """Let `raised_errors` find the places of one of zactor's errors even after its traceback is dropped."""
+    if is_own_module(type(error).__module__):
+        _quoted[error] = raised_errors(error)
+
+
 def raised_errors(error: BaseException | None) -> list[RaisedError]:
     """Return `error` and the errors that it wraps, outermost first, up to the first that zactor has not raised."""
     found: list[RaisedError] = []

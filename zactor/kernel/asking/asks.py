@@ -199,6 +199,8 @@ def answer(
     if cell.laters is not None:
         cell.laters.pop(ask.id, None)  # else the end of the actor would answer this ask again
     if error is not None:
+        if kernel.hooks.on_error_answered is not None:
+            kernel.hooks.on_error_answered(error)
         # A traceback would keep the actor, its messages and its Laters in memory as long as the asker keeps the error.
         error.__traceback__ = None
         error.__context__ = None
