@@ -375,9 +375,9 @@ def test_only_a_file_can_be_pinned(machine: Machine) -> None:
 def test_a_server_keeps_its_store(machine: Machine) -> None:
     with pytest.raises(WrongVolume, match="instead of 0x64"):
         machine.do(op.Report("s0", 999, "", 2, 1, 1), 0)
-    with pytest.raises(WrongVolume, match="that of s0"):
+    with pytest.raises(WrongVolume, match="belongs to s0"):
         machine.do(op.Report("s1", 100, "", 1, 0, 1), 0)
-    with pytest.raises(WrongVolume, match="that of s0"):
+    with pytest.raises(WrongVolume, match="belongs to s0"):
         machine.do(op.Report("new", 100, "", 1, 0, 1), 0)
     with pytest.raises(NotFound):
         machine.do(op.Lost("nobody"), 0)
