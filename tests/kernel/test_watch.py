@@ -308,6 +308,28 @@ def test_a_new_child_with_the_name_of_a_stopped_one_can_be_watched_again(placeme
     assert [reason for _, reason, _ in watcher.heard] == ["first", "up", "second"]
 
 
+class SlowStarter(Actor):
+    async def on_start(self) -> None:
+        await self.sleep(2)
+
+
+@both
+def test_the_end_of_a_child_with_a_reused_name_is_reported_although_it_was_never_ready(placement: str) -> None:
+    virtual, _, back, watcher = watching(placement)
+    for reason in ("first", "second"):
+        child = back.cells["target"].actor.spawn(SlowStarter, "child")
+        if placement == "remote":  # as the manual says: another process cannot tell the two children apart
+            watcher.unwatch(child)
+        watcher.watch(child)
+        virtual.run(seconds=0.1)
+        back.life.stop("target/child", reason)
+        virtual.run(seconds=5)
+        watcher.watch(child)  # this must not repeat the `Down`
+        virtual.run(seconds=0.1)
+
+    assert watcher.heard == [("target/child", "first", True), ("target/child", "second", True)]
+
+
 @pytest.mark.platform
 def test_a_watch_follows_a_node_to_copies_and_back_and_ends_with_its_last_watcher() -> None:
     virtual, front, _, watcher = watching("remote")

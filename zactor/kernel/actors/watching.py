@@ -53,6 +53,8 @@ class Watching:
                 self.notice(cell.name, Down(ref=Ref(name), reason=f"{name} is not running", final=True))
             elif kernel.cells[name].state == "ready":  # the watcher may have had a `Down` of a child with this name
                 self.notice(cell.name, Up(ref=Ref(name)))
+            elif (cell.name, name) in self._downs:  # the new child may end before it is ready, so without an `Up`
+                self._downs[cell.name, name] = False
             return
         if self._has_leader(name):
             self._watch_leader(cell, name)
