@@ -50,6 +50,10 @@ class LibraryCalls:
         self._is_closed = False
         self.items = ItemBatches(self._loop)
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two callbacks of the loop."""
+        assert self._interrupted <= self._futures.keys(), "an interrupt is forgotten with its call"
+
     def begin(self, token: int, operation: Call | InThread, context: Context) -> None:
         """Start a coroutine, a function in a thread, or the next step of a generator."""
         future: asyncio.Future[Outcome]
@@ -93,6 +97,7 @@ class LibraryCalls:
 
     def cancel(self, token: int) -> None:
         """Cancel a call, which then never completes. A function that has begun in a thread runs to its end."""
+        self._interrupted.discard(token)
         future = self._futures.pop(token, None)
         if future is not None:
             future.cancel()

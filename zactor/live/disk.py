@@ -504,7 +504,7 @@ class LiveFolder:
             parts.append(part)
             offset = offset + len(part)
             left = left - len(part)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        return b"".join(parts)  # a single part is not copied
 
     def read_open(self, read: Read, flags: int) -> bytes | None:
         """Read by one system call, if the file is open; else return None. Raises OSError."""

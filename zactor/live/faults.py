@@ -107,11 +107,16 @@ class ProcessFaults:
         world = self._world
         sockets = self._world.sockets
         kernel = world.kernel
-        between = bool(self._late) or any(fault.do in ("cut", "slow") for fault in self._on)
-        world.send = self._send if between else sockets.send
-        sockets.receive = self._receive if between else kernel.receive
-        sockets.disconnected = self._disconnected if between else kernel.disconnected
-        world.hooks.arrived_bytes = self._arrived_bytes if between else sockets.arrived_bytes
+        if self._late or any(fault.do in ("cut", "slow") for fault in self._on):
+            world.send = self._send
+            sockets.receive = self._receive
+            sockets.disconnected = self._disconnected
+            world.hooks.arrived_bytes = self._arrived_bytes
+        else:
+            world.send = sockets.send
+            sockets.receive = kernel.receive
+            sockets.disconnected = kernel.disconnected
+            world.hooks.arrived_bytes = sockets.arrived_bytes
         if world.disk is not None:
             world.disk.late_s = self._by_ns("slow_disk") / 1e9
         world.ahead_ns = ahead_ns = self._by_ns("skew")

@@ -121,8 +121,7 @@ class Lines:
                 self._end_text()
                 return
             first, *others = text.split("\n") if "\n" in text else (text,)
-            if first:
-                self._speak(speaker, event, first)
+            self._speak(speaker, event, first)
             for line in others:
                 if self._speaker is None:
                     self._begin_text(speaker, event)

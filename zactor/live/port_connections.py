@@ -43,6 +43,12 @@ class PortConnections:
         self._names: dict[int, list[bytes]] = {}  # by descriptor; a late message of an earlier connection adds a name
         self._unmet: dict[bytes, None] = {}  # names that got a message, and have not spoken
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two callbacks of the loop."""
+        open_names = self.descriptors.keys() - self.ended.keys()
+        assert self.settled == {name for name in open_names if name[0] == 0}, "an open name from libzmq is settled"
+        assert {each.name for each in self.senders.values()} <= open_names, "only an open connection skips `meet`"
+
     def __len__(self) -> int:
         return len(self._names)
 

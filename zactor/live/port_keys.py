@@ -67,6 +67,14 @@ class PortAdmission(Admission):
         self._unfinished = 0  # the handshakes of this turn
         self._timer: asyncio.TimerHandle | None = None
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two callbacks of the loop."""
+        assert self._unfinished >= 0, "a handshake that finishes after its turn is not counted"
+        assert self._unfinished or not self._waiting, "an answer waits only for the handshakes of the turn before"
+        assert self._unfinished or not self._is_turn_of_workers, "the turn of workers ends with their handshakes"
+        if not self._socket.closed:
+            assert (self._timer is not None) == bool(self._unfinished), "each turn has a deadline"
+
     def admit(self, programs: Mapping[str, Rights]) -> None:
         """Admit the keys that may ask or work for the node."""
         super().admit({key: rights for key, rights in programs.items() if self._granted(rights)})

@@ -112,8 +112,10 @@ def has_provider() -> bool:
 def _provider() -> Any:
     """Return the `TracerProvider` that somebody has set in this program, or None."""
     api = sys.modules.get("opentelemetry.trace")
-    provider = None if api is None else api.get_tracer_provider()
-    return None if api is None or isinstance(provider, api.ProxyTracerProvider) else provider
+    if api is None:
+        return None
+    provider = api.get_tracer_provider()
+    return None if isinstance(provider, api.ProxyTracerProvider) else provider
 
 
 def _set_provider(assignment: Assignment) -> None:

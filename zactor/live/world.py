@@ -132,11 +132,12 @@ class LiveWorld:
             hooks=self.hooks,
         )
         self._calls.on_thread_freed = self.kernel.waits.on_thread_freed
-        self.boot = 0 if state is None else _boot()
+        self.boot = 0
         self.disk: LiveDisk | None = None
         if state is not None:
             from zactor.live.disk import LiveDisk
 
+            self.boot = _boot()
             self.disk = LiveDisk(state, self._disk_done, prepare, image_lost)
         self.sockets: Sockets = Sockets(
             process,

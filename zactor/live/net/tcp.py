@@ -354,7 +354,8 @@ class Tcp:
         if not ending:
             return
         for identity, connection in list(self._senders.connected.items()):
-            if connection in ending and self._monitor is not None:
+            if connection in ending:
+                assert self._monitor is not None
                 self._monitor.shut(identity, ending[connection])
         for lane in self._lanes.values():
             if lane.connection in ending:
@@ -423,7 +424,8 @@ class Tcp:
 
     def _refused(self, identity: bytes, source: str) -> None:
         """Count a refused message. If the monitor closes the connection for that, drop its further messages."""
-        descriptor = None if self._monitor is None else self._monitor.refused(identity, source)
+        assert self._monitor is not None
+        descriptor = self._monitor.refused(identity, source)
         if descriptor is not None:
             self._report_end(self._senders.shut_out(identity, descriptor))
 
@@ -508,7 +510,8 @@ class Tcp:
         """Let the last frames be sent, for at most `LINGER_MS`, and free everything."""
         self._timer.cancel()
         BUFFERS.close(self)
-        if self._inbox is not None and self._monitor is not None:
+        if self._inbox is not None:
+            assert self._monitor is not None
             self._monitor.close()
             self.release(self._inbox)
             self._inbox = None
