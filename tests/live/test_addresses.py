@@ -11,6 +11,7 @@ import msgspec
 import pytest
 import zmq
 
+from tests.live.loops import in_loop
 from tests.live.test_process import assignment
 from tests.live.test_sockets import Bare
 from tests.live.test_unauthenticated import is_shut, shake_hands
@@ -54,14 +55,12 @@ def test_with_keys_a_process_listens_at_the_number_of_its_address(address: str, 
 
 
 @pytest.mark.parametrize("address", ["10.0.0.2", "fd00::2", "store.example", "::ffff:10.0.0.2"])
-def test_without_keys_nothing_listens_to_other_computers(address: str) -> None:
-    async def main() -> None:
-        world = LiveWorld("one", number=1, incarnation=1, run="r")
-        with pytest.raises(UserError, match=rf"{address}.*has no encryption key"):
-            world.bind(addresses.join(address, "*"))
-        await world.close()
-
-    asyncio.run(main())
+@in_loop
+async def test_without_keys_nothing_listens_to_other_computers(address: str) -> None:
+    world = LiveWorld("one", number=1, incarnation=1, run="r")
+    with pytest.raises(UserError, match=rf"{address}.*has no encryption key"):
+        world.bind(addresses.join(address, "*"))
+    await world.close()
 
 
 @pytest.mark.parametrize(
@@ -80,59 +79,46 @@ def test_an_address_that_others_cannot_reach_is_refused(address: str, because: s
 
 
 @pytest.mark.parametrize("which", [0, 1])
-def test_a_port_that_somebody_has_is_an_error_that_names_it(tmp_path: Path, which: int) -> None:
+@in_loop
+async def test_a_port_that_somebody_has_is_an_error_that_names_it(tmp_path: Path, which: int) -> None:
     """Also the second of the two, for bulk."""
-
-    async def main() -> None:
-        port = free_port()
-        with socket.create_server(("127.0.0.1", port + which)):
-            world = LiveWorld("one", number=1, incarnation=1, run="r", log=tmp_path / "log")
-            with pytest.raises(OSError, match=rf"^port {port + which} of 127.0.0.1 is taken by another program"):
-                world.bind(f"tcp://127.0.0.1:{port}")
-            await world.close()
-
-    asyncio.run(main())
-
-
-def test_an_address_that_this_computer_does_not_have_is_named() -> None:
-    """One that is kept for examples (RFC 5737)."""
-
-    async def main() -> None:
-        world = LiveWorld("one", number=1, incarnation=1, run="r", curve=new_secret())
-        with pytest.raises(OSError, match=r"^this computer does not have the address 192\.0\.2\.1"):
-            world.bind("tcp://192.0.2.1:*")
+    port = free_port()
+    with socket.create_server(("127.0.0.1", port + which)):
+        world = LiveWorld("one", number=1, incarnation=1, run="r", log=tmp_path / "log")
+        with pytest.raises(OSError, match=rf"^port {port + which} of 127.0.0.1 is taken by another program"):
+            world.bind(f"tcp://127.0.0.1:{port}")
         await world.close()
 
-    asyncio.run(main())
+
+@in_loop
+async def test_an_address_that_this_computer_does_not_have_is_named() -> None:
+    """One that is kept for examples (RFC 5737)."""
+    world = LiveWorld("one", number=1, incarnation=1, run="r", curve=new_secret())
+    with pytest.raises(OSError, match=r"^this computer does not have the address 192\.0\.2\.1"):
+        world.bind("tcp://192.0.2.1:*")
+    await world.close()
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
-def test_a_stranger_is_shut_out_by_ipv4_and_ipv6(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@in_loop
+async def test_a_stranger_is_shut_out_by_ipv4_and_ipv6(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transport, "INTRODUCED_S", 0.0)
-
-    async def main() -> None:
-        sockets = Bare("a")
-        where = sockets.bind(addresses.join(address, "*")).split(BESIDE)[0]
-        with await asyncio.to_thread(shake_hands, where) as stranger:
-            assert await asyncio.to_thread(is_shut, stranger)
-        sockets.close()
-
-    asyncio.run(main())
+    sockets = Bare("a")
+    where = sockets.bind(addresses.join(address, "*")).split(BESIDE)[0]
+    with await asyncio.to_thread(shake_hands, where) as stranger:
+        assert await asyncio.to_thread(is_shut, stranger)
+    sockets.close()
 
 
-def test_a_process_listens_where_its_assignment_says_and_at_the_next_port_for_bulk(
-    tmp_path: Path, runtime: Path
-) -> None:
-    async def main() -> None:
-        port = free_port()
-        given = msgspec.structs.replace(
-            assignment(tmp_path, runtime), transport="tcp", address="127.0.0.1", port=port, curve=new_secret()
-        )
-        host = NodeProcess(given, lambda _report: None)
-        assert host.bind() == f"tcp://127.0.0.1:{port}|tcp://127.0.0.1:{port + 1}"
-        await host.close()
-
-    asyncio.run(main())
+@in_loop
+async def test_a_process_listens_where_its_assignment_says_and_at_the_next_port_for_bulk(tmp_path, runtime) -> None:
+    port = free_port()
+    given = msgspec.structs.replace(
+        assignment(tmp_path, runtime), transport="tcp", address="127.0.0.1", port=port, curve=new_secret()
+    )
+    host = NodeProcess(given, lambda _report: None)
+    assert host.bind() == f"tcp://127.0.0.1:{port}|tcp://127.0.0.1:{port + 1}"
+    await host.close()
 
 
 def test_what_is_no_key_is_refused_without_being_shown() -> None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextvars import copy_context
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from tests.live.loops import in_loop
 from tests.live.running import PATIENCE_S
 from zactor.live.calls import LibraryCalls
 from zactor.world import Call, Given, InThread, Iterate, Iteration, Threads
@@ -30,61 +32,57 @@ def _shown(value: Any, error: BaseException | None) -> Any:
     return value if error is None else type(error).__name__
 
 
-def run(story: Callable[[Calls], Awaitable[None]]) -> None:
-    async def main() -> None:
-        with contextlib.closing(Calls()) as calls:
-            await asyncio.wait_for(story(calls), PATIENCE_S)
-            assert calls.outcomes.empty()
-
-    asyncio.run(main())
-
-
-def test_an_interrupted_call_completes_and_a_cancelled_one_does_not() -> None:
-    async def story(calls: Calls) -> None:
-        for token in (1, 2):
-            calls.begin(token, Call(asyncio.Event().wait, ()), copy_context())
-        await asyncio.sleep(0)
-
-        calls.cancel(1)
-        calls.interrupt(2)
-
-        assert await calls.outcomes.get() == (2, "CallCancelled")
-
-    run(story)
+@pytest.fixture
+@contextlib.asynccontextmanager
+async def calls() -> AsyncIterator[Calls]:
+    with contextlib.closing(Calls()) as calls:
+        async with asyncio.timeout(PATIENCE_S):
+            yield calls
+        assert calls.outcomes.empty()
 
 
-def test_an_interrupted_thread_still_gives_its_result() -> None:
-    async def story(calls: Calls) -> None:
-        calls.begin(1, InThread(int, ("7",), threads=Threads("worker", 1, shares_loop=True)), copy_context())
+@in_loop
+async def test_an_interrupted_call_completes_and_a_cancelled_one_does_not(calls: Calls) -> None:
+    for token in (1, 2):
+        calls.begin(token, Call(asyncio.Event().wait, ()), copy_context())
+    await asyncio.sleep(0)
 
-        calls.interrupt(1)
+    calls.cancel(1)
+    calls.interrupt(2)
 
-        assert await calls.outcomes.get() == (1, 7)
-
-    run(story)
+    assert await calls.outcomes.get() == (2, "CallCancelled")
 
 
-def test_a_shared_thread_is_abandoned_from_its_cancellation_until_it_returns() -> None:
-    async def story(calls: Calls) -> None:
-        has_begun, may_end, is_freed = threading.Event(), threading.Event(), asyncio.Event()
+@in_loop
+async def test_an_interrupted_thread_still_gives_its_result(calls: Calls) -> None:
+    calls.begin(1, InThread(int, ("7",), threads=Threads("worker", 1, shares_loop=True)), copy_context())
 
-        def work() -> None:
-            has_begun.set()
-            may_end.wait(PATIENCE_S)
+    calls.interrupt(1)
 
-        calls.on_thread_freed = is_freed.set
-        calls.begin(1, InThread(work, ()), copy_context())
-        has_begun.wait(PATIENCE_S)
-        assert calls.abandoned() == []
+    assert await calls.outcomes.get() == (1, 7)
 
-        calls.cancel(1)
-        assert calls.abandoned() == [work]
 
-        may_end.set()
-        await is_freed.wait()
-        assert calls.abandoned() == []
+@pytest.mark.invariants_of("LibraryCalls")
+@in_loop
+async def test_a_shared_thread_is_abandoned_from_its_cancellation_until_it_returns(calls: Calls) -> None:
+    has_begun, may_end, is_freed = threading.Event(), threading.Event(), asyncio.Event()
 
-    run(story)
+    def work() -> None:
+        has_begun.set()
+        may_end.wait(PATIENCE_S)
+
+    calls.on_thread_freed = is_freed.set
+    calls.begin(1, InThread(work, ()), copy_context())
+    has_begun.wait(PATIENCE_S)
+    assert calls.abandoned() == []
+
+    calls.interrupt(1)
+    calls.cancel(1)
+    assert calls.abandoned() == [work]
+
+    may_end.set()
+    await is_freed.wait()
+    assert calls.abandoned() == []
 
 
 def blocking_with_bad_end() -> Iterator[int]:
@@ -104,47 +102,45 @@ async def async_with_bad_end() -> AsyncIterator[int]:
 @pytest.mark.invariants_of("LiveIteration")
 @pytest.mark.parametrize("generator", [blocking_with_bad_end, async_with_bad_end])
 @pytest.mark.parametrize("is_closed_early", [False, True])
-def test_the_error_at_the_end_of_a_generator_is_reported_and_later_operations_end(generator, is_closed_early) -> None:
-    async def story(calls: Calls) -> None:
-        outcomes = []
-        for token, is_last in enumerate((False, is_closed_early, False, True), 1):
-            calls.step(token, generator, is_last=is_last)
-            outcomes.append(await calls.outcomes.get())
+@in_loop
+async def test_the_error_at_the_end_of_a_generator_is_reported_and_later_operations_end(
+    calls, generator, is_closed_early
+):
+    outcomes = []
+    for token, is_last in enumerate((False, is_closed_early, False, True), 1):
+        calls.step(token, generator, is_last=is_last)
+        outcomes.append(await calls.outcomes.get())
 
-        assert outcomes == [
-            (1, [7]),
-            (2, "KeyError"),
-            (3, "RuntimeError"),
-            (4, "KeyError" if is_closed_early else None),
-        ]
-
-    run(story)
+    assert outcomes == [
+        (1, [7]),
+        (2, "KeyError"),
+        (3, "RuntimeError"),
+        (4, "KeyError" if is_closed_early else None),
+    ]
 
 
-def test_a_close_fails_the_step_that_waits_and_a_second_close_does_not_cut_the_cleanup_short() -> None:
-    async def story(calls: Calls) -> None:
-        waits, cleans, may_end = asyncio.Event(), asyncio.Event(), asyncio.Event()
-        cleaned = []
+@in_loop
+async def test_a_close_fails_the_step_that_waits_and_a_second_close_does_not_cut_the_cleanup_short(calls) -> None:
+    waits, cleans, may_end = asyncio.Event(), asyncio.Event(), asyncio.Event()
+    cleaned = []
 
-        async def silent() -> AsyncIterator[object]:
-            try:
-                waits.set()
-                yield await asyncio.Event().wait()
-            finally:
-                cleans.set()
-                cleaned.append(await may_end.wait())
+    async def silent() -> AsyncIterator[object]:
+        try:
+            waits.set()
+            yield await asyncio.Event().wait()
+        finally:
+            cleans.set()
+            cleaned.append(await may_end.wait())
 
-        calls.step(1, silent)
-        await waits.wait()
-        calls.step(2, silent, is_last=True)
-        await cleans.wait()
-        calls.step(3, silent, is_last=True)
-        may_end.set()
+    calls.step(1, silent)
+    await waits.wait()
+    calls.step(2, silent, is_last=True)
+    await cleans.wait()
+    calls.step(3, silent, is_last=True)
+    may_end.set()
 
-        assert [await calls.outcomes.get() for _ in range(3)] == [(1, "RuntimeError"), (2, None), (3, None)]
-        assert cleaned
-
-    run(story)
+    assert [await calls.outcomes.get() for _ in range(3)] == [(1, "RuntimeError"), (2, None), (3, None)]
+    assert cleaned
 
 
 @pytest.mark.parametrize(
@@ -158,7 +154,10 @@ def test_a_close_fails_the_step_that_waits_and_a_second_close_does_not_cut_the_c
         (True, "awaited", None, ["MainThread"] * 3),
     ],
 )
-def test_a_source_is_made_read_and_closed_in_its_thread_and_a_given_one_stays_open(is_async, how, threads, expected):
+@in_loop
+async def test_a_source_is_made_read_and_closed_in_its_thread_and_a_given_one_stays_open(
+    calls, is_async, how, threads, expected
+):
     places = []
 
     def note(result: Any = None) -> Any:
@@ -168,26 +167,31 @@ def test_a_source_is_made_read_and_closed_in_its_thread_and_a_given_one_stays_op
     async def rows(_cursor: object) -> AsyncIterator[int]:
         yield note(7)
 
-    async def story(calls: Calls) -> None:
-        methods = {"__aiter__": rows} if is_async else {"__iter__": lambda _: iter([note(7)])}
-        source = type("Cursor", (), {"__init__": lambda _: note(), "close": lambda _: note(), **methods})
-        if how != "called":
-            source = Given(source() if how == "given" else asyncio.sleep(0, source()))
-        calls._iteration = Iteration(threads)
-        for token, items in ((1, [7]), (2, [])):
-            calls.step(token, source)
-            assert await calls.outcomes.get() == (token, items)
-        calls.begin(3, InThread(asyncio.sleep, (0, "usable"), threads=threads), copy_context())
-        assert (await calls.outcomes.get(), places) == ((3, "usable"), expected)
-
-    run(story)
+    methods = {"__aiter__": rows} if is_async else {"__iter__": lambda _: iter([note(7)])}
+    source = type("Cursor", (), {"__init__": lambda _: note(), "close": lambda _: note(), **methods})
+    if how != "called":
+        source = Given(source() if how == "given" else asyncio.sleep(0, source()))
+    calls._iteration = Iteration(threads)
+    for token, items in ((1, [7]), (2, [])):
+        calls.step(token, source)
+        assert await calls.outcomes.get() == (token, items)
+    calls.begin(3, InThread(asyncio.sleep, (0, "usable"), threads=threads), copy_context())
+    assert (await calls.outcomes.get(), places) == ((3, "usable"), expected)
 
 
-def test_an_interrupt_reaches_the_coroutine_that_a_thread_returns_for_the_loop() -> None:
-    async def story(calls: Calls) -> None:
-        calls.begin(1, InThread(asyncio.sleep, (0, 7), threads=Threads("worker", 1, shares_loop=True)), copy_context())
-        calls.interrupt(1)
-        calls.cancel(2)
-        assert await calls.outcomes.get() == (1, "CallCancelled")
+@in_loop
+async def test_an_interrupt_reaches_the_coroutine_that_a_thread_returns_for_the_loop(calls: Calls) -> None:
+    calls.begin(1, InThread(asyncio.sleep, (0, 7), threads=Threads("worker", 1, shares_loop=True)), copy_context())
+    calls.interrupt(1)
+    calls.cancel(2)
+    assert await calls.outcomes.get() == (1, "CallCancelled")
 
-    run(story)
+
+@in_loop
+async def test_a_source_that_fails_to_close_fails_its_last_step_and_closed_calls_begin_nothing(calls: Calls) -> None:
+    source = Mock(return_value=Mock(__iter__=lambda _: iter(()), close=Mock(side_effect=KeyError)))
+    calls.step(1, source)
+    assert await calls.outcomes.get() == (1, "KeyError")
+    calls.close()
+    calls.step(2, source)
+    await asyncio.sleep(0)

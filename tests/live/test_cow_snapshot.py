@@ -11,8 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
 from tests.live.test_disk import Rig, arbitrary, run
+from tests.live.test_disk import rig as rig
 from zactor.live import disk
 from zactor.live.cow_snapshot import IMAGES, Image, forget_all_images
 from zactor.live.disk import INLINE_BYTES
@@ -54,87 +56,73 @@ async def taken(rig: Rig) -> dict[str, bytes]:
 
 @pytest.mark.extra(but_every=4)
 @pytest.mark.parametrize("seed", range(8))
-def test_an_image_is_what_was_there_at_its_moment_whatever_is_done_while_it_is_read(tmp_path: Path, seed: int) -> None:
+@in_loop
+async def test_an_image_is_what_was_there_at_its_moment_whatever_is_done_while_it_is_read(rig, tmp_path, seed) -> None:
     rng = random.Random(seed)
-
-    async def scenario(rig: Rig) -> None:
-        for _ in range(STEPS):
-            rig.begin(arbitrary(rng))
-        expected = await taken(rig)
-        found: dict[str, bytes] = {}
-        for name, piece in read(Image(tmp_path, NUMBER)):
-            found[name] = found.get(name, b"") + piece
-            for _ in range(rng.randrange(20)):
-                await rig.perform(arbitrary(rng))
-            if rng.random() < 0.1:  # the process ends, and another one comes
-                rig.disk.close()
-                rig.disk = rig.opened()
-                rig.disk.use_image(NUMBER)
-        assert found == expected
-        assert files_now(tmp_path) != expected
-
-    run(tmp_path, scenario)
+    for _ in range(STEPS):
+        rig.begin(arbitrary(rng))
+    expected = await taken(rig)
+    found: dict[str, bytes] = {}
+    for name, piece in read(Image(tmp_path, NUMBER)):
+        found[name] = found.get(name, b"") + piece
+        for _ in range(rng.randrange(20)):
+            await rig.perform(arbitrary(rng))
+        if rng.random() < 0.1:  # the process ends, and another one comes
+            rig.disk.close()
+            rig.disk = rig.opened()
+            rig.disk.use_image(NUMBER)
+    assert found == expected
+    assert files_now(tmp_path) != expected
 
 
-def test_a_disk_that_is_held_begins_nothing_and_then_does_all_in_order(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> None:
-        large = bytes(INLINE_BYTES + 1)
-        await rig.perform(Append("n", "file", b"a"))
-        rig.disk.hold(NUMBER)
-        operations = [Append("n", "file", b"b"), Append("n", "file", large), Append("m", "file", b"c")]
-        tokens = [rig.begin(operation) for operation in operations]
-        for _ in range(100):
-            await asyncio.sleep(0)
-        assert files_now(tmp_path) == {"n/file": b"a"}
+@in_loop
+async def test_a_disk_that_is_held_begins_nothing_and_then_does_all_in_order(rig: Rig, tmp_path: Path) -> None:
+    large = bytes(INLINE_BYTES + 1)
+    await rig.perform(Append("n", "file", b"a"))
+    rig.disk.hold(NUMBER)
+    operations = [Append("n", "file", b"b"), Append("n", "file", large), Append("m", "file", b"c")]
+    tokens = [rig.begin(operation) for operation in operations]
+    for _ in range(100):
+        await asyncio.sleep(0)
+    assert files_now(tmp_path) == {"n/file": b"a"}
 
-        rig.disk.use_image(NUMBER)
+    rig.disk.use_image(NUMBER)
 
-        await eventually_in_loop(lambda: set(tokens) <= set(rig.tokens()))
-        assert files_now(tmp_path) == {"n/file": b"ab" + large, "m/file": b"c"}
-        assert contents(Image(tmp_path, NUMBER)) == {"n/file": b"a"}
-
-    run(tmp_path, scenario)
+    await eventually_in_loop(lambda: set(tokens) <= set(rig.tokens()))
+    assert files_now(tmp_path) == {"n/file": b"ab" + large, "m/file": b"c"}
+    assert contents(Image(tmp_path, NUMBER)) == {"n/file": b"a"}
 
 
-def test_a_disk_does_not_stand_still_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@in_loop
+async def test_a_disk_does_not_stand_still_for_ever(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disk, "HELD_S", 0.001)
-
-    async def scenario(rig: Rig) -> None:
-        rig.disk.hold(NUMBER)
-        await rig.perform(Append("n", "file", b"a"))
-        assert not rig.disk.is_held(NUMBER)
-
-    run(tmp_path, scenario)
+    rig.disk.hold(NUMBER)
+    await rig.perform(Append("n", "file", b"a"))
+    assert not rig.disk.is_held(NUMBER)
 
 
-def test_what_a_process_does_at_its_end_while_it_is_held_is_not_in_the_image(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> None:
-        await rig.perform(Append("n", "file", b"a"))
-        rig.disk.hold(NUMBER)
-        rig.begin(Append("n", "file", b"b"))
-        rig.disk.close()
-
-    run(tmp_path, scenario)
+@in_loop
+async def test_what_a_process_does_at_its_end_while_it_is_held_is_not_in_the_image(rig: Rig, tmp_path: Path) -> None:
+    await rig.perform(Append("n", "file", b"a"))
+    rig.disk.hold(NUMBER)
+    rig.begin(Append("n", "file", b"b"))
+    rig.disk.close()
 
     assert files_now(tmp_path) == {"n/file": b"ab"}
     assert contents(Image(tmp_path, NUMBER)) == {"n/file": b"a"}
 
 
-def test_what_cannot_be_kept_costs_the_image_and_not_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@in_loop
+async def test_what_cannot_be_kept_costs_the_image_and_not_the_node(rig, tmp_path, monkeypatch) -> None:
     def full(*_paths: object) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    async def scenario(rig: Rig) -> None:
-        await rig.perform(Append("n", "file", b"a"))
-        rig.disk.use_image(NUMBER)
-        monkeypatch.setattr(os, "link", full)
-        assert await rig.perform(Remove("n", "file")) is True
-        assert rig.troubles == [
-            f"{tmp_path / 'n'}: the old content of a file cannot be copied: No space left on device"
-        ]
-        assert not (tmp_path / "n" / IMAGES / str(NUMBER)).exists()
-
-    run(tmp_path, scenario)
+    await rig.perform(Append("n", "file", b"a"))
+    rig.disk.use_image(NUMBER)
+    monkeypatch.setattr(os, "link", full)
+    assert await rig.perform(Remove("n", "file")) is True
+    assert rig.troubles == [f"{tmp_path / 'n'}: the old content of a file cannot be copied: No space left on device"]
+    assert not (tmp_path / "n" / IMAGES / str(NUMBER)).exists()
 
 
 def test_what_an_image_left_is_removed_when_the_node_runs_again_or_the_next_one_is_over(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from tests.bench import parted
+from tests.live.loops import in_loop, run_checked
 from tests.live.running import PATIENCE_S
 from zactor.context import Datagram, datagrams
 from zactor.errors import InterfaceDown
@@ -43,41 +44,37 @@ class Ear:
 
 
 @pytest.mark.parametrize("has_stamps", [True, False])
-def test_a_datagram_comes_with_the_time_and_its_answer_with_when_it_had_left(has_stamps: bool) -> None:
-    async def exchange() -> None:
-        here, there = Ear(has_stamps=has_stamps), Ear(has_stamps=has_stamps)
-        before_ns = raw_ns()
+@in_loop
+async def test_a_datagram_comes_with_the_time_and_its_answer_with_when_it_had_left(has_stamps: bool) -> None:
+    here, there = Ear(has_stamps=has_stamps), Ear(has_stamps=has_stamps)
+    before_ns = raw_ns()
 
-        here.port.say([[there.address.encode(), b"ask"]])
-        (asked,) = await there.hear()
-        there.port.say([[asked.address.encode(), b"answer"]])
-        left, answered = await here.hear()
+    here.port.say([[there.address.encode(), b"ask"]])
+    (asked,) = await there.hear()
+    there.port.say([[asked.address.encode(), b"answer"]])
+    left, answered = await here.hear()
 
-        assert (asked.address, asked.content, asked.is_sent) == (here.address, b"ask", False)
-        assert (left.address, left.content, left.is_sent) == (there.address, b"ask", True)
-        assert (answered.content, answered.is_sent) == (b"answer", False)
-        assert before_ns <= left.stamp_ns + 1_000 <= asked.stamp_ns + 2_000
-        assert asked.stamp_ns <= answered.stamp_ns + 1_000 <= raw_ns() + 1_000
-        here.port.close()
-        there.port.close()
-
-    asyncio.run(exchange())
+    assert (asked.address, asked.content, asked.is_sent) == (here.address, b"ask", False)
+    assert (left.address, left.content, left.is_sent) == (there.address, b"ask", True)
+    assert (answered.content, answered.is_sent) == (b"answer", False)
+    assert before_ns <= left.stamp_ns + 1_000 <= asked.stamp_ns + 2_000
+    assert asked.stamp_ns <= answered.stamp_ns + 1_000 <= raw_ns() + 1_000
+    here.port.close()
+    there.port.close()
 
 
-def test_what_nobody_hears_is_forgotten_and_what_nobody_takes_is_no_failure() -> None:
-    async def exchange() -> None:
-        here, there = Ear(), Ear()
-        gone = there.address
-        there.port.close()
+@in_loop
+async def test_what_nobody_hears_is_forgotten_and_what_nobody_takes_is_no_failure() -> None:
+    here, there = Ear(), Ear()
+    gone = there.address
+    there.port.close()
 
-        here.port.say([[gone.encode(), b"lost"]] * 3)
-        here.port.say([[here.address.encode(), b"to myself"]])
-        heard = await here.hear()
+    here.port.say([[gone.encode(), b"lost"]] * 3)
+    here.port.say([[here.address.encode(), b"to myself"]])
+    heard = await here.hear()
 
-        assert heard[-1].content == b"to myself"
-        here.port.close()
-
-    asyncio.run(exchange())
+    assert heard[-1].content == b"to myself"
+    here.port.close()
 
 
 class Firewall:
@@ -96,35 +93,33 @@ class Firewall:
         return sent
 
 
-def test_after_a_datagram_that_a_firewall_refused_each_has_its_own_stamp() -> None:
-    async def exchange() -> None:
-        here, there = Ear(), Ear()
-        (source,) = here.port._sockets.values()
-        source.socket = Firewall(source.socket)  # type: ignore[assignment]
-        for content in (b"before", b"refused", b"refused", b"after", b"refused", b"and after that"):
-            here.port.say([[there.address.encode(), content, b"urgent"]])
-            if content != b"refused":
-                (left,) = await here.hear()
-                assert (left.content, left.is_sent) == (content, True)
-        here.port.close()
-        there.port.close()
+@pytest.mark.parametrize("has_stamps", [True, False])
+@pytest.mark.invariants_of("_Socket")
+@in_loop
+async def test_after_a_datagram_that_a_firewall_refused_each_has_its_own_stamp(has_stamps: bool) -> None:
+    here, there = Ear(has_stamps=has_stamps), Ear()
+    (source,) = here.port._sockets.values()
+    source.socket = Firewall(source.socket)  # type: ignore[assignment]
+    for content in (b"before", b"refused", b"refused", b"after", b"refused", b"and after that"):
+        here.port.say([[there.address.encode(), content, b"urgent"]])
+        if content != b"refused":
+            (left,) = await here.hear()
+            assert (left.content, left.is_sent) == (content, True)
+    here.port.close()
+    there.port.close()
 
-    asyncio.run(exchange())
 
-
-def test_a_second_listen_ends_the_wait_at_the_first_socket() -> None:
-    async def listen_twice() -> list[tuple[int, Any]]:
-        done: asyncio.Queue[tuple[int, Any]] = asyncio.Queue()
-        ports = Ports(lambda token, value, _error: done.put_nowait((token, value)))
-        ports.begin(1, Listen("actor", "udp://127.0.0.1:*"))
-        await done.get()
-        ports.begin(2, Hear("actor"))
-        ports.begin(3, Listen("actor", "udp://127.0.0.1:*"))
-        results = [await asyncio.wait_for(done.get(), PATIENCE_S) for _ in range(2)]
-        ports.close()
-        return results
-
-    assert (2, []) in asyncio.run(listen_twice())
+@in_loop
+async def test_a_second_listen_ends_the_wait_at_the_first_socket() -> None:
+    done: asyncio.Queue[tuple[int, Any]] = asyncio.Queue()
+    ports = Ports(lambda token, value, _error: done.put_nowait((token, value)))
+    ports.begin(1, Listen("actor", "udp://127.0.0.1:*"))
+    await done.get()
+    ports.begin(2, Hear("actor"))
+    ports.begin(3, Listen("actor", "udp://127.0.0.1:*"))
+    results = [await asyncio.wait_for(done.get(), PATIENCE_S) for _ in range(2)]
+    ports.close()
+    assert (2, []) in results
 
 
 def test_the_clocks_of_this_machine_are_read_at_once() -> None:
@@ -157,7 +152,7 @@ def test_a_port_exchanges_datagrams_with_an_address_of_ipv6(has_stamps: bool) ->
         pytest.skip(f"needs IPv6 on the loopback interface: {problem}")
     with there:
         there.settimeout(PATIENCE_S)
-        asyncio.run(exchange(there))
+        run_checked(exchange(there))
 
 
 MOVED = """
@@ -199,17 +194,15 @@ def test_a_port_sends_from_the_new_address_of_ipv6_when_the_machine_has_got_one(
 
 
 @pytest.mark.parametrize("has_stamps", [True, False])
-def test_a_datagram_leaves_although_its_port_is_closed_in_the_same_pass(has_stamps: bool, caplog) -> None:
-    async def exchange() -> None:
-        here, there = Ear(has_stamps=has_stamps), Ear()
-        here.port.say([[there.address.encode(), b"last"]])
-        here.port.close()
-        await asyncio.sleep(0)
-        assert not caplog.text
-        assert [each.content for each in await there.hear()] == [b"last"]
-        there.port.close()
-
-    asyncio.run(exchange())
+@in_loop
+async def test_a_datagram_leaves_although_its_port_is_closed_in_the_same_pass(has_stamps: bool, caplog) -> None:
+    here, there = Ear(has_stamps=has_stamps), Ear()
+    here.port.say([[there.address.encode(), b"last"]])
+    here.port.close()
+    await asyncio.sleep(0)
+    assert not caplog.text
+    assert [each.content for each in await there.hear()] == [b"last"]
+    there.port.close()
 
 
 @pytest.fixture
@@ -229,6 +222,10 @@ def system(monkeypatch) -> Mock:
     for name, fake in {"socket": system, "asyncio": Mock(), "raw_ns": lambda: system.now_ns, "IS_LINUX": True}.items():
         monkeypatch.setattr(live_datagrams, name, fake)
     return system
+
+
+def test_a_port_of_a_group_has_the_address_of_its_interface(system) -> None:
+    assert LiveUdpPort("udp://224.0.1.129%eth:319", print).address == "udp://old%eth:319"
 
 
 def test_a_local_port_reaches_other_machines_by_a_few_sockets_that_follow_its_address(system, monkeypatch) -> None:

@@ -10,15 +10,17 @@ import random
 import subprocess
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.live.loops import in_loop, run_checked
 from tests.live.running import eventually_in_loop
 from zactor.errors import DiskFailed, DiskFull
-from zactor.live.disk import INLINE_BYTES, OPEN_FILES, UNSYNCED_FILES, LiveDisk, LiveFolder
+from zactor.live.disk import INLINE_BYTES, OPEN_FILES, UNSYNCED_FILES, LiveDisk
 from zactor.sim.disk import MemoryDisk
 from zactor.world import (
     Append,
@@ -103,6 +105,16 @@ class Rig:
         return [token for token, _, _ in self.done]
 
 
+@pytest.fixture
+@asynccontextmanager
+async def rig(tmp_path: Path) -> AsyncIterator[Rig]:
+    made = Rig(tmp_path)
+    try:
+        yield made
+    finally:
+        made.disk.close()
+
+
 def run(folder: Path, scenario: Callable[[Rig], Any]) -> Any:
     async def main() -> Any:
         rig = Rig(folder)
@@ -111,7 +123,7 @@ def run(folder: Path, scenario: Callable[[Rig], Any]) -> Any:
         finally:
             rig.disk.close()
 
-    return asyncio.run(main())
+    return run_checked(main())
 
 
 def arbitrary(rng: random.Random) -> DiskOperation:
@@ -142,7 +154,8 @@ def same(one: Any, other: Any) -> bool:
 
 # --- the same as in the virtual world
 @pytest.mark.parametrize("seed", range(3))
-def test_the_same_operations_have_the_same_results_as_in_the_virtual_world(tmp_path: Path, seed: int) -> None:
+@in_loop
+async def test_the_same_operations_have_the_same_results_as_in_the_virtual_world(rig, tmp_path, seed) -> None:
     rng = random.Random(seed)
     memory = MemoryDisk()
 
@@ -152,52 +165,42 @@ def test_the_same_operations_have_the_same_results_as_in_the_virtual_world(tmp_p
         except Exception as error:
             return error
 
-    async def scenario(rig: Rig) -> None:
-        operations = [arbitrary(rng) for _ in range(STEPS)]
-        wanted = [expected(operation) for operation in operations]
-        tokens = [rig.begin(operation) for operation in operations]
-        await eventually_in_loop(lambda: len(rig.done) == STEPS)
-        found = {token: value if error is None else error for token, value, error in rig.done}
-        for token, operation, want in zip(tokens, operations, wanted, strict=True):
-            assert same(found[token], want), f"{operation!r:.200} gave {found[token]!r:.100}, not {want!r:.100}"
-
-    run(tmp_path, scenario)
+    operations = [arbitrary(rng) for _ in range(STEPS)]
+    wanted = [expected(operation) for operation in operations]
+    tokens = [rig.begin(operation) for operation in operations]
+    await eventually_in_loop(lambda: len(rig.done) == STEPS)
+    found = {token: value if error is None else error for token, value, error in rig.done}
+    for token, operation, want in zip(tokens, operations, wanted, strict=True):
+        assert same(found[token], want), f"{operation!r:.200} gave {found[token]!r:.100}, not {want!r:.100}"
 
     files = {str(path.relative_to(tmp_path)): path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
     assert files == {f"{folder}/{file}": content for (folder, file), content in memory.files.items()}
 
 
-def test_a_listing_shows_what_was_written_and_not_what_zactor_keeps_there(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> list[Any]:
-        for file in ("b", "a", "sub/c"):
-            rig.begin(Append("n", file, b"x"))
-        rig.begin(Append("n/@child", "d", b"x"))
-        (tmp_path / "n" / "@node.json").write_text("{}")
-        return [await rig.perform(List("n", folder)) for folder in ("", "sub", "none")]
-
-    assert run(tmp_path, scenario) == [("a", "b", "sub"), ("c",), ()]
+@in_loop
+async def test_a_listing_shows_what_was_written_and_not_what_zactor_keeps_there(rig: Rig, tmp_path: Path) -> None:
+    for file in ("b", "a", "sub/c"):
+        rig.begin(Append("n", file, b"x"))
+    rig.begin(Append("n/@child", "d", b"x"))
+    (tmp_path / "n" / "@node.json").write_text("{}")
+    assert [await rig.perform(List("n", folder)) for folder in ("", "sub", "none")] == [("a", "b", "sub"), ("c",), ()]
 
 
-def test_a_folder_is_prepared_once_before_its_first_use(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> list[str]:
-        for folder in ("a", "b", "a"):
-            await rig.perform(Append(folder, "file", b"x"))
-        return rig.prepared
-
-    assert run(tmp_path, scenario) == ["a", "b"]
+@in_loop
+async def test_a_folder_is_prepared_once_before_its_first_use(rig: Rig) -> None:
+    for folder in ("a", "b", "a"):
+        await rig.perform(Append(folder, "file", b"x"))
+    assert rig.prepared == ["a", "b"]
 
 
 # --- order
-def test_the_operations_of_a_folder_happen_in_their_order_however_large_they_are(tmp_path: Path) -> None:
+@in_loop
+async def test_the_operations_of_a_folder_happen_in_their_order_however_large_they_are(rig, tmp_path) -> None:
     sizes = [10, 1 << 20, 20, INLINE_BYTES + 1, 30, 1 << 20, 40]
-
-    async def scenario(rig: Rig) -> tuple[list[int], list[Any]]:
-        tokens = [rig.begin(Append("n", "file", bytes([index]) * size)) for index, size in enumerate(sizes)]
-        await eventually_in_loop(lambda: len(rig.done) == len(sizes))
-        assert rig.tokens() == tokens
-        return sizes, [value for _, value, _ in rig.done]
-
-    _, offsets = run(tmp_path, scenario)
+    tokens = [rig.begin(Append("n", "file", bytes([index]) * size)) for index, size in enumerate(sizes)]
+    await eventually_in_loop(lambda: len(rig.done) == len(sizes))
+    assert rig.tokens() == tokens
+    offsets = [value for _, value, _ in rig.done]
 
     assert offsets == [sum(sizes[:index]) for index in range(len(sizes))]
     assert (tmp_path / "n" / "file").read_bytes() == b"".join(bytes([i]) * size for i, size in enumerate(sizes))
@@ -209,21 +212,18 @@ def open_below(folder: Path) -> int:
     return sum(os.readlink(place).startswith(str(folder)) for place in places if os.path.lexists(place))
 
 
-def test_more_files_than_are_kept_open_are_all_written(tmp_path: Path) -> None:
+@in_loop
+async def test_more_files_than_are_kept_open_are_all_written(rig: Rig, tmp_path: Path) -> None:
     count = 2 * UNSYNCED_FILES
     files = tuple(f"file{index}" for index in range(count))
-
-    async def scenario(rig: Rig) -> None:
-        for turn in range(2):
-            for file in files:
-                rig.begin(Append("n", file, b"%d" % turn))
-        await eventually_in_loop(lambda: len(rig.done) == 2 * count)
-        assert open_below(tmp_path) == UNSYNCED_FILES
-        await rig.perform(Sync("n", files))
-        await rig.perform(Read("n", files[0], 0, -1))
-        assert open_below(tmp_path) == OPEN_FILES
-
-    run(tmp_path, scenario)
+    for turn in range(2):
+        for file in files:
+            rig.begin(Append("n", file, b"%d" % turn))
+    await eventually_in_loop(lambda: len(rig.done) == 2 * count)
+    assert open_below(tmp_path) == UNSYNCED_FILES
+    await rig.perform(Sync("n", files))
+    await rig.perform(Read("n", files[0], 0, -1))
+    assert open_below(tmp_path) == OPEN_FILES
 
     assert {path.read_bytes() for path in (tmp_path / "n").iterdir()} == {b"01"}
 
@@ -241,78 +241,56 @@ class HeldSync:
         self.synced.append(os.fstat(handle).st_size)
 
 
-def test_a_sync_that_fails_on_the_short_way_fails_the_next_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    folder, write = LiveFolder(tmp_path, lambda: None), Write("n", "file", 0, b"x")
-    assert folder.write_synced(write)
-    with monkeypatch.context() as patch:
-        patch.setattr(os, "fdatasync", lambda _handle: os.close(-1))
-        assert not folder.write_synced(write)
-
-    assert not folder.write_synced(write)
-    with pytest.raises(OSError):
-        folder.perform(Sync("n", ("file",)))
-    folder.close()
-
-
-def test_nothing_waits_for_a_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@in_loop
+async def test_nothing_waits_for_a_sync(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     held = HeldSync(monkeypatch)
-
-    async def scenario(rig: Rig) -> None:
-        await rig.perform(Append("n", "file", b"first"))
-        sync = rig.begin(Sync("n", ("file",)))
-        assert await rig.perform(Append("n", "file", b"second")) == 5
-        assert await rig.perform(Append("n", "file", bytes(1 << 20))) == 11
-        assert sync not in rig.tokens()
-        held.release.set()
-        await eventually_in_loop(lambda: sync in rig.tokens())
-
-    run(tmp_path, scenario)
+    await rig.perform(Append("n", "file", b"first"))
+    sync = rig.begin(Sync("n", ("file",)))
+    assert await rig.perform(Append("n", "file", b"second")) == 5
+    assert await rig.perform(Append("n", "file", bytes(1 << 20))) == 11
+    assert sync not in rig.tokens()
+    held.release.set()
+    await eventually_in_loop(lambda: sync in rig.tokens())
 
 
-def test_a_sync_makes_the_names_of_its_files_durable_and_does_so_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@in_loop
+async def test_a_sync_makes_the_names_of_its_files_durable_and_does_so_once(rig, monkeypatch) -> None:
     folders: list[str] = []
     monkeypatch.setattr("zactor.live.disk.sync", lambda path: folders.append(path.name))
-
-    async def scenario(rig: Rig) -> list[list[str]]:
-        steps: list[list[str]] = []
-        for operation in (
-            Append("n", "a", b"x"),
-            Sync("n", ("a",)),
-            Append("n", "a", b"x"),
-            Sync("n", ("a",)),
-            Append("n", "sub/b", b"x"),
-            Append("n", "c", b"x"),
-            Sync("n", ("a",)),
-            Sync("n", ("c", "sub/b")),
-            Append("n", "d", b"x"),
-            SyncFolder("n", ""),
-            Sync("n", ("d",)),
-            Append("n", "d", b"x"),
-            Rename("n", "d", "e"),
-            Sync("n", ("e",)),
-        ):
-            await rig.perform(operation)
-            if isinstance(operation, Sync | SyncFolder):
-                steps.append(folders.copy())
-                folders.clear()
-        return steps
-
-    assert run(tmp_path, scenario) == [["n"], [], [], ["n", "sub"], ["n"], [], ["n"]]
+    steps: list[list[str]] = []
+    for operation in (
+        Append("n", "a", b"x"),
+        Sync("n", ("a",)),
+        Append("n", "a", b"x"),
+        Sync("n", ("a",)),
+        Append("n", "sub/b", b"x"),
+        Append("n", "c", b"x"),
+        Sync("n", ("a",)),
+        Sync("n", ("c", "sub/b")),
+        Append("n", "d", b"x"),
+        SyncFolder("n", ""),
+        Sync("n", ("d",)),
+        Append("n", "d", b"x"),
+        Rename("n", "d", "e"),
+        Append("n", "sub/f", b"x"),
+        Sync("n", ("e",)),
+        Sync("n", ("sub/f",)),
+    ):
+        await rig.perform(operation)
+        if isinstance(operation, Sync | SyncFolder):
+            steps.append(folders.copy())
+            folders.clear()
+    assert steps == [["n"], [], [], ["n", "sub"], ["n"], [], ["n"], ["sub"]]
 
 
 def test_a_name_that_a_process_gave_before_it_ended_is_made_durable_by_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def write(rig: Rig) -> None:
-        await rig.perform(Append("n", "a", b"x"))
-
     async def write_and_sync(rig: Rig) -> None:
-        await write(rig)
+        await rig.perform(Append("n", "a", b"x"))
         await rig.perform(Sync("n", ("a",)))
 
-    run(tmp_path, write)
+    run(tmp_path, lambda rig: rig.perform(Append("n", "a", b"x")))
     folders: list[str] = []
     monkeypatch.setattr("zactor.live.disk.sync", lambda path: folders.append(path.name))
 
@@ -321,52 +299,45 @@ def test_a_name_that_a_process_gave_before_it_ended_is_made_durable_by_the_next(
     assert folders == ["n"]
 
 
-def test_a_sync_covers_a_file_that_is_renamed_or_removed_meanwhile(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@in_loop
+async def test_a_sync_covers_a_file_that_is_renamed_or_removed_meanwhile(rig, monkeypatch) -> None:
     held = HeldSync(monkeypatch)
-
-    async def scenario(rig: Rig) -> None:
-        rig.begin(Append("n", "one.tmp", b"12345"))
-        rig.begin(Append("n", "two.tmp", b"123"))
-        sync = rig.begin(Sync("n", ("one.tmp", "two.tmp")))
-        await rig.perform(Rename("n", "one.tmp", "one"))
-        await rig.perform(Remove("n", "two.tmp"))
-        held.release.set()
-        await eventually_in_loop(lambda: sync in rig.tokens())
-
-    run(tmp_path, scenario)
+    rig.begin(Append("n", "one.tmp", b"12345"))
+    rig.begin(Append("n", "two.tmp", b"123"))
+    sync = rig.begin(Sync("n", ("one.tmp", "two.tmp")))
+    await rig.perform(Rename("n", "one.tmp", "one"))
+    await rig.perform(Remove("n", "two.tmp"))
+    held.release.set()
+    await eventually_in_loop(lambda: sync in rig.tokens())
 
     assert held.synced == [5, 3]
 
 
-def test_a_sync_waits_for_the_large_write_before_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@in_loop
+async def test_a_sync_waits_for_the_large_write_before_it(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     held = HeldSync(monkeypatch)
     held.release.set()
-
-    async def scenario(rig: Rig) -> None:
-        rig.begin(Append("n", "file", bytes(8 << 20)))
-        sync = rig.begin(Sync("n", ("file",)))
-        await eventually_in_loop(lambda: sync in rig.tokens())
-
-    run(tmp_path, scenario)
+    rig.begin(Append("n", "file", bytes(8 << 20)))
+    await rig.perform(Sync("n", ("file",)))
 
     assert held.synced == [8 << 20]
 
 
-def test_what_was_begun_is_done_before_the_disk_is_closed(tmp_path: Path) -> None:
-    async def main() -> None:
-        rig = Rig(tmp_path)
-        for index in range(50):
-            rig.begin(Append("n", "file", bytes([index]) * 100_000))
-        rig.disk.close()
-
-    asyncio.run(main())
+@in_loop
+async def test_what_was_begun_is_done_before_the_disk_is_closed(tmp_path: Path) -> None:
+    rig = Rig(tmp_path)
+    for index in range(50):
+        rig.begin(Append("n", "file", bytes([index]) * 100_000))
+    rig.disk.close()
 
     assert (tmp_path / "n" / "file").read_bytes() == b"".join(bytes([index]) * 100_000 for index in range(50))
 
 
 # --- what fails
+def full(_handle: int, _data: bytes, _offset: int) -> int:
+    raise OSError(28, "No space left on device")
+
+
 def test_a_full_disk_is_told_and_leaves_nothing_half_written(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-P", "-c", FULL, str(tmp_path)], capture_output=True, text=True, timeout=60)
 
@@ -381,111 +352,82 @@ def test_a_full_disk_is_told_and_leaves_nothing_half_written(tmp_path: Path) -> 
     assert (tmp_path / "n" / "file").stat().st_size == 100_000
 
 
-def test_a_sync_that_fails_is_told_as_a_failure_of_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@in_loop
+async def test_a_sync_that_fails_is_told_as_a_failure_of_the_disk(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_handle: int) -> None:
         raise OSError(5, "Input/output error")
 
     monkeypatch.setattr(os, "fdatasync", fail)
-
-    async def scenario(rig: Rig) -> Any:
-        await rig.perform(Append("n", "file", b"x"))
-        return await rig.perform(Sync("n", ("file",)))
-
-    error = run(tmp_path, scenario)
+    await rig.perform(Append("n", "file", b"x"))
+    error = await rig.perform(Sync("n", ("file",)))
 
     assert isinstance(error, DiskFailed)
     assert "Input/output error" in str(error)
 
 
-def test_a_sync_asks_those_who_wrote_since_linux_may_tell_nobody_else_what_failed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@in_loop
+async def test_a_sync_asks_those_who_wrote_since_linux_may_tell_nobody_else_what_failed(rig, monkeypatch) -> None:
     files = tuple(f"file{index}" for index in range(2 * OPEN_FILES))
     asked: list[int] = []
     monkeypatch.setattr(os, "fdatasync", lambda handle: asked.append(fcntl.fcntl(handle, fcntl.F_GETFL) & os.O_ACCMODE))
-
-    async def scenario(rig: Rig) -> None:
-        for file in files:
-            await rig.perform(Append("n", f"{file}.tmp", b"x"))
-            await rig.perform(Rename("n", f"{file}.tmp", file))
-        await rig.perform(Sync("n", files))
-
-    run(tmp_path, scenario)
+    for file in files:
+        await rig.perform(Append("n", f"{file}.tmp", b"x"))
+        await rig.perform(Rename("n", f"{file}.tmp", file))
+    await rig.perform(Sync("n", files))
 
     assert asked == [os.O_RDWR] * len(files)  # one that was opened for the sync alone could not write
 
 
 @pytest.mark.extra
-def test_a_write_that_failed_is_told_by_the_next_sync_though_its_file_was_closed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@in_loop
+async def test_a_write_that_failed_is_told_by_the_next_sync_though_its_file_was_closed(rig, monkeypatch) -> None:
     def fail_first(handle: int) -> None:
         if os.readlink(f"/proc/self/fd/{handle}").endswith("/file0"):
             raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     monkeypatch.setattr(os, "fdatasync", fail_first)
-
-    async def scenario(rig: Rig) -> list[Any]:
-        for index in range(UNSYNCED_FILES + 1):
-            assert await rig.perform(Append("n", f"file{index}", b"x")) == 0
-        return [await rig.perform(Sync("n", ("file1",))) for _ in range(2)]
-
-    first, second = run(tmp_path, scenario)
+    for index in range(UNSYNCED_FILES + 1):
+        assert await rig.perform(Append("n", f"file{index}", b"x")) == 0
+    first, second = [await rig.perform(Sync("n", ("file1",))) for _ in range(2)]
 
     assert isinstance(first, DiskFailed)
     assert second is None
 
 
-def test_no_space_is_a_refusal_and_not_a_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def full(_handle: int, _data: bytes, _offset: int) -> int:
-        raise OSError(28, "No space left on device")
-
+@in_loop
+async def test_no_space_is_a_refusal_and_not_a_failure(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "pwrite", full)
-
-    async def scenario(rig: Rig) -> list[Any]:
-        return [await rig.perform(Append("n", "file", bytes(size))) for size in (10, 1 << 20)]
-
-    assert [type(error) for error in run(tmp_path, scenario)] == [DiskFull, DiskFull]
+    assert [type(await rig.perform(Append("n", "file", bytes(size)))) for size in (10, 1 << 20)] == [DiskFull] * 2
+    assert [*rig.disk.warnings.found(0.0)] == ["disk_full"]
 
 
-def test_a_link_that_leads_out_of_the_folder_is_not_followed(tmp_path: Path) -> None:
+@in_loop
+async def test_a_link_that_leads_out_of_the_folder_is_not_followed(rig: Rig, tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.write_text("secret")
     (tmp_path / "n").mkdir()
     (tmp_path / "n" / "file").symlink_to(outside)
-
-    async def scenario(rig: Rig) -> Any:
-        return [await rig.perform(operation) for operation in (Read("n", "file", 0, -1), Append("n", "file", b"x"))]
-
-    assert [type(error) for error in run(tmp_path, scenario)] == [DiskFailed, DiskFailed]
+    errors = [await rig.perform(operation) for operation in (Read("n", "file", 0, -1), Append("n", "file", b"x"))]
+    assert [type(error) for error in errors] == [DiskFailed, DiskFailed]
     assert outside.read_text() == "secret"
 
 
-def test_the_free_bytes_are_those_of_the_file_system(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> Any:
-        return await rig.perform(FreeBytes("n"))
-
-    assert 0 < run(tmp_path, scenario) <= os.statvfs(tmp_path).f_blocks * os.statvfs(tmp_path).f_frsize
+@in_loop
+async def test_the_free_bytes_are_those_of_the_file_system(rig: Rig, tmp_path: Path) -> None:
+    assert 0 < await rig.perform(FreeBytes("n")) <= os.statvfs(tmp_path).f_blocks * os.statvfs(tmp_path).f_frsize
 
 
-def test_a_quick_sync_does_not_overtake_the_failed_write_before_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def full(_handle: int, _data: bytes, _offset: int) -> int:
-        raise OSError(28, "No space left on device")
+@in_loop
+async def test_a_quick_sync_does_not_overtake_the_failed_write_before_it(rig, monkeypatch) -> None:
+    await rig.perform(Append("n", "file", b"1"))
+    rig.disk._wary_until_s = 0.0
+    monkeypatch.setattr(os, "pwrite", full)
+    rig.begin(Append("n", "file", b"2"))
+    rig.begin(Sync("n", ("file",)))
+    rig.disk.complete_ended()
+    await asyncio.sleep(0)  # the loop completes none of them again
 
-    async def scenario(rig: Rig) -> None:
-        await rig.perform(Append("n", "file", b"1"))
-        rig.disk._wary_until_s = 0.0
-        monkeypatch.setattr(os, "pwrite", full)
-        rig.begin(Append("n", "file", b"2"))
-        rig.begin(Sync("n", ("file",)))
-        rig.disk.complete_ended()
-        await asyncio.sleep(0)  # the loop completes none of them again
-
-        assert [(token, type(error)) for token, _, error in rig.done[1:]] == [(2, DiskFull), (3, type(None))]
-
-    run(tmp_path, scenario)
+    assert [(token, type(error)) for token, _, error in rig.done[1:]] == [(2, DiskFull), (3, type(None))]
 
 
 def test_a_sync_is_done_on_the_spot_while_the_disk_is_quick_and_in_a_thread_for_a_while_after_a_slow_one(

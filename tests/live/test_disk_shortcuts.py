@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
 from tests.live.test_disk import Rig, run
+from tests.live.test_disk import rig as rig
 from zactor.errors import DiskFailed, DiskFull
 from zactor.live import cow_snapshot
 from zactor.live.cow_snapshot import IMAGES, FolderSnapshot, Image, forget_images
@@ -24,7 +26,7 @@ from zactor.live.disk import (
     DiskWarnings,
     LiveFolder,
 )
-from zactor.world import Append, Peek, Read, Rename, Sync, Truncate, Write
+from zactor.world import RESERVE_FILE, Append, Peek, Read, Rename, Sync, Truncate, Write
 
 LARGE = bytes(INLINE_BYTES + 1)
 
@@ -78,15 +80,13 @@ def test_a_write_that_is_done_in_part_is_not_reported_as_durable(tmp_path: Path,
 
 
 @pytest.mark.parametrize("is_paused", [False, True])
-def test_a_quick_read_does_not_overtake_a_write(tmp_path: Path, is_paused: bool) -> None:
-    async def scenario(rig: Rig) -> bytes | None:
-        await rig.perform(Append("n", "file", b"old"))
-        if is_paused:
-            rig.disk.hold(1)
-        rig.begin(Write("n", "file", 0, LARGE))
-        return rig.disk.read_cached(Read("n", "file", 0, 3))
-
-    assert run(tmp_path, scenario) is None
+@in_loop
+async def test_a_quick_read_does_not_overtake_a_write(rig: Rig, is_paused: bool) -> None:
+    await rig.perform(Append("n", "file", b"old"))
+    if is_paused:
+        rig.disk.hold(1)
+    rig.begin(Write("n", "file", 0, LARGE))
+    assert rig.disk.read_cached(Read("n", "file", 0, 3)) is None
 
 
 def test_a_note_waits_for_the_end_of_a_snapshot_and_is_synced_at_a_stop(tmp_path: Path, synced) -> None:
@@ -114,20 +114,19 @@ def test_a_note_waits_for_the_end_of_a_snapshot_and_is_synced_at_a_stop(tmp_path
     assert synced[-1] == note.read_bytes() == b"4"
 
 
-def test_a_snapshot_can_be_read_only_when_all_writes_from_before_it_have_ended(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> None:
-        done_before = []
-        for folder in ("a", "b"):
-            rig.begin(Append(folder, "file", LARGE))
-        rig.disk.hold(1)
-        assert not rig.disk.is_held(2)
+@in_loop
+async def test_a_snapshot_can_be_read_only_when_all_writes_from_before_it_have_ended(rig: Rig) -> None:
+    done_before = []
+    for folder in ("a", "b"):
+        rig.begin(Append(folder, "file", LARGE))
+    rig.disk.hold(2)
+    rig.disk.hold(1)
+    assert not rig.disk.is_held(2)
 
-        rig.disk.use_image(1, lambda: done_before.append(len(rig.done)))
-        await eventually_in_loop(lambda: len(rig.done) == 2)
+    rig.disk.use_image(1, lambda: done_before.append(len(rig.done)))
+    await eventually_in_loop(lambda: len(rig.done) == 2)
 
-        assert done_before == [1]  # once, just before the completion of the second write
-
-    run(tmp_path, scenario)
+    assert done_before == [1]  # once, just before the completion of the second write
 
 
 def test_a_snapshot_has_the_oldest_bytes_also_after_a_process_was_killed_in_its_log(tmp_path: Path) -> None:
@@ -161,14 +160,11 @@ def test_a_sync_goes_on_after_a_file_that_fails_or_is_gone_and_reports_the_failu
     assert synced == [b"!", b"good"]
 
 
-def test_a_sync_of_a_folder_that_fails_is_a_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@in_loop
+async def test_a_sync_of_a_folder_that_fails_is_a_failure(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("zactor.live.disk.sync", lambda _path: os.close(-1))
-
-    async def scenario(rig: Rig) -> object:
-        rig.begin(Append("n", "file", b"x"))
-        return await rig.perform(Sync("n", ("file",)))
-
-    assert isinstance(run(tmp_path, scenario), DiskFailed)
+    rig.begin(Append("n", "file", b"x"))
+    assert isinstance(await rig.perform(Sync("n", ("file",))), DiskFailed)
 
 
 def test_a_file_that_is_closed_for_lack_of_handles_is_synced_and_the_next_sync_fails_for_it(tmp_path, monkeypatch):
@@ -195,24 +191,27 @@ def test_only_a_lack_of_space_is_harmless(tmp_path: Path, monkeypatch, number: i
     assert type(run(tmp_path, lambda rig: rig.perform(Append("n", "file", b"x")))) is error
 
 
-def test_a_node_that_starts_again_reads_the_folder_that_was_put_in_place_of_its_own(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> list[bytes]:
-        for folder in ("n", "n/@child"):
-            await rig.perform(Append(folder, "file", b"old"))
-        (tmp_path / "n").rename(tmp_path / "aside")
-        shutil.copytree(tmp_path / "aside", tmp_path / "n")
-        for path in (tmp_path / "n").rglob("file"):
-            path.write_bytes(b"new")
+@in_loop
+async def test_a_node_that_starts_again_reads_the_folder_that_was_put_in_place_of_its_own(rig, tmp_path) -> None:
+    for folder in ("n", "n/@child"):
+        await rig.perform(Append(folder, "file", b"old"))
+    (tmp_path / "n").rename(tmp_path / "aside")
+    shutil.copytree(tmp_path / "aside", tmp_path / "n")
+    for path in (tmp_path / "n").rglob("file"):
+        path.write_bytes(b"new")
 
-        rig.disk.forget("n")
-        return [await rig.perform(Read(folder, "file", 0, -1)) for folder in ("n", "n/@child")]
-
-    assert run(tmp_path, scenario) == [b"new", b"new"]
+    rig.disk.forget("n")
+    assert [await rig.perform(Read(folder, "file", 0, -1)) for folder in ("n", "n/@child")] == [b"new", b"new"]
 
 
-def test_a_peek_makes_no_state_folder(tmp_path: Path) -> None:
-    assert run(tmp_path, lambda rig: rig.perform(Peek("n", "file"))) is None
-    assert not (tmp_path / "n").exists()
+@in_loop
+async def test_a_peek_makes_no_state_folder(rig: Rig, tmp_path: Path) -> None:
+    assert await rig.perform(Peek("n", "file")) is None
+    (tmp_path / "n").mkdir()  # fails if it exists
+    (tmp_path / "n" / "file").write_bytes(b"x")
+    assert await rig.perform(Peek("n", "file")) is not None
+    assert await rig.perform(Rename("n", "file", "moved")) is None
+    assert type(await rig.perform(Rename("n", "moved", "x" * 300))) is DiskFailed
 
 
 def test_a_disk_is_slow_only_after_several_slow_syncs_in_a_row_and_stalled_by_its_oldest() -> None:
@@ -243,17 +242,14 @@ def test_a_small_write_waits_during_a_pause_and_is_not_lost_at_a_stop(tmp_path: 
     assert (tmp_path / "n" / "file").read_bytes() == b"abcd"
 
 
-def test_a_folder_that_is_first_used_during_a_snapshot_keeps_its_old_bytes_for_it(tmp_path: Path) -> None:
+@in_loop
+async def test_a_folder_that_is_first_used_during_a_snapshot_keeps_its_old_bytes_for_it(rig, tmp_path) -> None:
     (tmp_path / "n").mkdir()
     (tmp_path / "n" / "file").write_bytes(b"old")
-
-    async def scenario(rig: Rig) -> None:
-        rig.disk.hold(1)
-        rig.disk.use_image(1)
-        await rig.perform(Write("n", "file", 0, b"new"))
-        assert {name: b"".join(pieces) for name, pieces in Image(tmp_path / "n", 1).files()} == {"file": b"old"}
-
-    run(tmp_path, scenario)
+    rig.disk.hold(1)
+    rig.disk.use_image(1)
+    await rig.perform(Write("n", "file", 0, b"new"))
+    assert {name: b"".join(pieces) for name, pieces in Image(tmp_path / "n", 1).files()} == {"file": b"old"}
 
 
 def test_a_file_stays_open_until_its_sync_also_under_a_new_name(tmp_path: Path, monkeypatch, synced) -> None:
@@ -262,6 +258,7 @@ def test_a_file_stays_open_until_its_sync_also_under_a_new_name(tmp_path: Path, 
     folder = LiveFolder(tmp_path, lambda: None)
     folder.perform(Append("n", "old", b"renamed"))
     folder.perform(Rename("n", "old", "new"))
+    folder.perform(Rename("n", "new", "new"))
     for name in "bc":
         folder.perform(Append("n", name, b"other"))
     folder.close()
@@ -272,6 +269,8 @@ def test_a_file_stays_open_until_its_sync_also_under_a_new_name(tmp_path: Path, 
 def test_no_write_is_called_durable_at_once_while_a_failed_sync_is_still_to_be_reported(tmp_path: Path) -> None:
     folder = LiveFolder(tmp_path, lambda: None)
 
+    assert not folder.write_synced(Write("n", "x" * 300, 0, b"no sync has failed"))
+    folder.overwrite("not open", b"ignored")
     assert [folder.write_synced(Write("n", "file", 0, data)) for data in (b"a", b"!", b"b")] == [True, False, False]
     with pytest.raises(OSError, match="the disk has failed"):
         folder.perform(Sync("n", ("file",)))
@@ -291,6 +290,8 @@ def test_a_snapshot_undoes_each_change_only_in_its_own_piece_and_leaves_out_new_
     (tmp_path / "old").write_bytes(content := bytes(range(256)))
     folder = LiveFolder(tmp_path, lambda: None)
     folder.snapshot = FolderSnapshot(tmp_path, 1, pytest.fail)
+    (tmp_path / RESERVE_FILE).write_bytes(b"spare")
+    folder.perform(Truncate("n", RESERVE_FILE, 0))
     for file in ("old", "new"):
         for operation in (Write("n", file, 0, b"!" * 9), Write("n", file, 70, b"!" * 60), Truncate("n", file, 200)):
             folder.perform(operation)
@@ -298,21 +299,18 @@ def test_a_snapshot_undoes_each_change_only_in_its_own_piece_and_leaves_out_new_
     assert {name: b"".join(pieces) for name, pieces in Image(tmp_path, 1).files()} == {"old": content}
 
 
-def test_only_the_replaced_and_idle_folders_of_a_stopped_node_are_opened_again(tmp_path: Path) -> None:
+@in_loop
+async def test_only_the_replaced_and_idle_folders_of_a_stopped_node_are_opened_again(rig: Rig, tmp_path: Path) -> None:
     names = ["n", "n/@replaced", "n/@busy", "n/@waiting", "neighbour"]
-
-    async def scenario(rig: Rig) -> list[str]:
-        for name in names:
-            await rig.perform(Append(name, "file", b"old"))
-        for name in names[1:]:
-            (tmp_path / name / "file").unlink()
-        rig.begin(Append("n/@busy", "file", LARGE))
-        rig.disk.hold(1)
-        rig.begin(Append("n/@waiting", "file", b"new"))
-        rig.disk.forget("n")
-        rig.disk.use_image(0)
-        for name in names:
-            await rig.perform(Append(name, "file", b"new"))
-        return rig.prepared
-
-    assert run(tmp_path, scenario) == [*names, "n/@replaced"]
+    for name in names:
+        await rig.perform(Append(name, "file", b"old"))
+    for name in names[1:]:
+        (tmp_path / name / "file").unlink()
+    rig.begin(Append("n/@busy", "file", LARGE))
+    rig.disk.hold(1)
+    rig.begin(Append("n/@waiting", "file", b"new"))
+    rig.disk.forget("n")
+    rig.disk.use_image(0)
+    for name in names:
+        await rig.perform(Append(name, "file", b"new"))
+    assert rig.prepared == [*names, "n/@replaced"]

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from tests.live.loops import in_loop
 from tests.live.running import PATIENCE_S, eventually_in_loop, kind, word
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import ActorFailed, AskTimeout, ConnectionLost, Failure
@@ -171,28 +172,26 @@ def test_a_process_that_is_started_again_is_still_cut_off(tmp_path: Path) -> Non
     staged(tmp_path, scenario)
 
 
-def test_a_slow_sync_ends_after_what_was_begun_later_and_a_skewed_clock_is_ahead(tmp_path: Path) -> None:
+@in_loop
+async def test_a_slow_sync_ends_after_what_was_begun_later_and_a_skewed_clock_is_ahead(tmp_path: Path) -> None:
     done: list[int] = []
 
     def complete(token: int, value: object, error: BaseException | None) -> None:
         done.append(token)
 
-    async def main() -> None:
-        world = LiveWorld("p", number=1, incarnation=1, run="r", state=tmp_path)
-        world.kernel.complete = complete
-        hour_ns = 3600 * 10**9
-        faults = (ProcessFault(1, "slow_disk", by_ns=20_000_000), ProcessFault(2, "skew", by_ns=hour_ns))
+    world = LiveWorld("p", number=1, incarnation=1, run="r", state=tmp_path)
+    world.kernel.complete = complete
+    hour_ns = 3600 * 10**9
+    faults = (ProcessFault(1, "slow_disk", by_ns=20_000_000), ProcessFault(2, "skew", by_ns=hour_ns))
 
-        world.use_faults(faults, "a test")
-        world.begin(1, Append("n", "f", b"x"))
-        world.begin(2, Sync("n", ("f",)))
-        world.begin(3, Size("n", "f"))
-        await eventually_in_loop(lambda: len(done) == 3)
-        assert world.wall_ns() > time.time_ns() + hour_ns // 2
+    world.use_faults(faults, "a test")
+    world.begin(1, Append("n", "f", b"x"))
+    world.begin(2, Sync("n", ("f",)))
+    world.begin(3, Size("n", "f"))
+    await eventually_in_loop(lambda: len(done) == 3)
+    assert world.wall_ns() > time.time_ns() + hour_ns // 2
 
-        world.use_faults((), "enough")
-        assert world.wall_ns() < time.time_ns() + hour_ns // 2
-        await world.close()
-
-    asyncio.run(main())
+    world.use_faults((), "enough")
+    assert world.wall_ns() < time.time_ns() + hour_ns // 2
+    await world.close()
     assert done == [1, 3, 2]

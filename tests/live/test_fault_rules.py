@@ -87,6 +87,7 @@ def test_slowed_frames_keep_their_order_through_a_full_socket_and_the_end_of_the
     process.send("a", "fourth")
 
     assert (process.passed, process.mended) == (["first", "second", "third", "fourth"], [])
+    assert process._world.send == process._world.sockets.send, "without faults, frames take the short way"
 
 
 def test_slowed_frames_of_a_closed_connection_never_leave() -> None:

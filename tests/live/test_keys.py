@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 import socket
 import struct
@@ -12,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 import zmq
 
+from tests.live.loops import in_loop, run_checked
 from tests.live.running import eventually_in_loop
 from tests.live.test_sockets import Bare
 from zactor.actor import Actor, on
@@ -59,55 +59,48 @@ def test_another_key_or_none_is_named_on_both_sides(from_key: str, to_key: str, 
             await eventually_in_loop(is_named)
             assert not b.heard
 
-    asyncio.run(main())
+    run_checked(main())
 
 
-def test_a_program_s_key_is_let_in_while_it_has_rights_and_named_on_both_sides_otherwise() -> None:
+@in_loop
+async def test_a_program_s_key_is_let_in_while_it_has_rights_and_named_on_both_sides_otherwise() -> None:
     """The rights go with each of its connections, which are shut when there are none any more."""
     program, rights = KeyPair.of(ANOTHER).public.decode(), Rights("report", ("ask",))
+    with dialling(from_key=ANOTHER, to_key=OURS, server=KeyPair.of(OURS).public.decode()) as (a, b):
+        await eventually_in_loop(lambda: "unknown key" in a.shut and "unknown key" in b.shut)
+        assert not b.heard
+        b.admit({program: rights})
+        a._barred.clear()
+        a.send("b", CONTROL, b"HELLO", [])
+        await eventually_in_loop(lambda: b.heard)
+        assert b.rights_of(b.heard[0][0]) == rights
 
-    async def main() -> None:
-        with dialling(from_key=ANOTHER, to_key=OURS, server=KeyPair.of(OURS).public.decode()) as (a, b):
-            await eventually_in_loop(lambda: "unknown key" in a.shut and "unknown key" in b.shut)
-            assert not b.heard
-            b.admit({program: rights})
-            a._barred.clear()
-            a.send("b", CONTROL, b"HELLO", [])
-            await eventually_in_loop(lambda: b.heard)
-            assert b.rights_of(b.heard[0][0]) == rights
-
-            b.admit({program: Rights("report", ())})
-            assert b.shut[-1] == "revoked key"
-            assert not b._callers
-            a.shut.clear()
-            await eventually_in_loop(lambda: "unknown key" in a.shut)
-            assert len(b.heard) == 1
-
-    asyncio.run(main())
+        b.admit({program: Rights("report", ())})
+        assert b.shut[-1] == "revoked key"
+        assert not b._callers
+        a.shut.clear()
+        await eventually_in_loop(lambda: "unknown key" in a.shut)
+        assert len(b.heard) == 1
 
 
-def test_who_is_refused_stops_to_dial_and_is_let_in_when_the_right_one_is_there(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def main() -> None:
-        with dialling(from_key=OURS, to_key=ANOTHER) as (a, b):
-            await eventually_in_loop(lambda: a.shut)
-            for lane in (CONTROL, MAIL):
-                a.send("b", lane, b"HELLO", [])
-            assert not a._dealers  # else it would be dialled every 15 ms
+@in_loop
+async def test_who_is_refused_stops_to_dial_and_is_let_in_when_the_right_one_is_there(monkeypatch) -> None:
+    with dialling(from_key=OURS, to_key=ANOTHER) as (a, b):
+        await eventually_in_loop(lambda: a.shut)
+        for lane in (CONTROL, MAIL):
+            a.send("b", lane, b"HELLO", [])
+        assert not a._dealers  # else it would be dialled every 15 ms
 
-            where = a._endpoints["b"][1].split("|")[0]
-            b.close()
-            right = Bare("b", curve=OURS)
-            with monkeypatch.context() as patch:
-                patch.setattr(addresses, "beside", lambda _address: "tcp://127.0.0.1:*")
-                right.bind(where)
-            a._barred.clear()  # as it is after a while
-            a.send("b", CONTROL, b"HELLO", [])
-            await eventually_in_loop(lambda: right.heard)
-            right.close()
-
-    asyncio.run(main())
+        where = a._endpoints["b"][1].split("|")[0]
+        b.close()
+        right = Bare("b", curve=OURS)
+        with monkeypatch.context() as patch:
+            patch.setattr(addresses, "beside", lambda _address: "tcp://127.0.0.1:*")
+            right.bind(where)
+        a._barred.clear()  # as it is after a while
+        a.send("b", CONTROL, b"HELLO", [])
+        await eventually_in_loop(lambda: right.heard)
+        right.close()
 
 
 GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x01" + b"CURVE".ljust(20, b"\0") + b"\x01" + bytes(31)
@@ -152,7 +145,7 @@ def test_a_thousand_half_handshakes_keep_no_member_waiting() -> None:
         b.close()
 
     said = half_a_handshake()
-    asyncio.run(main())
+    run_checked(main())
 
 
 class Say(Message[str]):
@@ -168,18 +161,16 @@ class Echo(Actor):
 @pytest.mark.parametrize(
     ("key", "because"), [(OURS, "another key"), ("", "a key|it encrypts")], ids=["another", "none"]
 )
-def test_an_ask_of_who_does_not_let_us_in_fails_with_the_reason(key: str, because: str) -> None:
-    async def main() -> None:
-        there = LiveWorld("there", number=2, incarnation=1, run="r", curve=ANOTHER)
-        client = LiveWorld("@client", number=1, incarnation=1, run="r", curve=key)
-        client.use_book(Book(1, "r", {"echo": "there"}, {"there": BookEntry(2, 1, there.bind("tcp://127.0.0.1:*"))}))
-        cell = client.kernel.life.spawn(Echo, "@client").cell
-        wait = client.kernel.ask(cell, Ref("echo"), Say(text="hi"), 10**12)
-        await eventually_in_loop(lambda: wait.done)
-        assert isinstance(wait.error, ConnectionLost)
-        assert "there does not let us in at tcp://127.0.0.1:" in str(wait.error)
-        assert re.search(because, str(wait.error))
-        await client.close()
-        await there.close()
-
-    asyncio.run(main())
+@in_loop
+async def test_an_ask_of_who_does_not_let_us_in_fails_with_the_reason(key: str, because: str) -> None:
+    there = LiveWorld("there", number=2, incarnation=1, run="r", curve=ANOTHER)
+    client = LiveWorld("@client", number=1, incarnation=1, run="r", curve=key)
+    client.use_book(Book(1, "r", {"echo": "there"}, {"there": BookEntry(2, 1, there.bind("tcp://127.0.0.1:*"))}))
+    cell = client.kernel.life.spawn(Echo, "@client").cell
+    wait = client.kernel.ask(cell, Ref("echo"), Say(text="hi"), 10**12)
+    await eventually_in_loop(lambda: wait.done)
+    assert isinstance(wait.error, ConnectionLost)
+    assert "there does not let us in at tcp://127.0.0.1:" in str(wait.error)
+    assert re.search(because, str(wait.error))
+    await client.close()
+    await there.close()

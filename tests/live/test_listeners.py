@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 
 import pytest
 
+from tests.live.loops import in_loop, run_checked
 from tests.live.running import eventually_in_loop
 from tests.support.ports import free_port
 from zactor.live.listeners import Listeners, borrowed
@@ -32,18 +32,16 @@ def test_replicas_share_a_port_and_other_nodes_do_not():
                     await borrow(other, port)
             assert len({(await borrow(node, 0)).getsockname() for node in ("any/0", "any/1")}) == 2
 
-    asyncio.run(main())
+    run_checked(main())
 
 
-def test_a_restarted_node_gets_its_socket_again_and_a_borrower_beside_it_gets_another():
-    async def main():
-        lender = Listeners()
-        loans = [borrowed(lender.address, "127.0.0.1", 0, "api") for _ in range(3)]
-        async with loans[0] as first:
-            address = first.getsockname()
-        await eventually_in_loop(lambda: not any(each.borrowers_count for each in lender._kept.values()))
-        async with loans[1] as again, loans[2] as beside:
-            assert again.getsockname() == address != beside.getsockname()
-        await lender.close()
-
-    asyncio.run(main())
+@in_loop
+async def test_a_restarted_node_gets_its_socket_again_and_a_borrower_beside_it_gets_another() -> None:
+    lender = Listeners()
+    loans = [borrowed(lender.address, "127.0.0.1", 0, "api") for _ in range(3)]
+    async with loans[0] as first:
+        address = first.getsockname()
+    await eventually_in_loop(lambda: not any(each.borrowers_count for each in lender._kept.values()))
+    async with loans[1] as again, loans[2] as beside:
+        assert again.getsockname() == address != beside.getsockname()
+    await lender.close()

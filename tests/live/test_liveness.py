@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
 from zactor import Actor, Bulk, Message, Ref, on
 from zactor.errors import ConnectionLost
@@ -249,60 +250,54 @@ def test_frames_that_take_longer_than_the_silence_arrive_on_each_lane_and_as_its
 @pytest.mark.live
 @pytest.mark.extra
 @pytest.mark.parametrize("name", ["near", "@near", "@gateway-near"])
-def test_a_peer_that_is_cut_off_within_a_frame_loses_its_session_and_its_connections(name: str) -> None:
-    async def main() -> None:
-        async with pair_of(name) as pair:
-            assert await pair.ask(Render()) == 0
-            asked = asyncio.create_task(pair.ask(Render(source=bytes(SIZE))))
-            await asyncio.sleep(SILENCE_S / 2)
+@in_loop
+async def test_a_peer_that_is_cut_off_within_a_frame_loses_its_session_and_its_connections(name: str) -> None:
+    async with pair_of(name) as pair:
+        assert await pair.ask(Render()) == 0
+        asked = asyncio.create_task(pair.ask(Render(source=bytes(SIZE))))
+        await asyncio.sleep(SILENCE_S / 2)
 
-            pair.relay.is_cut = True
+        pair.relay.is_cut = True
 
-            assert isinstance(await asked, ConnectionLost)
-            await eventually_in_loop(lambda: not pair.far.kernel.peers.sources and not pair.far.sockets._callers)
-
-    asyncio.run(main())
+        assert isinstance(await asked, ConnectionLost)
+        await eventually_in_loop(lambda: not pair.far.kernel.peers.sources and not pair.far.sockets._callers)
 
 
 @pytest.mark.live
 @pytest.mark.extra
-def test_a_connection_that_dies_before_its_session_is_made_again() -> None:
-    async def main() -> None:
-        async with pair_of("near") as pair:
-            pair.far.sockets.receive = lambda *_: True
-            asked = asyncio.create_task(pair.ask(Render()))
-            await eventually_in_loop(lambda: pair.near.sockets.arrived_bytes("far#1#control#"))
-            pair.relay.is_cut = True
+@in_loop
+async def test_a_connection_that_dies_before_its_session_is_made_again() -> None:
+    async with pair_of("near") as pair:
+        pair.far.sockets.receive = lambda *_: True
+        asked = asyncio.create_task(pair.ask(Render()))
+        await eventually_in_loop(lambda: pair.near.sockets.arrived_bytes("far#1#control#"))
+        pair.relay.is_cut = True
 
-            await eventually_in_loop(lambda: len(pair.relay.writers) > 1)
+        await eventually_in_loop(lambda: len(pair.relay.writers) > 1)
 
-            pair.relay.is_cut = False
-            pair.far.sockets.receive = pair.far.kernel.receive
-            assert await asked == 0
-
-    asyncio.run(main())
+        pair.relay.is_cut = False
+        pair.far.sockets.receive = pair.far.kernel.receive
+        assert await asked == 0
 
 
 @pytest.mark.live
 @pytest.mark.costly
-def test_frames_that_are_lost_with_a_lane_that_nobody_has_read_end_the_session() -> None:
-    async def main() -> None:
-        async with pair_of("near") as pair:
-            assert await pair.ask(Render()) == 0
-            receive = pair.far.sockets.receive
-            unread = []
-            pair.far.sockets.receive = lambda source, *rest: (
-                unread.append(source) if "#bulk#" in source else receive(source, *rest)
-            )
-            asked = asyncio.create_task(pair.ask(Store(content=b"x")))
-            await eventually_in_loop(lambda: len(unread) == 2)
+@in_loop
+async def test_frames_that_are_lost_with_a_lane_that_nobody_has_read_end_the_session() -> None:
+    async with pair_of("near") as pair:
+        assert await pair.ask(Render()) == 0
+        receive = pair.far.sockets.receive
+        unread = []
+        pair.far.sockets.receive = lambda source, *rest: (
+            unread.append(source) if "#bulk#" in source else receive(source, *rest)
+        )
+        asked = asyncio.create_task(pair.ask(Store(content=b"x")))
+        await eventually_in_loop(lambda: len(unread) == 2)
 
-            for writer in pair.relay.writers[-1]:
-                writer.close()
+        for writer in pair.relay.writers[-1]:
+            writer.close()
 
-            assert "a connection to far has ended" in str(await asked)
-
-    asyncio.run(main())
+        assert "a connection to far has ended" in str(await asked)
 
 
 @pytest.mark.live

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -94,3 +95,12 @@ def test_an_unfinished_line_stays_one_event_through_short_writes_a_full_file_and
         lines.say({"node": "a", "level": "info", "hlc": 1}, text)
     lines.close()
     assert [each["text"] for each in events_in(path.with_name(f"p{OLDER}"))] == ["one line"]
+
+
+def test_an_open_line_ends_in_the_file_that_was_moved_away(path: Path) -> None:
+    with closing(Lines(path)) as lines:
+        lines.say({"node": "a", "level": "info", "hlc": 0}, "open")
+        moved = path.rename(path.with_name("moved"))
+        lines.check_file()
+    assert [(each["text"], each["goes_on"]) for each in events_in(moved)] == [("open", True)]
+    assert [each["hlc"] > 0 for each in events_in(path)] == [True]

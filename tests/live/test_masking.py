@@ -5,6 +5,7 @@ from __future__ import annotations
 from urllib.parse import quote, quote_plus
 
 import msgspec
+import pydantic
 import pytest
 
 from zactor.live import masking
@@ -18,6 +19,10 @@ def no_secret_is_known(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process remembers its secrets for ever, so each test gets a memory of its own."""
     for name, empty in (("_of_settings", {}), ("_revealed", {}), ("_forms", [MARK])):
         monkeypatch.setattr(masking, name, empty)
+
+
+class Token(pydantic.BaseModel):
+    token: pydantic.SecretBytes
 
 
 class Login(msgspec.Struct):
@@ -49,7 +54,7 @@ def test_a_secret_that_contains_another_is_masked_whole_and_the_name_of_a_node_s
 
 def test_secrets_of_settings_stay_and_of_revealed_ones_only_the_oldest_is_forgotten() -> None:
     masking.hide_settings(
-        {"a": Secret("four"), "b": [{"c": (Login(Secret("nested")),)}], "d": "plain", "e": Secret("pla")}
+        {"a": Token(token=b"four"), "b": [{"c": (Login(Secret("nested")),)}], "d": "plain", "e": Secret("pla")}
     )
     revealed = [f"token-{number:03}" for number in range(masking.REVEALED_MAX + 1)]
 
@@ -58,3 +63,7 @@ def test_secrets_of_settings_stay_and_of_revealed_ones_only_the_oldest_is_forgot
 
     words = masking.masked_text(" ".join(["four", "nested", "plain", *revealed])).split()
     assert [word for word in words if word != BLANK] == ["plain", revealed[0]]
+
+
+def test_a_marked_secret_is_masked_although_none_is_known() -> None:
+    assert logged(text=f"a {MARK}abcd. b") == {"text": f"a {BLANK} b"}

@@ -14,8 +14,10 @@ from zactor.live.port_frames import IN_PYTHON, FrameFunctions, best_functions
 
 
 @pytest.fixture(params=["C", "Python"])
-def frames(request) -> FrameFunctions:
+def frames(request, monkeypatch) -> FrameFunctions:
     if request.param == "Python":
+        monkeypatch.setenv("ZACTOR_COMPILED", "no")
+        assert best_functions.__wrapped__() is IN_PYTHON
         return IN_PYTHON
     assert best_functions() is not IN_PYTHON, "compile it: python -m zactor.recording.compile"
     return best_functions()
@@ -45,10 +47,10 @@ def receive(frames: FrameFunctions, router: zmq.Socket, senders: dict, count: in
     return heard, unusual
 
 
-@pytest.mark.parametrize("is_unique", [True, False])
-def test_messages_of_a_known_sender_get_its_name_up_to_the_limit(frames, sockets, is_unique: bool) -> None:
+@pytest.mark.parametrize(("is_unique", "user"), [(True, None), (False, ""), (False, None)])
+def test_messages_of_a_known_sender_get_its_name_up_to_the_limit(frames, sockets, is_unique: bool, user) -> None:
     router, dealer, descriptor = sockets
-    senders = {b"id": KnownSender(b"name", None, None) if is_unique else KnownSender(b"name", descriptor, "")}
+    senders = {b"id": KnownSender(b"name", None if is_unique else descriptor, user)}
     messages = [[b""], [b"a", b"", bytes(100_000)], [b"last"]]
     for message in messages:
         dealer.send_multipart(message)

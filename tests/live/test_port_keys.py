@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 import zmq
 from zmq.utils import z85
 
+from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
 from zactor.home import client_keys
 from zactor.kernel.connections.rights import Rights
 from zactor.live.net.curve import HANDLER, RUN, Admission, KeyPair, new_secret
-from zactor.live.port_keys import PortAdmission
+from zactor.live.port_keys import PortAdmission, why_handshake_failed
 
 KEYS = {
     "a" * 40: Rights("client", nodes=("pool",)),
@@ -22,29 +22,23 @@ KEYS = {
 }
 
 
-def test_a_process_admits_each_key_that_has_any_right() -> None:
+@in_loop
+async def test_a_process_admits_each_key_that_has_any_right() -> None:
     keys = {
         "a" * 40: Rights("asks"),
         "b" * 40: Rights("works", (), may_work=True),
         "c" * 40: Rights("erases", (), may_erase=True),
         "d" * 40: Rights("queries", (), may_query=True),
     }
-
-    async def admitted() -> set[str]:
-        with zmq.Context() as context:
-            admission = Admission(context, KeyPair.of(new_secret()), print)
-            admission.admit(keys | {"e" * 40: Rights("revoked", ())})
-            admission.close()
-        return set(admission.users.values())
-
-    assert asyncio.run(admitted()) == {RUN, *keys}
+    with zmq.Context() as context:
+        admission = Admission(context, KeyPair.of(new_secret()), print)
+        admission.admit(keys | {"e" * 40: Rights("revoked", ())})
+        admission.close()
+    assert set(admission.users.values()) == {RUN, *keys}
 
 
-def test_a_key_has_at_a_port_only_its_present_rights_for_that_node() -> None:
-    asyncio.run(change_keys())
-
-
-async def change_keys() -> None:
+@in_loop
+async def test_a_key_has_at_a_port_only_its_present_rights_for_that_node() -> None:
     context: zmq.Context[Any] = zmq.Context()
     admission = PortAdmission(context, KeyPair.of(new_secret()), "pool/0", print, print)
 
@@ -64,13 +58,10 @@ async def change_keys() -> None:
         context.term()
 
 
-def test_an_id_can_be_taken_over_only_while_workers_alone_finish_their_handshakes(monkeypatch) -> None:
-    monkeypatch.setattr("zactor.live.port_keys.TURN_S", 600.0)
-    asyncio.run(take_turns())
-
-
-async def take_turns() -> None:
+@in_loop
+async def test_an_id_can_be_taken_over_only_while_workers_alone_finish_their_handshakes(monkeypatch) -> None:
     """Ask for admission as libzmq does, within this process: two clients, a worker, a client, and a stranger."""
+    monkeypatch.setattr("zactor.live.port_keys.TURN_S", 600.0)
     context: zmq.Context[Any] = zmq.Context()
     handover: list[bool] = []
     refused: list[str] = []
@@ -104,3 +95,8 @@ async def take_turns() -> None:
         library.close(0)
         admission.close()
         context.term()
+
+
+def test_a_handshake_without_a_key_is_told_from_one_that_was_cut_short() -> None:
+    assert "zactor key new" in why_handshake_failed(0, zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
+    assert "not finished" in why_handshake_failed(0, 0)

@@ -39,6 +39,7 @@ def test_a_message_after_an_end_is_a_late_one_unless_a_new_connection_can_have_s
     connections.meet(b"w", 7, is_unique=is_unique)
     connections.disconnected(7)
     if is_reused:
+        assert connections.meet(b"w", 7, is_unique=is_unique) == "known"  # its last message
         connections.accepted(7)
 
     assert connections.meet(b"w", 7, is_unique=is_unique) == arrival

@@ -11,13 +11,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import zmq
 
+from tests.live.loops import in_loop, in_virtual_time, run_checked
 from tests.live.running import PATIENCE_S, eventually_in_loop
-from tests.live.test_socket_rules import in_virtual_time
 from zactor.errors import Refused
 from zactor.home.client_keys import revoked
 from zactor.kernel.connections.progress import RATE_MIN, SECOND_NS
@@ -72,49 +72,47 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def program() -> Iterator[zmq.Socket[bytes]]:
+def context() -> Iterator[zmq.Context[Any]]:
+    yield (made := zmq.Context())
+    made.destroy(0)
+
+
+@pytest.fixture
+def program(context: zmq.Context[Any]) -> Iterator[zmq.Socket[bytes]]:
     """A program of another language, perhaps."""
-    with zmq.Context() as context, context.socket(zmq.DEALER) as made:
+    with context.socket(zmq.DEALER) as made:
         made.set(zmq.LINGER, 0)
         yield made
 
 
-def test_a_file_of_that_name_stays_what_it_is(runtime: Path) -> None:
+@in_loop
+async def test_a_file_of_that_name_stays_what_it_is(runtime: Path) -> None:
     notes = runtime / "notes.txt"
     notes.write_text("mine")
-
-    async def main() -> None:
-        listener = Listener()
-        refused = await listener.listen(f"ipc://{notes}")
-        assert isinstance(refused, Refused)
-        assert "not a socket" in str(refused)
-        listener.ports.close()
-
-    asyncio.run(main())
+    listener = Listener()
+    refused = await listener.listen(f"ipc://{notes}")
+    assert isinstance(refused, Refused)
+    assert "not a socket" in str(refused)
+    listener.ports.close()
 
     assert notes.read_text() == "mine"
 
 
 @pytest.mark.parametrize("name", ["taken", "@taken"])
-def test_an_address_is_not_taken_from_whoever_listens_there(
-    runtime: Path, program: zmq.Socket[bytes], name: str
-) -> None:
+@in_loop
+async def test_an_address_is_not_taken_from_whoever_listens_there(runtime, program, name) -> None:
     address = f"ipc://{name}-{runtime.name}" if name[0] == "@" else f"ipc://{runtime / name}"
-
-    async def main() -> None:
-        first, second = Listener(), Listener()
-        assert await first.listen(address) == address
-        refused = await second.listen(address)
-        assert isinstance(refused, Refused)
-        assert "another program listens there" in str(refused)
-        second.ports.close()
-        program.connect(address)
-        program.send(b"still there?")
-        ((_, said),) = await first.hear()
-        assert said == b"still there?"
-        first.ports.close()
-
-    asyncio.run(main())
+    first, second = Listener(), Listener()
+    assert await first.listen(address) == address
+    refused = await second.listen(address)
+    assert isinstance(refused, Refused)
+    assert "another program listens there" in str(refused)
+    second.ports.close()
+    program.connect(address)
+    program.send(b"still there?")
+    ((_, said),) = await first.hear()
+    assert said == b"still there?"
+    first.ports.close()
 
     assert not (runtime / name).exists()
 
@@ -137,7 +135,7 @@ def test_what_a_process_left_that_was_killed_is_replaced_and_an_actor_that_begin
         assert said == b"hello"
         listener.ports.close()
 
-    asyncio.run(main())
+    run_checked(main())
 
     assert not (runtime / "left").exists()
 
@@ -155,33 +153,26 @@ async def _fall_behind(listener: Listener, program: zmq.Socket[bytes], address: 
 
 
 @pytest.mark.parametrize(("count", "size"), [(40, 1 << 20), (ports.HIGH_WATER + 30_000, 40)])
-def test_a_paced_port_drops_nothing_and_tells_who_is_behind(runtime, program, count, size) -> None:
+@in_loop
+async def test_a_paced_port_drops_nothing_and_tells_who_is_behind(runtime, program, count, size) -> None:
     bodies = [number.to_bytes(size) for number in range(count)]
-
-    async def main() -> None:
-        listener = Listener(is_paced=True)
-        await _fall_behind(listener, program, f"ipc://{runtime / 'paced'}", bodies)
-        assert all(program.recv() == body for body in bodies)
-        assert await listener.hear() == [[PORT_NOTICE, READERS_BEHIND]]
-        listener.ports.close()
-
-    asyncio.run(main())
+    listener = Listener(is_paced=True)
+    await _fall_behind(listener, program, f"ipc://{runtime / 'paced'}", bodies)
+    assert all(program.recv() == body for body in bodies)
+    assert await listener.hear() == [[PORT_NOTICE, READERS_BEHIND]]
+    listener.ports.close()
 
 
 @pytest.mark.parametrize("is_tcp", [False, True])
-def test_a_paced_port_ends_a_reader_that_is_too_slow(runtime, program, monkeypatch, is_tcp) -> None:
-    async def main() -> None:
-        listener = Listener(is_paced=True)
-        address = "tcp://127.0.0.1:*" if is_tcp else f"ipc://{runtime / 'paced'}"
-        name = await _fall_behind(listener, program, address, [bytes(1 << 20)] * 80)
-        monkeypatch.setattr(ports, "time", SimpleNamespace(monotonic_ns=lambda: 1 << 62))
-        heard = []
-        while [name] not in heard:
-            heard += await listener.hear()
-        assert [each[:3] for each in heard[:2]] == [[PORT_NOTICE, READER_TOO_SLOW, name], [PORT_NOTICE, READERS_BEHIND]]
-        listener.ports.close()
-
-    asyncio.run(main())
+@in_loop
+async def test_a_paced_port_ends_a_reader_that_is_too_slow(runtime, program, monkeypatch, is_tcp) -> None:
+    listener = Listener(is_paced=True)
+    address = "tcp://127.0.0.1:*" if is_tcp else f"ipc://{runtime / 'paced'}"
+    name = await _fall_behind(listener, program, address, [bytes(1 << 20)] * 80)
+    monkeypatch.setattr(ports, "time", SimpleNamespace(monotonic_ns=lambda: 1 << 62))
+    heard = await _hear_until(listener, [name])
+    assert [each[:3] for each in heard[:2]] == [[PORT_NOTICE, READER_TOO_SLOW, name], [PORT_NOTICE, READERS_BEHIND]]
+    listener.ports.close()
 
 
 @pytest.mark.parametrize(("rate", "is_ended"), [(RATE_MIN, False), (RATE_MIN // 2, True)])
@@ -222,7 +213,7 @@ def test_a_subscriber_that_reads_nothing_is_logged_and_holds_up_no_other(runtime
         listener.ports.close()
 
     with zmq.Context() as context, context.socket(zmq.SUB) as deaf, context.socket(zmq.SUB) as other:
-        asyncio.run(main(deaf, other))
+        run_checked(main(deaf, other))
 
     assert "will miss an unknown number: 1 so far" in caplog.text
 
@@ -243,39 +234,24 @@ async def _hear_until(listener: Listener, last: list[bytes]) -> list[list[bytes]
     return heard
 
 
-def test_the_end_of_an_older_connection_comes_before_the_one_that_takes_its_name_and_never_after() -> None:
-    async def main(context: zmq.Context[Any]) -> None:
-        listener = Listener(is_paced=True)
-        address = await listener.listen("tcp://localhost:*")
-        with _dealer(context, address, b"w") as old:
-            old.send(b"old")
-            await _hear_until(listener, [b"w", b"old"])
-            new = _dealer(context, address, b"w")
-            new.send(b"new")
-            assert await _hear_until(listener, [b"w", b"new"]) == [[b"w"], [b"w", b"new"]]
-        await eventually_in_loop(lambda: len(listener.ports._ports["actor"]._connections) == 1)
-        new.send(b"still")
-        assert await listener.hear() == [[b"w", b"still"]]
-        listener.ports.begin(0, Say("actor", [[b"nobody", b"job"]]))
-        assert await listener.hear() == [[PORT_NOTICE, NOT_CONNECTED, b"nobody"]]
-        new.close()
-        assert await listener.hear() == [[b"w"]]
-        listener.ports.close()
-
-    with zmq.Context() as context:
-        asyncio.run(main(context))
-
-
-def test_a_name_that_comes_back_with_the_descriptor_of_its_ended_connection_is_a_new_one() -> None:
-    connections = PortConnections()
-    connections.accepted(7)
-    connections.meet(b"w", 7, is_unique=False)
-    connections.disconnected(7)
-    assert connections.meet(b"w", 7, is_unique=False) == "known"  # its last message
-
-    connections.accepted(7)
-
-    assert (connections.meet(b"w", 7, is_unique=False), connections.take_ended()) == ("replacing", [])
+@in_loop
+async def test_the_end_of_an_older_connection_comes_before_the_one_that_takes_its_name_and_never_after(context) -> None:
+    listener = Listener(is_paced=True)
+    address = await listener.listen("tcp://localhost:*")
+    with _dealer(context, address, b"w") as old:
+        old.send(b"old")
+        await _hear_until(listener, [b"w", b"old"])
+        new = _dealer(context, address, b"w")
+        new.send(b"new")
+        assert await _hear_until(listener, [b"w", b"new"]) == [[b"w"], [b"w", b"new"]]
+    await eventually_in_loop(lambda: len(listener.ports._ports["actor"]._connections) == 1)
+    new.send(b"still")
+    assert await listener.hear() == [[b"w", b"still"]]
+    listener.ports.begin(0, Say("actor", [[b"nobody", b"job"]]))
+    assert await listener.hear() == [[PORT_NOTICE, NOT_CONNECTED, b"nobody"]]
+    new.close()
+    assert await listener.hear() == [[b"w"]]
+    listener.ports.close()
 
 
 def test_a_connection_that_ends_before_it_is_met_is_reported() -> None:
@@ -285,45 +261,43 @@ def test_a_connection_that_ends_before_it_is_met_is_reported() -> None:
     connections.disconnected(7)
     connections.meet(b"spoke", 7, is_unique=False)
     connections.written_to(b"silent")
+    assert connections.disconnected(7) == []
     connections.disconnected(8)
 
+    assert connections.meet(b"silent", 9, is_unique=False) == "replacing"
     assert connections.take_ended() == [b"spoke", b"silent"]
 
 
-def test_only_a_key_with_the_right_work_takes_over_a_routing_id() -> None:
+@in_loop
+async def test_only_a_key_with_the_right_work_takes_over_a_routing_id(context) -> None:
     worker, client = KeyPair.of(new_secret()), KeyPair.of(new_secret())
     programs = {worker.public.decode(): Rights("gpu", (), may_work=True), client.public.decode(): Rights("app")}
-
-    async def main(context: zmq.Context[Any]) -> None:
-        listener = Listener(is_paced=True)
-        listener.ports.begin(1, ListenWithKeys("actor", "tcp://127.0.0.1:*", node="actor"))
-        address = await listener._told.get()
-        listener.ports.use_keys(SERVER.secret.decode(), programs)  # the first key comes after the start
-        connections = listener.ports._ports["actor"]._connections
-        with _dealer(context, address, b"w", worker) as old:
-            old.send(b"old")
-            heard = await _hear_until(listener, [b"gpu/w", b"old"])
-            assert heard == [[PORT_NOTICE, KEY_SHOWN, b"gpu/w", b"work"], [b"gpu/w", b"old"]]
-            with _dealer(context, address, b"w", client) as twin:
-                with twin.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED) as events:
-                    await eventually_in_loop(lambda: events.poll(0))
-                    twin.disable_monitor()
-                listener.ports.begin(0, Say("actor", [[b"gpu/w", b"job"]]))
-                assert (old.recv(), twin.poll(0)) == (b"job", 0)
-            new = _dealer(context, address, b"w", worker)
-            new.send(b"new")
-            assert (await _hear_until(listener, [b"gpu/w", b"new"]))[0] == [b"gpu/w"]
-        listener.ports.begin(0, Say("actor", [[b"gpu/w", b"next"]]))
-        assert new.recv() == b"next"
-        listener.ports.use_keys(SERVER.secret.decode(), revoked(programs, "gpu"))
-        refusal = [PORT_NOTICE, CONNECTION_REFUSED, b"127.0.0.1", b"key gpu was revoked", b"1"]
-        assert refusal in await _hear_until(listener, [b"gpu/w"])
-        assert not connections.descriptors
-        new.close()
-        listener.ports.close()
-
-    with zmq.Context() as context:
-        asyncio.run(main(context))
+    listener = Listener(is_paced=True)
+    listener.ports.begin(1, ListenWithKeys("actor", "tcp://127.0.0.1:*", node="actor"))
+    address = await listener._told.get()
+    listener.ports.use_keys(SERVER.secret.decode(), programs)  # the first key comes after the start
+    connections = listener.ports._ports["actor"]._connections
+    with _dealer(context, address, b"w", worker) as old:
+        old.send(b"old")
+        heard = await _hear_until(listener, [b"gpu/w", b"old"])
+        assert heard == [[PORT_NOTICE, KEY_SHOWN, b"gpu/w", b"work"], [b"gpu/w", b"old"]]
+        with _dealer(context, address, b"w", client) as twin:
+            with twin.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED) as events:
+                await eventually_in_loop(lambda: events.poll(0))
+                twin.disable_monitor()
+            listener.ports.begin(0, Say("actor", [[b"gpu/w", b"job"]]))
+            assert (old.recv(), twin.poll(0)) == (b"job", 0)
+        new = _dealer(context, address, b"w", worker)
+        new.send(b"new")
+        assert (await _hear_until(listener, [b"gpu/w", b"new"]))[0] == [b"gpu/w"]
+    listener.ports.begin(0, Say("actor", [[b"gpu/w", b"next"]]))
+    assert new.recv() == b"next"
+    listener.ports.use_keys(SERVER.secret.decode(), revoked(programs, "gpu"))
+    refusal = [PORT_NOTICE, CONNECTION_REFUSED, b"127.0.0.1", b"key gpu was revoked", b"1"]
+    assert refusal in await _hear_until(listener, [b"gpu/w"])
+    assert not connections.descriptors
+    new.close()
+    listener.ports.close()
 
 
 def test_a_port_that_closes_leaves_a_file_that_has_replaced_its_socket(runtime: Path) -> None:
@@ -340,7 +314,7 @@ def test_a_port_that_closes_leaves_a_file_that_has_replaced_its_socket(runtime: 
 
 
 @pytest.fixture
-def serve(runtime: Path) -> Iterator[Any]:
+def serve(runtime: Path, context: zmq.Context[Any]) -> Iterator[Any]:
     """Runs a story with a port at a socket file, and a function that connects a program and sends its messages."""
     address, programs = f"ipc://{runtime / 'served'}", []
 
@@ -357,10 +331,10 @@ def serve(runtime: Path) -> Iterator[Any]:
             assert await asyncio.wait_for(listener._told.get(), PATIENCE_S) == address
             await story(listener, connect)
 
-    context = zmq.Context()
     context.reconnect_ivl = -1
-    yield lambda *story, **given: asyncio.run(main(*story, **given))
-    context.destroy(0)
+    yield lambda *story, **given: run_checked(main(*story, **given))
+    for each in programs:
+        each.close(0)
 
 
 def test_a_port_drops_only_overlong_messages_and_reports_an_end_after_the_last_one(serve, monkeypatch, caplog) -> None:
@@ -405,6 +379,7 @@ def test_an_overfull_port_says_so_reads_no_requests_and_logs_what_it_leaves(serv
     assert [each.args[-1] for each in caplog.records] == [ports.MARK_BYTES]
 
 
+@pytest.mark.invariants_of("PortConnections", "PortAdmission")
 def test_a_port_with_keys_names_each_refusal_and_keeps_its_other_connections(serve, monkeypatch) -> None:
     monkeypatch.setattr("zactor.live.port_keys.TURN_S", 600.0)
     keys = {name: KeyPair.of(new_secret()) for name in ("gpu", "idle", "other", "unknown")}
@@ -468,3 +443,23 @@ def test_a_subscribing_port_hears_each_topic_and_outlives_the_cancellation_of_an
             assert await heard == [[b"topic", b"news"]]
 
     serve(story, ListenAs, socket="SUB")
+
+
+@pytest.mark.parametrize("error", [zmq.ZMQError, OSError])
+def test_a_mark_that_cannot_be_sent_ends_its_connection_in_python_and_in_c(serve, monkeypatch, error) -> None:
+    frames = IN_PYTHON._replace(send_mark=Mock(side_effect=error(errno.EHOSTUNREACH, "gone")))
+    monkeypatch.setattr(ports, "best_functions", lambda: frames)
+
+    async def story(listener: Listener, connect: Any) -> None:
+        connect(b"w", [b"hello"])
+        await listener.hear()
+        listener.ports.begin(0, Say("actor", [[b"w", bytes(ports.MARK_BYTES)]]))
+        assert await listener.hear() == [[b"w"]]
+
+    serve(story, is_paced=True)
+
+
+def test_a_port_with_keys_that_never_got_one_frees_its_socket_file(serve, runtime: Path, monkeypatch) -> None:
+    monkeypatch.setattr(ports, "os", system := Mock(wraps=os))
+    serve(AsyncMock(), ListenWithKeys, node="actor")
+    assert (system.close.call_count, (runtime / "served").exists()) == (1, False)

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.live.loops import in_loop, run_checked
 from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, kind, processes_here, word
 from zactor.errors import ActorFailed, UserError
 from zactor.live import disk
@@ -71,7 +72,7 @@ def write_state(folder: Path, runtime: Path) -> StateNote:
         writer.disk.append("file", b"x")
         await host.stop()
 
-    asyncio.run(main())
+    run_checked(main())
     return msgspec.json.decode(note_of(folder).read_bytes(), type=StateNote)
 
 
@@ -81,7 +82,7 @@ def refusal(folder: Path, runtime: Path, **given: Any) -> str:
             NodeProcess(assignment(folder, runtime, **given), lambda _report: None)
         return str(raised.value)
 
-    return asyncio.run(main())
+    return run_checked(main())
 
 
 # --- state folders
@@ -94,18 +95,7 @@ def test_a_state_folder_says_whose_it_is(tmp_path: Path, runtime: Path) -> None:
     assert (tmp_path / "node").stat().st_mode & 0o777 == 0o700
 
 
-def test_a_node_that_writes_nothing_has_no_state_folder(tmp_path: Path, runtime: Path) -> None:
-    async def main() -> None:
-        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
-        start(host)
-        await host.stop()
-
-    asyncio.run(main())
-
-    assert not (tmp_path / "node").exists()
-
-
-def test_the_state_of_another_kind_is_refused_with_the_mend(tmp_path: Path, runtime: Path) -> None:
+def test_the_state_of_another_kind_or_cluster_is_refused_with_the_mend(tmp_path: Path, runtime: Path) -> None:
     write_state(tmp_path, runtime)
 
     said = refusal(tmp_path, runtime, name="Echo")
@@ -114,13 +104,7 @@ def test_the_state_of_another_kind_is_refused_with_the_mend(tmp_path: Path, runt
     assert "Writer" in said
     assert "another topology" not in said
     assert "zactor up --discard-state node" in said
-
-
-def test_the_state_of_another_cluster_is_refused_with_the_mend(tmp_path: Path, runtime: Path) -> None:
-    write_state(tmp_path, runtime)
-
     said = refusal(tmp_path, runtime, cluster="c2")
-
     assert "of another topology" in said
     assert "move it away" in said
 
@@ -199,7 +183,7 @@ def ask_writer(launched: Launched, message: Any) -> Any:
         async with launched.client() as client:
             return await client.ask(client.ref("writer"), message, PATIENCE_S)
 
-    return asyncio.run(main())
+    return run_checked(main())
 
 
 def test_a_name_that_could_leave_the_folder_is_refused_before_anything_is_opened(tmp_path: Path) -> None:
@@ -223,18 +207,15 @@ def test_a_name_that_could_leave_the_folder_is_refused_before_anything_is_opened
 
 
 # --- life
-def test_a_host_tells_how_its_nodes_fare_and_ends_when_all_have_stopped(tmp_path: Path, runtime: Path) -> None:
+@in_loop
+async def test_a_host_tells_how_its_nodes_fare_and_ends_when_all_have_stopped(tmp_path: Path, runtime: Path) -> None:
     reports: list[ProcessReport] = []
-
-    async def main() -> None:
-        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), reports.append)
-        start(host)
-        assert [(report.node, report.state) for report in reports] == [("node", "ready")]
-        host.world.kernel.life.stop("node", "enough")
-        await asyncio.wait_for(host.ended(), PATIENCE_S)
-        await host.stop()
-
-    asyncio.run(main())
+    host = NodeProcess(assignment(tmp_path, runtime, "Echo"), reports.append)
+    start(host)
+    assert [(report.node, report.state) for report in reports] == [("node", "ready")]
+    host.world.kernel.life.stop("node", "enough")
+    await asyncio.wait_for(host.ended(), PATIENCE_S)
+    await host.stop()
 
     assert reports[-1] == ProcessReport("life", node="node", state="stopped", because="enough")
 
@@ -252,46 +233,41 @@ def test_a_node_says_whether_it_keeps_something(tmp_path: Path, runtime: Path) -
         await host.stop()
         return [report.keeps for report in found if report.state == "ready"]
 
-    assert asyncio.run(reports()) == [False]
-    assert asyncio.run(reports(b"x", b"y")) == [False, True]
-    assert asyncio.run(reports()) == [True]
+    assert run_checked(reports()) == [False]
+    assert not (tmp_path / "node").exists(), "a node that writes nothing has no state folder"
+    assert run_checked(reports(b"x", b"y")) == [False, True]
+    assert run_checked(reports()) == [True]
 
 
-def test_a_node_that_fails_beyond_its_policy_ends_its_host(tmp_path: Path, runtime: Path) -> None:
-    async def main() -> str | None:
-        instance = assignment(tmp_path, runtime, "FailsAtStart")
-        host = NodeProcess(instance, lambda _report: None)
-        host.world.kernel.cells["node"].policy = msgspec.structs.replace(
-            host.world.kernel.cells["node"].policy, limit_count=0
-        )
-        start(host)
-        await asyncio.wait_for(host.ended(), PATIENCE_S)
-        await host.stop()
-        return host.failure
+@in_loop
+async def test_a_node_that_fails_beyond_its_policy_ends_its_host(tmp_path: Path, runtime: Path) -> None:
+    instance = assignment(tmp_path, runtime, "FailsAtStart")
+    host = NodeProcess(instance, lambda _report: None)
+    host.world.kernel.cells["node"].policy = msgspec.structs.replace(
+        host.world.kernel.cells["node"].policy, limit_count=0
+    )
+    start(host)
+    await asyncio.wait_for(host.ended(), PATIENCE_S)
+    await host.stop()
 
-    failure = asyncio.run(main())
-
-    assert failure is not None
-    assert "node failed: 0 restarts in 60 s, the last: no such luck" in failure
+    assert host.failure is not None
+    assert "node failed: 0 restarts in 60 s, the last: no such luck" in host.failure
 
 
-def test_a_host_starts_and_stops_single_nodes_and_reports_what_is_wrong_with_one(tmp_path: Path, runtime: Path) -> None:
+@in_loop
+async def test_a_host_starts_and_stops_single_nodes_and_reports_what_is_wrong_with_one(tmp_path, runtime) -> None:
     reports: list[ProcessReport] = []
-
-    async def main() -> None:
-        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), reports.append)
-        more = msgspec.structs.replace(assignment(tmp_path, runtime, "Echo").instances[0], name="more", node="more")
-        host.start_node(more)  # before the first book: it starts with the others
-        assert reports == []
-        host.use_book(Book(1, "r", {"node": "node", "more": "node"}, {"node": BookEntry(1, 1, host.bind())}))
-        host.stop_node("more", "enough")
-        await eventually_in_loop(lambda: reports[-1].state == "stopped")
-        host.start_node(more)
-        host.start_node(msgspec.structs.replace(more, name="wrong", kind="hello.greter"))
-        host.start_node(msgspec.structs.replace(more, name="worse", settings={"size": 1}))
-        await host.stop()
-
-    asyncio.run(main())
+    host = NodeProcess(assignment(tmp_path, runtime, "Echo"), reports.append)
+    more = msgspec.structs.replace(assignment(tmp_path, runtime, "Echo").instances[0], name="more", node="more")
+    host.start_node(more)  # before the first book: it starts with the others
+    assert reports == []
+    host.use_book(Book(1, "r", {"node": "node", "more": "node"}, {"node": BookEntry(1, 1, host.bind())}))
+    host.stop_node("more", "enough")
+    await eventually_in_loop(lambda: reports[-1].state == "stopped")
+    host.start_node(more)
+    host.start_node(msgspec.structs.replace(more, name="wrong", kind="hello.greter"))
+    host.start_node(msgspec.structs.replace(more, name="worse", settings={"size": 1}))
+    await host.stop()
 
     assert [(report.node, report.state) for report in reports[:4]] == [
         ("node", "ready"),
@@ -304,24 +280,19 @@ def test_a_host_starts_and_stops_single_nodes_and_reports_what_is_wrong_with_one
     assert "has no setting 'size'" in reports[5].because
 
 
-def test_a_recording_goes_on_after_one_of_several_nodes_has_stopped(
-    tmp_path: Path, runtime: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@in_loop
+async def test_a_recording_goes_on_after_one_of_several_nodes_has_stopped(tmp_path, runtime, monkeypatch) -> None:
     monkeypatch.setattr(recording, "RING_SEGMENT_BYTES", 1 << 16)
-
-    async def main() -> None:
-        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
-        host.start_node(msgspec.structs.replace(assignment(tmp_path, runtime, "Echo").instances[0], name="more"))
-        start(host)
-        host.stop_node("more", "enough")
-        await eventually_in_loop(lambda: "more" not in host.world.kernel.cells)
-        tap = host.world.kernel.tap
-        assert tap is not None
-        for _ in range(6):
-            tap.received("other", 0, bytes(20_000), ())
-        await host.stop()
-
-    asyncio.run(main())
+    host = NodeProcess(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
+    host.start_node(msgspec.structs.replace(assignment(tmp_path, runtime, "Echo").instances[0], name="more"))
+    start(host)
+    host.stop_node("more", "enough")
+    await eventually_in_loop(lambda: "more" not in host.world.kernel.cells)
+    tap = host.world.kernel.tap
+    assert tap is not None
+    for _ in range(6):
+        tap.received("other", 0, bytes(20_000), ())
+    await host.stop()
 
     read = recording.read(tmp_path / "node.1.rec")
     heads = [entry[4] for _, entry in read.records if entry[0] == recording.HEAD]
@@ -335,20 +306,18 @@ def test_a_report_is_short_enough_for_whoever_reads_it() -> None:
     assert msgspec.json.decode(line, type=ProcessReport).because == "x" * BECAUSE_LENGTH_MAX
 
 
-def test_what_is_sent_while_a_host_stops_leaves_before_it_ends(tmp_path: Path, runtime: Path) -> None:
-    async def main() -> str:
-        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
-        start(host)
-        kernel = host.world.kernel
-        echo = kernel.cells["node"].actor
-        assert echo is not None
-        wait = kernel.ask(echo._cell, kernel.ref("node"), word("Say")(text="late"), 10**9)
-        wait.notify = lambda _wait: None
-        await eventually_in_loop(lambda: wait.done)
-        await host.stop()
-        return str(wait.value)
-
-    assert asyncio.run(main()) == "late"
+@in_loop
+async def test_what_is_sent_while_a_host_stops_leaves_before_it_ends(tmp_path: Path, runtime: Path) -> None:
+    host = NodeProcess(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
+    start(host)
+    kernel = host.world.kernel
+    echo = kernel.cells["node"].actor
+    assert echo is not None
+    wait = kernel.ask(echo._cell, kernel.ref("node"), word("Say")(text="late"), 10**9)
+    wait.notify = lambda _wait: None
+    await eventually_in_loop(lambda: wait.done)
+    await host.stop()
+    assert str(wait.value) == "late"
 
 
 @pytest.mark.skipif(not hasattr(ctypes.CDLL(None), "mallopt"), reason="another C library than glibc")

@@ -1,4 +1,4 @@
-"""The decisions of a live process about states, snapshots, books and recordings. It binds and connects nothing."""
+"""The decisions of a live process about states, snapshots, books and recordings. It connects to no other one."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from tests.launchers.story import instance
+from tests.live.loops import run_checked
 from tests.live.running import PATIENCE_S, eventually_in_loop
 from zactor.kernel.connections.rights import Rights
 from zactor.live import telemetry
@@ -26,8 +27,9 @@ from zactor.live.ports import Ports
 from zactor.live.process import NodeProcess
 from zactor.live.pulse import PulseListener
 from zactor.live.stamps import Expected, StateMissing
+from zactor.storage.statefolder import STATE_NOTE, durable_folder
 from zactor.values.secret import Secret
-from zactor.world import Hear
+from zactor.world import Append, Hear, Listen
 
 pytestmark = pytest.mark.live
 
@@ -62,7 +64,7 @@ def reports_of(
         process="p",
         number=1,
         transport="ipc",
-        socket="",
+        socket=str(folder / "socket.2"),
         state=str(folder / "state"),
         log=str(folder / "p.log"),
         recording=str(folder / f"p.{given['incarnation']}.rec"),
@@ -82,7 +84,8 @@ def reports_of(
         finally:
             await process.close()
 
-    asyncio.run(main())
+    run_checked(main())
+    assert not [each for each in Path("/dev/fd").iterdir() if folder in each.resolve().parents], "files stay open"
     return reports
 
 
@@ -99,7 +102,7 @@ def test_a_node_without_its_state_stays_down_and_its_neighbour_starts(tmp_path: 
 
 def test_a_process_whose_nodes_all_lack_their_state_does_not_start(tmp_path: Path) -> None:
     with pytest.raises(StateMissing, match="--discard-state lost"):
-        reports_of(tmp_path, nothing, "lost", expected={"lost": LOST})
+        reports_of(tmp_path, nothing, "lost", "second", expected={"lost": LOST, "second": LOST})
 
 
 @pytest.mark.parametrize(
@@ -176,7 +179,8 @@ def test_ports_get_the_keys_of_an_earlier_book_and_of_each_later_one(
 
     def scenario(process: NodeProcess) -> None:
         process.use_book(book)
-        process.world.begin(1, Hear("a"))
+        for token in (1, 2):
+            process.world.begin(token, Hear("a"))
         process.use_book(msgspec.structs.replace(book, version=2, programs={}, curve="of hosts"))
 
     reports_of(tmp_path, scenario)
@@ -261,14 +265,15 @@ def test_a_node_with_shards_is_ready_after_one_bounded_wait_and_other_news_come_
 
 @pytest.mark.parametrize("fields", [{}, {"by_user": True}])
 def test_only_zactors_own_events_ask_for_a_crash_report_or_stand_in_each_log_file(tmp_path: Path, fields) -> None:
-    def scenario(process: NodeProcess) -> None:
+    async def scenario(process: NodeProcess) -> None:
         for event in ("handler_failed", "jobs_held"):
             process.world.log("info", "a", event, fields)
         found = process.world.has_crash, [*process.world.lines.standing]
         assert found == ((False, []) if fields else (True, ["jobs_held"]))
         assert not process.world.kernel.cells["a"].recorded
+        await process.stop()
 
-    reports_of(tmp_path, scenario)
+    assert (ProcessReport("crash") in reports_of(tmp_path, scenario)) == (not fields)
 
 
 @pytest.mark.parametrize("export", ["", telemetry.SpanExport("a provider", "its spans")])
@@ -277,6 +282,7 @@ def test_a_provider_gets_spans_from_the_start_and_a_late_one_gets_one_warning(tm
         assert process.world.hooks.spans == (export.spans if export else None)
         process.world.hooks.spans = None
         for _ in range(2):
+            process._looking.cancel()
             process._look()
         await process.stop()
 
@@ -284,3 +290,34 @@ def test_a_provider_gets_spans_from_the_start_and_a_late_one_gets_one_warning(tm
     monkeypatch.setattr(telemetry, "has_provider", lambda: True)
     reports_of(tmp_path, scenario)
     assert (tmp_path / "p.log").read_text().count(telemetry.LATE_PROVIDER) == (0 if export else 1)
+
+
+def test_a_restarted_process_removes_only_older_sockets_and_finds_only_a_nodes_own_states(tmp_path, monkeypatch):
+    def scenario(process: NodeProcess) -> None:
+        process.world.bind = str
+        assert process.bind() == f"ipc://{run}/socket.2"
+        assert process.world.recordings.states_aside("a") == [f"the older state {tmp_path}/aside/a.1"]
+        assert process.world.hooks.shared_memory is None
+
+    monkeypatch.setenv("ZACTOR_SHARED_MEMORY", "no")
+    run = tmp_path / "runs" / "run"
+    for path in (*(run / f"socket.{number}" for number in "123"), tmp_path / "aside/a.1", tmp_path / "aside/ab.1"):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+    reports_of(run, scenario, incarnation=2)
+    assert {path.suffix for path in run.glob("socket.*")} == {".2", ".3"}
+
+
+def test_a_node_that_writes_gets_one_folder_and_its_files_and_its_port_end_with_the_process(tmp_path: Path) -> None:
+    async def scenario(process: NodeProcess) -> None:
+        process.world.kernel.complete = complete = Mock()
+        process.world.begin(1, Listen("a", "udp://127.0.0.1:*"))
+        process.use_book(Book(1, "run", {"a": "p"}, {"p": BookEntry(1, 1)}))
+        await eventually_in_loop(lambda: process.world.kernel.cells["a"].state == "ready")
+        for token, folder in enumerate(("a", "a/@child", durable_folder("p")), 2):
+            process.world.begin(token, Append(folder, "file", b"x"))
+        await eventually_in_loop(lambda: complete.call_count == 4)
+        await process.close()
+
+    assert [each.keeps for each in reports_of(tmp_path, scenario) if each.state == "ready"] == [False, True]
+    assert (tmp_path / "state" / durable_folder("p") / STATE_NOTE).exists()

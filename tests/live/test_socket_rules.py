@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
 
-from tests.support.virtual_loop import VirtualLoop
+from tests.live.loops import in_virtual_time
 from zactor.kernel.formats.wire import BULK, CONTROL, MAIL, ConnectionRoute
 from zactor.live.net.sockets import REFUSED_S, RETRY_S, Sockets
 from zactor.live.net.transport import PARTS_MAX
@@ -62,18 +61,6 @@ class Unplugged(Sockets):
         return source, wire
 
 
-def in_virtual_time(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    @functools.wraps(test)
-    def run(**cases: Any) -> None:
-        failures: list[object] = []
-        with asyncio.Runner(loop_factory=lambda: VirtualLoop(1.0, 60.0)) as runner:
-            runner.get_loop().set_exception_handler(lambda _loop, context: failures.append(context))
-            runner.run(test(**cases))
-        assert not failures
-
-    return run
-
-
 @pytest.mark.parametrize(("endpoint", "first"), [(FILES, []), (PORTS, [b"empty"])])
 @in_virtual_time
 async def test_each_lane_keeps_one_connection_and_by_tcp_begins_with_an_introduction(endpoint, first) -> None:
@@ -107,6 +94,9 @@ async def test_a_new_address_book_renews_only_the_lanes_to_a_changed_process(inc
 
     assert (other.is_closed, old.is_closed, client.frames) == (False, is_new, [b"z"])
     assert (sockets.wires[-1].token != old.token) == is_new
+    assert (sockets.carries_descriptors("@client"), sockets.undelivered_bytes("b")) == (False, 0)
+    sockets.disconnect("@client")
+    assert not sockets.send("@client", CONTROL, b"late", [])
 
 
 @in_virtual_time

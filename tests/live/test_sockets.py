@@ -15,6 +15,7 @@ from typing import ClassVar
 import pytest
 import zmq
 
+from tests.live.loops import in_loop, run_checked
 from tests.live.running import eventually_in_loop
 from tests.live.test_unauthenticated import connect
 from zactor.actor import Actor, on
@@ -104,54 +105,35 @@ def test_what_two_fresh_kernels_tell_once_arrives_without_a_retry(runtime: Path,
         return [await tell_once(number) for number in range(pairs)]
 
     pairs = PAIRS if "keys" not in transport else PAIRS // 5
-    assert asyncio.run(main()) == list(range(pairs))
+    assert run_checked(main()) == list(range(pairs))
 
 
 @pytest.mark.parametrize("transport", WAYS)
-def test_a_hello_that_comes_before_the_first_book_is_answered_when_the_book_comes(
-    runtime: Path, transport: str
-) -> None:
-    async def main() -> int:
-        pair = Pair(runtime, transport, 7)
-        pair.begin(pair.a)
-        greeting = pair.a.kernel.peers.link_with("b")
-        await eventually_in_loop(lambda: pair.b.kernel.peers.greetings._early)
-        assert greeting.ours == "greeting"
-        pair.begin(pair.b)
-        came = await asyncio.wait_for(Sink.came, 20)
-        assert not pair.b.kernel.peers.rejections
-        await pair.close()
-        return came
-
-    assert asyncio.run(main()) == 7
+@in_loop
+async def test_a_hello_that_comes_before_the_first_book_is_answered_when_the_book_comes(runtime, transport) -> None:
+    pair = Pair(runtime, transport, 7)
+    pair.begin(pair.a)
+    greeting = pair.a.kernel.peers.link_with("b")
+    await eventually_in_loop(lambda: pair.b.kernel.peers.greetings._early)
+    assert greeting.ours == "greeting"
+    pair.begin(pair.b)
+    came = await asyncio.wait_for(Sink.came, 20)
+    assert not pair.b.kernel.peers.rejections
+    await pair.close()
+    assert came == 7
 
 
-def test_an_ipc_socket_is_removed_when_its_world_is_closed(runtime: Path) -> None:
-    folder = runtime / "closed"
+@pytest.mark.parametrize("before", ["closed", "killed"])
+@in_loop
+async def test_an_ipc_socket_replaces_a_stale_file_and_is_removed_with_its_world(runtime: Path, before: str) -> None:
+    folder = runtime / before
     folder.mkdir()
-
-    async def main() -> None:
-        world = LiveWorld("a", number=1, incarnation=1, run="r")
-        world.bind(f"ipc://{folder / 'gone'}")
-        assert sorted(os.listdir(folder)) == ["gone"]
-        await world.close()
-
-    asyncio.run(main())
-
-    assert not list(folder.iterdir())
-
-
-def test_a_socket_file_of_a_process_that_was_killed_is_replaced(runtime: Path) -> None:
-    folder = runtime / "killed"
-    folder.mkdir()
-    (folder / "stale").write_text("")
-
-    async def main() -> None:
-        world = LiveWorld("a", number=1, incarnation=1, run="r")
-        world.bind(f"ipc://{folder / 'stale'}")
-        await world.close()
-
-    asyncio.run(main())
+    if before == "killed":
+        (folder / "gone").write_text("")
+    world = LiveWorld("a", number=1, incarnation=1, run="r")
+    world.bind(f"ipc://{folder / 'gone'}")
+    assert sorted(os.listdir(folder)) == ["gone"]
+    await world.close()
 
     assert not list(folder.iterdir())
 
@@ -185,107 +167,90 @@ def dealer_of(bare: Bare, lane: int) -> tcp.Socket:
     return outlet.socket
 
 
-def test_a_refusal_that_came_just_before_something_was_sent_is_heard() -> None:
-    async def main() -> None:
-        a, b = Bare("a"), Bare("b")
-        a.bind("tcp://127.0.0.1:*")
-        a.connect("b", 1, b.bind("tcp://127.0.0.1:*"))
+@in_loop
+async def test_a_refusal_that_came_just_before_something_was_sent_is_heard() -> None:
+    a, b = Bare("a"), Bare("b")
+    a.bind("tcp://127.0.0.1:*")
+    a.connect("b", 1, b.bind("tcp://127.0.0.1:*"))
+    a.send("b", CONTROL, b"HELLO", [])
+    await eventually_in_loop(lambda: b.heard)
+    await asyncio.sleep(0)  # the first look at the new socket is over
+    descriptor = int(dealer_of(a, CONTROL).get(zmq.FD))
+    b.send(b.heard[0][0], CONTROL, b"GOAWAY", [])
+    select.select([descriptor], [], [])  # a handler is busy until it has come, and for some sends
+    while select.select([descriptor], [], [], 0)[0]:
         a.send("b", CONTROL, b"HELLO", [])
-        await eventually_in_loop(lambda: b.heard)
-        await asyncio.sleep(0)  # the first look at the new socket is over
-        descriptor = int(dealer_of(a, CONTROL).get(zmq.FD))
-        b.send(b.heard[0][0], CONTROL, b"GOAWAY", [])
-        select.select([descriptor], [], [])  # a handler is busy until it has come, and for some sends
-        while select.select([descriptor], [], [], 0)[0]:
-            a.send("b", CONTROL, b"HELLO", [])
-        await eventually_in_loop(lambda: a.heard)
-        assert a.heard == [("b#1#control#", b"GOAWAY")]
-        a.close()
-        b.close()
-
-    asyncio.run(main())
+    await eventually_in_loop(lambda: a.heard)
+    assert a.heard == [("b#1#control#", b"GOAWAY")]
+    a.close()
+    b.close()
 
 
-def test_whoever_came_and_went_while_nobody_looked_does_not_keep_the_sockets_open() -> None:
-    async def main() -> None:
-        sockets = Bare("a")
-        host, port = addresses.split(sockets.bind("tcp://127.0.0.1:*").partition("|")[0])
+@in_loop
+async def test_whoever_came_and_went_while_nobody_looked_does_not_keep_the_sockets_open() -> None:
+    sockets = Bare("a")
+    host, port = addresses.split(sockets.bind("tcp://127.0.0.1:*").partition("|")[0])
 
-        def visit() -> None:
-            for _ in range(3000):
-                socket.create_connection((host, int(port))).close()
+    def visit() -> None:
+        for _ in range(3000):
+            socket.create_connection((host, int(port))).close()
 
-        visits = threading.Thread(target=visit, daemon=True)
-        visits.start()
-        visits.join()  # a handler is busy meanwhile
-        sockets.close()
-
-    asyncio.run(main())
+    visits = threading.Thread(target=visit, daemon=True)
+    visits.start()
+    visits.join()  # a handler is busy meanwhile
+    sockets.close()
 
 
 @pytest.mark.parametrize("way", ["ipc", "tcp"])
-def test_those_who_came_at_once_are_heard_before_anybody_is_shut_out_for_his_silence(
-    runtime: Path, way: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@in_loop
+async def test_those_who_came_at_once_are_heard_before_anybody_is_shut_out_for_his_silence(runtime, way, monkeypatch):
     monkeypatch.setattr("zactor.live.net.transport.UNAUTHENTICATED_MAX", 10)
     count = 100
-
-    async def main() -> None:
-        sockets = Bare("a")
-        where = sockets.bind(endpoint(runtime, way, "a")).partition("|")[0]
-        with contextlib.ExitStack() as clients:
-            for number in range(count):  # a handler is busy meanwhile
-                client = clients.enter_context(connect(where))
-                client.sendall(zmtp.opening(zmtp.DEALER, f"@{number}#1#control#t".encode()))
-                while way == "tcp" and b"READY" not in client.recv(4096):
-                    pass
-                client.sendall(b"\0\x05HELLO")
-            await eventually_in_loop(lambda: len(sockets.heard) == count)
-            assert not sockets.shut
-        sockets.close()
-
-    asyncio.run(main())
+    sockets = Bare("a")
+    where = sockets.bind(endpoint(runtime, way, "a")).partition("|")[0]
+    with contextlib.ExitStack() as clients:
+        for number in range(count):  # a handler is busy meanwhile
+            client = clients.enter_context(connect(where))
+            client.sendall(zmtp.opening(zmtp.DEALER, f"@{number}#1#control#t".encode()))
+            while way == "tcp" and b"READY" not in client.recv(4096):
+                pass
+            client.sendall(b"\0\x05HELLO")
+        await eventually_in_loop(lambda: len(sockets.heard) == count)
+        assert not sockets.shut
+    sockets.close()
 
 
-def test_a_connection_that_nobody_answers_is_begun_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+@in_loop
+async def test_a_connection_that_nobody_answers_is_begun_anew(monkeypatch: pytest.MonkeyPatch) -> None:
     """The system alone would wait for two minutes, also when the way is there again."""
     monkeypatch.setattr(tcp, "CONNECT_MS", 20)
-
-    async def main() -> None:
-        with socket.create_server(("127.0.0.1", 0), backlog=0) as deaf, socket.socket() as first:
-            first.connect(deaf.getsockname())  # now its queue is full, and whoever comes is not answered
-            where = addresses.join(*deaf.getsockname())
-            a, again = Bare("a"), []
-            monkeypatch.setattr(
-                tcp,
-                "Monitor",
-                lambda dealer, *_: tcp_monitor.Monitor(dealer, zmq.EVENT_CONNECT_RETRIED, lambda *_: again.append(1)),
-            )
-            a.connect("b", 1, f"{where}|{where}")
-            a.send("b", MAIL, b"mail", [])
-            await eventually_in_loop(lambda: len(again) >= 3)
-            a.close()
-
-    asyncio.run(main())
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as deaf, socket.socket() as first:
+        first.connect(deaf.getsockname())  # now its queue is full, and whoever comes is not answered
+        where = addresses.join(*deaf.getsockname())
+        a, again = Bare("a"), []
+        monkeypatch.setattr(
+            tcp,
+            "Monitor",
+            lambda dealer, *_: tcp_monitor.Monitor(dealer, zmq.EVENT_CONNECT_RETRIED, lambda *_: again.append(1)),
+        )
+        a.connect("b", 1, f"{where}|{where}")
+        a.send("b", MAIL, b"mail", [])
+        await eventually_in_loop(lambda: len(again) >= 3)
+        a.close()
 
 
 @pytest.mark.parametrize("way", ["ipc", "tcp"])
-def test_two_strangers_whose_names_read_alike_come_and_go(runtime: Path, way: str) -> None:
-    async def main() -> None:
-        wrong: list[object] = []
-        asyncio.get_running_loop().set_exception_handler(lambda _loop, about: wrong.append(about))
-        here = Bare("here")
-        address = here.bind(endpoint(runtime, way, "here")).split(sockets.BESIDE)[0]
-        with zmq.Context() as context, contextlib.ExitStack() as stack:
-            for name in (b"@x#1#control#", b"@x#1#control#?"):  # an empty token is shown as ?
-                dealer = stack.enter_context(context.socket(zmq.DEALER))
-                dealer.routing_id, dealer.linger = name, 0
-                dealer.connect(address)
-                dealer.send(b"hello")
-            await eventually_in_loop(lambda: len(here.heard) == 2)
-            assert len({source for source, _ in here.heard}) == 2
-        await eventually_in_loop(lambda: not here._callers)
-        here.close()
-        assert not wrong
-
-    asyncio.run(main())
+@in_loop
+async def test_two_strangers_whose_names_read_alike_come_and_go(runtime: Path, way: str) -> None:
+    here = Bare("here")
+    address = here.bind(endpoint(runtime, way, "here")).split(sockets.BESIDE)[0]
+    with zmq.Context() as context, contextlib.ExitStack() as stack:
+        for name in (b"@x#1#control#", b"@x#1#control#?"):  # an empty token is shown as ?
+            dealer = stack.enter_context(context.socket(zmq.DEALER))
+            dealer.routing_id, dealer.linger = name, 0
+            dealer.connect(address)
+            dealer.send(b"hello")
+        await eventually_in_loop(lambda: len(here.heard) == 2)
+        assert len({source for source, _ in here.heard}) == 2
+    await eventually_in_loop(lambda: not here._callers)
+    here.close()

@@ -113,3 +113,8 @@ def test_the_streams_of_a_program_are_wrapped_once_and_until_its_last_inline_pro
         step("a world")
         streams.append(type(stdout.sys.stdout))
     assert streams == [stdout.Beside] * 3 + [str]
+
+
+def test_a_librarys_event_keeps_the_key_of_its_entity_and_the_id_of_its_message(world):
+    speakers.speaker().write("info", "cached", {"key": "of the library"})
+    assert [(each["key"], "message_id" in each) for each in world.events] == [("ada", True)]

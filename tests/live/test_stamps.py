@@ -129,6 +129,9 @@ def test_a_copy_is_fine_after_an_orderly_stop_but_not_if_it_was_made_before_the_
     assert run(late, expected)[0].setback == ""
     with pytest.raises(StateMissing, match="is an older copy"):
         run(early, expected)
+    (early / STAMP).unlink()
+    with pytest.raises(StateMissing, match=r"is an older copy; .*restore docs"):
+        run(early, Expected("docs", 1, hint="restore {}"))
 
 
 def test_each_folder_is_watched_although_one_look_visits_only_some(folder: Path, monkeypatch) -> None:
@@ -140,7 +143,10 @@ def test_each_folder_is_watched_although_one_look_visits_only_some(folder: Path,
     shutil.rmtree(folder.with_name("c"))
 
     reasons = stamps.look() + stamps.look()
+    monkeypatch.setattr("zactor.live.stamps.CLOSE_S", 0)
+    before = read_stamp(folder.with_name("a"))
     stamps.close()
+    assert read_stamp(folder.with_name("a")) == before, "a stop without time writes no more stamps"
 
     assert "was removed or replaced" in reasons
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,10 +15,11 @@ import pytest
 from tests.launchers.story import instance
 from zactor.errors import UserError
 from zactor.live.stamps import STAMP, Expected, Stamped, Stamps, StateMissing, has_content, read_stamp
-from zactor.live.state_folders import StateFolders
+from zactor.live.state_folders import StateFolders, check_sharding
 from zactor.live.statenote import MOVING, check_note, inherit, prepare_folder, read_note
 from zactor.storage.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote, durable_folder, note_for
-from zactor.topology.statekinds import state_kind
+from zactor.topology.model import Sharding
+from zactor.topology.statekinds import KEYED, state_kind
 
 OWNER = ("docs", state_kind(instance("docs")), "cluster")
 STRANGERS = [("mail", *OWNER[1:]), (OWNER[0], "another.kind", OWNER[2]), (*OWNER[:2], "another cluster")]
@@ -67,7 +69,7 @@ def test_journals_of_another_topology_keep_a_process_from_starting(docs: Path) -
     journals = durable_folder("docs")
     prepare_folder(docs.parent / journals, journals, DURABLE, "another cluster")
 
-    with pytest.raises(UserError, match="of another topology"):
+    with pytest.raises(UserError, match=r"of another topology(?!.*--discard-state)"):
         start(docs.parent, "docs")
 
 
@@ -206,3 +208,19 @@ def test_folders_of_replicas_and_of_the_file_system_are_no_state(tmp_path: Path,
     (Path.mkdir if entry.endswith("/") else Path.touch)(tmp_path / entry)
 
     assert has_content(tmp_path) == is_state
+
+
+@pytest.mark.parametrize(
+    ("name", "folder", "kind", "fits"),
+    [
+        ("a/0", "a", f"{KEYED}3", False),
+        ("a/1", "a", f"{KEYED}3", True),
+        ("a/0", "a", "plain", True),
+        ("a", "", "", False),
+    ],
+)
+def test_shards_do_not_start_beside_a_state_that_they_cannot_use(docs, monkeypatch, name, folder, kind, fits) -> None:
+    monkeypatch.setattr("zactor.live.state_folders.homes_in", lambda _state: [] if folder else ["a"])
+    prepare_folder(docs / folder, folder, kind, "cluster")
+    with nullcontext() if fits else pytest.raises(UserError, match="--discard-state a"):
+        check_sharding(docs, msgspec.structs.replace(instance(name), sharding=Sharding()))

@@ -3,13 +3,13 @@
 Between two awaits only libzmq's threads run, as in a process whose handler blocks.
 """
 
-import asyncio
 import contextlib
 import select
 import socket
 
 import pytest
 
+from tests.live.loops import in_loop
 from tests.live.running import PATIENCE_S, eventually_in_loop
 from tests.live.test_unauthenticated import GREETING, command, is_shut
 from zactor.live.net import addresses, tcp_monitor
@@ -94,78 +94,69 @@ async def assert_answered(inbox, member, count):
     read_until(member, b"welcome")
 
 
-def test_a_quiet_inbox_runs_the_kernel_at_the_first_frame_and_misses_no_other():
-    async def main():
-        with inbox_and_peers() as (inbox, member, _, _):
-            inbox.connect(member, b"member", b"hello")
-            await assert_answered(inbox, member, 1)
-            counts = []  # of frames, at each pass of the kernel
-            inbox.tcp._take_in = lambda work, *arguments: (work(*arguments), counts.append(inbox.read))
+@in_loop
+async def test_a_quiet_inbox_runs_the_kernel_at_the_first_frame_and_misses_no_other() -> None:
+    with inbox_and_peers() as (inbox, member, _, _):
+        inbox.connect(member, b"member", b"hello")
+        await assert_answered(inbox, member, 1)
+        counts = []  # of frames, at each pass of the kernel
+        inbox.tcp._take_in = lambda work, *arguments: (work(*arguments), counts.append(inbox.read))
 
-            send(member, *[b"hello"] * 5)
-            await eventually_in_loop(lambda: inbox.read == 6)
+        send(member, *[b"hello"] * 5)
+        await eventually_in_loop(lambda: inbox.read == 6)
 
-            assert min(count for count in counts if count > 1) == 2
-
-    asyncio.run(main())
+        assert min(count for count in counts if count > 1) == 2
 
 
 @pytest.mark.parametrize("was_shut_out", [False, True])
-def test_nobody_is_shut_out_for_what_the_connection_before_it_has_sent(was_shut_out, monkeypatch):
+@in_loop
+async def test_nobody_is_shut_out_for_what_the_connection_before_it_has_sent(was_shut_out, monkeypatch) -> None:
     monkeypatch.setattr(tcp_monitor, "LEFT_BEHIND_S", 0.0)  # a busy process reads it later than that
     garbage = [b"garbage"] * REFUSED_MAX
+    with inbox_and_peers() as (inbox, earlier, flood, member):
+        if was_shut_out:
+            inbox.connect(earlier, b"flood", *garbage)
+            await eventually_in_loop(lambda: "shut out" in inbox.reasons)
+            assert is_shut(earlier)
+        count = inbox.read + 2 * len(garbage)
+        inbox.connect(flood, b"flood", *garbage, *garbage)
+        hang_up(flood)
+        inbox.connect(member, b"member")
+        await eventually_in_loop(lambda: inbox.read == count)
 
-    async def main():
-        with inbox_and_peers() as (inbox, earlier, flood, member):
-            if was_shut_out:
-                inbox.connect(earlier, b"flood", *garbage)
-                await eventually_in_loop(lambda: "shut out" in inbox.reasons)
-                assert is_shut(earlier)
-            count = inbox.read + 2 * len(garbage)
-            inbox.connect(flood, b"flood", *garbage, *garbage)
-            hang_up(flood)
-            inbox.connect(member, b"member")
-            await eventually_in_loop(lambda: inbox.read == count)
-
-            assert inbox.reasons.count("shut out") == was_shut_out
-            send(member, b"hello")
-            await assert_answered(inbox, member, count + 1)
-
-    asyncio.run(main())
+        assert inbox.reasons.count("shut out") == was_shut_out
+        send(member, b"hello")
+        await assert_answered(inbox, member, count + 1)
 
 
 @pytest.mark.invariants_of("Tcp", "TcpMonitor", "InboxSenders")
-def test_a_client_is_answered_although_one_before_it_greeted_and_gave_up():
-    async def main():
-        with inbox_and_peers() as (inbox, impatient, member, _):
-            inbox.connect(impatient, b"impatient", b"hello")
-            hang_up(impatient)
-            inbox.connect(member, b"member")
-            await eventually_in_loop(lambda: inbox.read == 1)
+@in_loop
+async def test_a_client_is_answered_although_one_before_it_greeted_and_gave_up() -> None:
+    with inbox_and_peers() as (inbox, impatient, member, _):
+        inbox.connect(impatient, b"impatient", b"hello")
+        hang_up(impatient)
+        inbox.connect(member, b"member")
+        await eventually_in_loop(lambda: inbox.read == 1)
 
-            send(member, b"hello")
-            await assert_answered(inbox, member, 2)
-
-    asyncio.run(main())
+        send(member, b"hello")
+        await assert_answered(inbox, member, 2)
 
 
-def test_a_frame_is_read_although_a_failed_send_has_taken_its_signal():
-    async def main():
-        with inbox_and_peers() as (inbox, gone, member, _):
-            inbox.connect(gone, b"gone", b"hello")
-            inbox.connect(member, b"member", b"hello")
-            await eventually_in_loop(lambda: inbox.read == 2)
-            outlet = inbox.outlets["gone"]
-            hang_up(gone)
-            await eventually_in_loop(lambda: "gone" not in inbox.outlets and not outlet.send(b"late", []))
-            signal = outlet.socket.fileno()
-            await eventually_in_loop(lambda: not select.select([signal], [], [], 0.05)[0])
+@in_loop
+async def test_a_frame_is_read_although_a_failed_send_has_taken_its_signal() -> None:
+    with inbox_and_peers() as (inbox, gone, member, _):
+        inbox.connect(gone, b"gone", b"hello")
+        inbox.connect(member, b"member", b"hello")
+        await eventually_in_loop(lambda: inbox.read == 2)
+        outlet = inbox.outlets["gone"]
+        hang_up(gone)
+        await eventually_in_loop(lambda: "gone" not in inbox.outlets and not outlet.send(b"late", []))
+        signal = outlet.socket.fileno()
+        await eventually_in_loop(lambda: not select.select([signal], [], [], 0.05)[0])
 
-            send(member, b"hello")
-            assert select.select([signal], [], [], PATIENCE_S)[0]
-            while select.select([signal], [], [], 0)[0]:  # a send takes the signal at most once in a millisecond
-                assert not outlet.send(b"late", [])
+        send(member, b"hello")
+        assert select.select([signal], [], [], PATIENCE_S)[0]
+        while select.select([signal], [], [], 0)[0]:  # a send takes the signal at most once in a millisecond
+            assert not outlet.send(b"late", [])
 
-            await assert_answered(inbox, member, 3)
-
-    asyncio.run(main())
+        await assert_answered(inbox, member, 3)

@@ -8,7 +8,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 import zmq
 
-from tests.live.test_socket_rules import in_virtual_time
+from tests.live.loops import in_virtual_time
 from zactor.kernel.formats.wire import CONTROL, MAIL, ConnectionRoute
 from zactor.live.net import tcp, tcp_monitor
 
@@ -38,11 +38,14 @@ async def news_of(monkeypatch, steps, lane=None):
         return made
 
     router = Mock(recv=recv, get=lambda *_: bool(parts), send_multipart=probe, getsockopt=lambda _: ADDRESS.encode())
-    fakes = Mock(Bare=router, REFUSED_MAX=2, os=Mock(dup=int), socket=Mock(socket=connection))
+    fakes = Mock(Bare=router, REFUSED_MAX=2, undelivered_bytes=int, os=Mock(dup=int), socket=Mock(socket=connection))
     fakes._CONTEXTS.take().socket.return_value = router
     counters = {7: int, 8: asyncio.get_running_loop().time, 9: lambda: 1 << 40}
     fakes.tcp_counters = lambda descriptor: Mock(received_bytes=counters[descriptor]())
-    for module, own in ((tcp, "_CONTEXTS polling"), (tcp_monitor, "REFUSED_MAX os socket drop_input")):
+    for module, own in (
+        (tcp, "_CONTEXTS polling undelivered_bytes"),
+        (tcp_monitor, "REFUSED_MAX os socket drop_input"),
+    ):
         for name in ("Bare", "Monitor", "tcp_counters", *own.split()):
             monkeypatch.setattr(module, name, getattr(fakes, name))
     monkeypatch.setattr("zactor.live.net.transport.UNAUTHENTICATED_MAX", 2)
@@ -64,6 +67,8 @@ async def news_of(monkeypatch, steps, lane=None):
                 await asyncio.sleep(float(value))
             elif step == "gone":
                 gone.append(value)
+            elif step == "count":
+                news.append(f"{transport.undelivered_bytes([value])} bytes")
             else:
                 parts += [sender[0].encode(), step.encode(), b"blob"]
                 properties[zmq.SRCFD] = int(value)
@@ -100,6 +105,7 @@ async def test_an_inbox_closes_dead_and_unknown_peers_and_blames_nobody_for_a_la
     [
         ("dialled 7, shaken 0, wait 2, end 7, dialled 8, shaken 0, wait 2", "shut 7, hung up", "shut 7, renewed"),
         (f"cut 0, cut 0, shaken 0, cut 0, cut {errno.EAGAIN}, cut 0", "", ""),
+        ("dialled 8, shaken 0, count b, count c", "8 bytes, 0 bytes", "8 bytes, 0 bytes"),
         ("cut 0, cut 0, cut 0", "refused, it probably wants a key", ""),
         ("broken 1", "no handshake, its ZMTP handshake is not compatible (code 0x1)", ""),
     ],

@@ -6,17 +6,16 @@ import asyncio
 import os
 import random
 import socket
-from collections.abc import Callable, Coroutine
-from contextlib import ExitStack, closing
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager, closing
 from types import SimpleNamespace
-from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
+from tests.live.loops import in_loop, in_virtual_time
 from tests.live.running import eventually_in_loop
 from tests.live.test_liveness import Relay, _collect_late_connections  # noqa: F401 - a fixture
-from tests.live.test_socket_rules import in_virtual_time
 from zactor.live.net import tunnel as tunnels
 from zactor.live.net.curve import new_secret
 from zactor.live.net.tunnel import PIECE_BYTES, PIECES_MAX, Tunnel, TunnelCaller, TunnelExchange
@@ -64,12 +63,12 @@ class Ends:
         return self.far[b"near"], self.far[purpose]
 
 
-def run(story: Callable[[Ends], Coroutine[Any, Any, None]]) -> None:
-    async def main() -> None:
+@pytest.fixture
+@asynccontextmanager
+async def ends() -> AsyncIterator[Ends]:
+    async with asyncio.timeout(60):
         with ExitStack() as stack:
-            await asyncio.wait_for(story(Ends(stack)), 60)
-
-    asyncio.run(main())
+            yield Ends(stack)
 
 
 async def send(end: socket.socket, content: bytes) -> None:
@@ -84,54 +83,48 @@ async def all_of(end: socket.socket) -> bytes:
     return bytes(found)
 
 
-def test_a_stream_that_nobody_reads_holds_up_its_sender_and_no_other_stream() -> None:
-    async def story(ends: Ends) -> None:
-        content = random.Random(1).randbytes(4 * PIECES_MAX * PIECE_BYTES)
-        slow, quick = await ends.stream(b"slow"), await ends.stream(b"quick")
-        held = asyncio.create_task(send(slow[1], content))
+@in_loop
+async def test_a_stream_that_nobody_reads_holds_up_its_sender_and_no_other_stream(ends: Ends) -> None:
+    content = random.Random(1).randbytes(4 * PIECES_MAX * PIECE_BYTES)
+    slow, quick = await ends.stream(b"slow"), await ends.stream(b"quick")
+    held = asyncio.create_task(send(slow[1], content))
 
-        for source, sink in (quick, quick[::-1]):  # the second direction goes on after the first has ended
-            assert (await asyncio.gather(send(source, content), all_of(sink)))[1] == content
+    for source, sink in (quick, quick[::-1]):  # the second direction goes on after the first has ended
+        assert (await asyncio.gather(send(source, content), all_of(sink)))[1] == content
 
-        assert not held.done()
-        assert await all_of(slow[0]) == content
-
-    run(story)
+    assert not held.done()
+    assert await all_of(slow[0]) == content
 
 
-def test_streams_end_with_their_exchange_and_the_next_one_is_called() -> None:
-    async def story(ends: Ends) -> None:
-        old = await ends.stream(b"old")
-        ends.exchange.close()
-        ends.listen(ends.exchange.address)
+@in_loop
+async def test_streams_end_with_their_exchange_and_the_next_one_is_called(ends: Ends) -> None:
+    old = await ends.stream(b"old")
+    ends.exchange.close()
+    ends.listen(ends.exchange.address)
 
-        assert [await all_of(end) for end in old] == [b"", b""]
-        near, far = await ends.stream(b"new")
-        await send(near, b"again")
-        assert await all_of(far) == b"again"
-
-    run(story)
+    assert [await all_of(end) for end in old] == [b"", b""]
+    near, far = await ends.stream(b"new")
+    await send(near, b"again")
+    assert await all_of(far) == b"again"
 
 
 @pytest.mark.extra
 @pytest.mark.parametrize("direction", [1, -1], ids=["to the pod", "from the pod"])
-def test_a_piece_may_take_longer_than_the_silence_and_a_cut_still_ends_the_streams(direction: int, monkeypatch) -> None:
-    async def story(ends: Ends) -> None:
-        relay = ends.stack.enter_context(closing(Relay()))
-        ends.call(ends.secret, b"slow", await relay.before(ends.exchange.address))
-        source, sink = (await ends.stream(b"large", b"slow"))[::direction]
-        content = random.Random(1).randbytes(100_000)
-
-        assert (await asyncio.gather(send(source, content), all_of(sink)))[1] == content
-
-        idle = await ends.stream(b"idle", b"slow")
-        relay.is_cut = True
-        assert [await all_of(end) for end in idle] == [b"", b""]
-
+@in_loop
+async def test_a_piece_may_take_longer_than_the_silence_and_a_cut_still_ends_the_streams(ends, direction, monkeypatch):
     monkeypatch.setattr(tunnels, "FIRST_BYTES", 0)
     monkeypatch.setattr("tests.live.test_liveness.PIECE_BYTES", 1000)
     monkeypatch.setattr("tests.live.test_liveness.PAUSE_S", 0.05)  # so the content takes 5 s
-    run(story)
+    relay = ends.stack.enter_context(closing(Relay()))
+    ends.call(ends.secret, b"slow", await relay.before(ends.exchange.address))
+    source, sink = (await ends.stream(b"large", b"slow"))[::direction]
+    content = random.Random(1).randbytes(100_000)
+
+    assert (await asyncio.gather(send(source, content), all_of(sink)))[1] == content
+
+    idle = await ends.stream(b"idle", b"slow")
+    relay.is_cut = True
+    assert [await all_of(end) for end in idle] == [b"", b""]
 
 
 @pytest.mark.parametrize(("event", "looks"), [("trickle", 77), ("silence", 4), ("another connection", 4)])
@@ -149,15 +142,13 @@ def test_bytes_are_signs_of_life_only_for_a_while_and_on_the_same_connection(eve
     assert now_s == looks
 
 
-def test_a_caller_with_another_key_is_not_heard() -> None:
-    async def story(ends: Ends) -> None:
-        stranger, member = ends.call(new_secret(), b"stranger"), ends.call(ends.secret, b"member")
-        await eventually_in_loop(lambda: member.answer is not None)
-        await ends.stream(b"later")
+@in_loop
+async def test_a_caller_with_another_key_is_not_heard(ends: Ends) -> None:
+    stranger, member = ends.call(new_secret(), b"stranger"), ends.call(ends.secret, b"member")
+    await eventually_in_loop(lambda: member.answer is not None)
+    await ends.stream(b"later")
 
-        assert (stranger.answer, set(ends.tunnels)) == (None, {b"own", b"member"})
-
-    run(story)
+    assert (stranger.answer, set(ends.tunnels)) == (None, {b"own", b"member"})
 
 
 @in_virtual_time
@@ -166,15 +157,17 @@ async def test_a_goodbye_or_a_silence_ends_a_tunnel_and_its_caller_calls_again(m
     for name in ("zmq", "Admission", "_Socket"):
         monkeypatch.setattr(tunnels, name, Mock())
     sockets, parted = tunnels._Socket, []
-    TunnelExchange("", new_secret(), print, parted.append, print)
+    exchange = TunnelExchange("", new_secret(), print, parted.append, print)
     for frames in ([b"a", tunnels.BEAT, b"", b""], [b"b", tunnels.BYE, b"", b""], [b"too short"]):
         sockets.call_args.args[2](frames, -1)
-    TunnelCaller("", new_secret(), bytes, print)
+    caller = TunnelCaller("", new_secret(), bytes, print)
     sockets.call_args.args[2]([b"too short"], -1)
     counts = [(len(await asyncio.sleep(seconds, parted)), sockets.call_count) for seconds in (3.1, 0.25)]
     assert counts == [(1, 2), (2, 3)]
     sent = [each.args[1] for each in sockets().send.mock_calls if each.args[0] == b"a"]
     assert sent == [tunnels.BEAT, *[tunnels.TAKEN] * 11]
+    caller.close()
+    exchange.close()
 
 
 @pytest.mark.parametrize(("count", "last", "arrived"), [(8, b"bytes", 8), (9, b"bytes", 0), (1, b"reset", 0)])

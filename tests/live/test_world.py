@@ -9,19 +9,21 @@ import os
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 from unittest.mock import Mock
 
 import pytest
 
+from tests.live.loops import in_loop, in_virtual_time, run_checked
 from tests.live.running import eventually_in_loop
-from tests.live.test_socket_rules import in_virtual_time
 from zactor.actor import Actor, on
 from zactor.errors import Refused
 from zactor.live.logs import Lines
 from zactor.live.world import Book, BookEntry, CallCancelled, LiveWorld, own_generators
 from zactor.message import Message
+from zactor.plugins import shipped
 
 pytestmark = pytest.mark.live
 
@@ -69,18 +71,30 @@ def refuse() -> None:
     raise Opposed("not in a thread either")
 
 
+@pytest.fixture
+@asynccontextmanager
+async def world() -> AsyncIterator[LiveWorld]:
+    async with AsyncExitStack() as stack:
+        made = LiveWorld("p", number=1, incarnation=1, run="r")
+        stack.push_async_callback(made.close)
+        yield made
+
+
+def actor_in(world: LiveWorld) -> Actor:
+    return world.kernel.life.spawn(Outside, "outside").cell.actor
+
+
 def in_world(work: Callable[[LiveWorld, Actor], Awaitable[T]], **given: Any) -> T:
     """Run with a world and an actor in it."""
 
     async def main() -> T:
         world = LiveWorld("p", number=1, incarnation=1, run="r", **given)
-        actor = world.kernel.life.spawn(Outside, "outside").cell.actor
         try:
-            return await work(world, actor)
+            return await work(world, actor_in(world))
         finally:
             await world.close()
 
-    return asyncio.run(main())
+    return run_checked(main())
 
 
 class Lists(Actor):
@@ -117,53 +131,46 @@ def test_a_quick_sync_completes_before_the_loop_goes_on(tmp_path: Path) -> None:
     in_world(work, state=tmp_path)
 
 
-def test_an_alarm_never_comes_early(tmp_path: Path) -> None:
+@in_loop
+async def test_an_alarm_never_comes_early(world: LiveWorld) -> None:
     spans_ns = [0, 1, 1_000, 300_000, 1_000_000, 1_500_001, 7_000_000]
-
-    async def work(world: LiveWorld, _actor: Actor) -> int:
-        Clock._ticks.clear()
-        clock = world.kernel.life.spawn(Clock, "clock").cell.actor
-        began_ns = time.monotonic_ns()
-        for number, span_ns in enumerate(spans_ns):
-            clock.after(span_ns / 1e9, Tick(number=number))
-        await eventually_in_loop(lambda: len(Clock._ticks) == len(spans_ns))
-        return began_ns
-
-    began_ns = in_world(work)
+    Clock._ticks.clear()
+    clock = world.kernel.life.spawn(Clock, "clock").cell.actor
+    began_ns = time.monotonic_ns()
+    for number, span_ns in enumerate(spans_ns):
+        clock.after(span_ns / 1e9, Tick(number=number))
+    await eventually_in_loop(lambda: len(Clock._ticks) == len(spans_ns))
 
     assert [number for number, _ in Clock._ticks] == list(range(len(spans_ns)))
     assert all(at_ns >= began_ns + spans_ns[number] for number, at_ns in Clock._ticks)
 
 
-def test_a_coroutine_of_a_library_gives_its_result_or_its_error() -> None:
-    async def work(_world: LiveWorld, actor: Actor) -> list[Any]:
-        calls: tuple[tuple[Any, ...], ...] = ((double, 21), (oppose,))
-        return [await outcome(actor.call(*call)) for call in calls]
-
-    value, error = in_world(work)
+@in_loop
+async def test_a_coroutine_of_a_library_gives_its_result_or_its_error(world: LiveWorld) -> None:
+    actor = actor_in(world)
+    calls: tuple[tuple[Any, ...], ...] = ((double, 21), (oppose,))
+    value, error = [await outcome(actor.call(*call)) for call in calls]
 
     assert value == 42
     assert isinstance(error, Opposed)
 
 
-def test_a_coroutine_that_its_library_cancels_is_an_error_of_ours_and_not_of_asyncio() -> None:
-    async def work(_world: LiveWorld, actor: Actor) -> Any:
-        return await outcome(actor.call(cancel_itself))
-
-    assert isinstance(in_world(work), CallCancelled)
+@in_loop
+async def test_a_coroutine_that_its_library_cancels_is_an_error_of_ours_and_not_of_asyncio(world: LiveWorld) -> None:
+    assert isinstance(await outcome(actor_in(world).call(cancel_itself)), CallCancelled)
 
 
-def test_a_function_that_blocks_runs_in_a_thread() -> None:
-    async def work(_world: LiveWorld, actor: Actor) -> list[Any]:
-        return [await outcome(actor.in_thread(function)) for function in (thread_name, refuse)]
-
-    name, error = in_world(work)
+@in_loop
+async def test_a_function_that_blocks_runs_in_a_thread(world: LiveWorld) -> None:
+    actor = actor_in(world)
+    name, error = [await outcome(actor.in_thread(function)) for function in (thread_name, refuse)]
 
     assert name != threading.main_thread().name
     assert isinstance(error, Opposed)
 
 
-def test_what_an_actor_waits_for_is_cancelled_when_it_stops() -> None:
+@in_loop
+async def test_what_an_actor_waits_for_is_cancelled_when_it_stops(world: LiveWorld) -> None:
     ended: list[str] = []
 
     async def for_ever() -> None:
@@ -173,46 +180,34 @@ def test_what_an_actor_waits_for_is_cancelled_when_it_stops() -> None:
             ended.append("cancelled")
             raise
 
-    async def work(world: LiveWorld, actor: Actor) -> None:
-        actor.call(for_ever)
-        await eventually_in_loop(lambda: world._calls._futures)
-        await asyncio.sleep(0)
-        world.kernel.life.stop("outside")
-        await eventually_in_loop(lambda: ended)
-
-    in_world(work)
+    actor_in(world).call(for_ever)
+    await eventually_in_loop(lambda: world._calls._futures)
+    await asyncio.sleep(0)
+    world.kernel.life.stop("outside")
+    await eventually_in_loop(lambda: ended)
 
     assert ended == ["cancelled"]
 
 
-def test_a_generator_that_an_actor_is_in_is_none_of_asyncio() -> None:
-    said: list[str] = []
-
-    async def work(world: LiveWorld, _actor: Actor) -> None:
-        own_generators()
-        asyncio.get_running_loop().set_exception_handler(lambda _loop, context: said.append(str(context["message"])))
-        cell = world.kernel.life.spawn(Lists, "lists").cell
-        await eventually_in_loop(lambda: bool(cell.tasks))
-
-    in_world(work)
-
-    assert said == []
+@in_loop
+async def test_a_generator_that_an_actor_is_in_is_none_of_asyncio(world: LiveWorld) -> None:
+    own_generators()
+    cell = world.kernel.life.spawn(Lists, "lists").cell
+    await eventually_in_loop(lambda: bool(cell.tasks))
 
 
-def test_an_older_book_is_not_taken() -> None:
-    async def work(world: LiveWorld, _actor: Actor) -> list[str]:
-        for version, name in ((2, "new"), (1, "old"), (2, "other")):
-            world.use_book(Book(version, "r", {name: name}, {name: BookEntry(2, 1)}))
-        return list(world.kernel.peers.entries)
+@in_loop
+async def test_an_older_book_is_not_taken(world: LiveWorld) -> None:
+    for version, name in ((2, "new"), (1, "old"), (2, "other")):
+        world.use_book(Book(version, "r", {name: name}, {name: BookEntry(2, 1)}))
+    assert list(world.kernel.peers.entries) == ["new"]
+    assert world.send("new", 0, b"dropped, since it has no endpoint", [])
+    assert not world.is_cut_off_from("new")
 
-    assert in_world(work) == ["new"]
 
-
-def test_each_purpose_has_a_stream_of_chance_of_its_own() -> None:
-    async def work(world: LiveWorld, _actor: Actor) -> list[int]:
-        return [world.random(purpose).getrandbits(64) for purpose in ("a", "b", "a")]
-
-    assert len(set(in_world(work))) == 3
+@in_loop
+async def test_each_purpose_has_a_stream_of_chance_of_its_own(world: LiveWorld) -> None:
+    assert len({world.random(purpose).getrandbits(64) for purpose in ("a", "b", "a")}) == 3
 
 
 # --- the log
@@ -225,6 +220,7 @@ def test_log_events_are_lines_of_json_with_stamp_node_and_process(tmp_path: Path
 
     (line,) = (tmp_path / "log.jsonl").read_text().splitlines()
     event = json.loads(line)
+    assert line.startswith(" "), "the mark of a user's event"
     assert event["event"] == "became_leader"
     assert event["level"] == "info"
     assert (event["node"], event["process"], event["term"]) == ("outside", "p", 4)
@@ -298,3 +294,17 @@ async def test_a_goodbye_waits_for_a_slow_link_while_its_bytes_move(monkeypatch,
     world.sockets.undelivered_bytes = lambda busy: 1024 * len(busy) * kib[: int(world.loop.time() + 5) // 6][-1]
     await world.leave(1, slow_s)
     assert int(world.loop.time()) - 1 == waited_s
+
+
+@pytest.mark.parametrize("author", ["user", "shipped", "both"])
+def test_an_event_between_passes_is_written_at_once_and_marked_if_a_user_wrote_it(tmp_path, monkeypatch, author):
+    async def work(world: LiveWorld, _actor: Actor) -> None:
+        await eventually_in_loop(lambda: not world.kernel.armed)
+        world.kernel.log_debug = True
+        for file in (__file__, f"{shipped.FOLDER}/system.py"):
+            exec(compile("log('debug', 'a', 'here', {}, object)", file, "exec"), {"log": world.log})
+        marks = [line[0] == " " for line in (tmp_path / "log").read_text().splitlines()]
+        assert marks == [author != "shipped", author == "user"]
+
+    monkeypatch.setattr("zactor.live.world.author_of", lambda _kind: author)
+    in_world(work, log=tmp_path / "log")
