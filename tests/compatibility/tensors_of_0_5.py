@@ -1,6 +1,6 @@
 """A tensor in the body of a durable class is a constant, as in 0.5.0, until an object changes it, as in 0.6.0.
 
-These tests need the real torch. `tests/values/test_tensors.py` runs them.
+`values/test_tensors.py` runs these tests with the real torch, and `stateful/durable/test_class_tensors.py` without it.
 """
 
 from __future__ import annotations
@@ -107,11 +107,9 @@ def test_a_stored_tensor_that_equals_that_of_the_class_keeps_its_values() -> Non
 def test_a_failure_undoes_a_change_and_a_refusal_keeps_it() -> None:
     ground = Ground(p={"a": model_with(torch.ones(3))})
 
-    with pytest.raises(ActorFailed):
-        ground.ask("self.weights.add_(1); 1 / 0")
+    ground.fails("self.weights.add_(1); 1 / 0", "ZeroDivisionError")
     assert ground.ask("") == 3
-    with pytest.raises(Refused):
-        ground.ask("self.weights.add_(1); raise Refused('no')")
+    ground.fails("self.weights.add_(1); raise Refused('no')", "no", error=Refused)
     assert ground.ask("") == 6
 
 
@@ -120,7 +118,7 @@ def test_a_failure_undoes_a_change_and_a_refusal_keeps_it() -> None:
 def test_a_change_of_a_large_tensor_fails_and_nobody_sees_it(write: str, has_lazy_clones: bool, monkeypatch) -> None:
     if not has_lazy_clones:
         monkeypatch.delattr(torch._C, "_data_address")
-    kind = model_with(loaded(torch.ones(200, 200).triu()))
+    kind = model_with(loaded(torch.ones((200, 200)).triu()))
     ground = Ground(p={"a": kind, "b": kind})
 
     with pytest.raises((TooLarge, ActorFailed), match=r"Model\.weights has 160,\d+ bytes"):
@@ -147,7 +145,11 @@ def test_a_program_may_replace_or_change_the_tensor_of_the_class(size: int) -> N
     assert (ground.ask(""), ground.ask("", "b")) == (2 * size, 2 * size)
     ground.ask("type(self).weights.add_(1)")
     assert (ground.ask(""), ground.ask("", "b")) == (3 * size, 3 * size)
-    assert "weights" not in vars(ground.cell("a").actor)
+    assert ("weights" in vars(ground.cell("a").actor), ground.logged("shared_tensor_changed")) == (False, [])
+    if size < LARGE:
+        ground.ask("type(self).weights.add_(1); self.weights.mul_(2)")
+        ground.ask("self.weights.resize_((1, 3))", "b")
+        assert (ground.ask(""), ground.ask("assert self.weights.shape == (1, 3)", "b")) == (18, 12)
 
 
 def test_a_second_name_for_the_tensor_is_state_of_its_own() -> None:
@@ -197,11 +199,11 @@ def test_a_change_of_a_parameter_or_a_sparse_tensor_is_stored_and_no_other_objec
 
     assert (ground.ask(double), ground.ask("", "b"), kind.weights.detach().sum()) == (6, 3, 3)
     for target in "ab":
-        with pytest.raises(ActorFailed):
-            ground.ask(f"{double}; 1 / 0", target)
+        ground.fails(f"{double}; 1 / 0", "ZeroDivisionError", target)
     assert (ground.ask(""), ground.ask("", "b")) == (6, 3)
     deploy(ground, model_with(form(torch.eye(5))))
     assert (ground.ask(f"assert len(set({facts})) == 1"), ground.ask(double), ground.ask("", "b")) == (6, 12, 5)
+    ground.ask("assert (self.weights is type(self).weights) == (self.weights.layout == torch.strided)")
     deploy(ground, model_with(torch.eye(7)))
     assert (ground.ask(""), ground.ask("", "b")) == (12, 7)
     assert (ground.ask("self.weights = torch.ones(1)"), ground.ask("del self.weights"), ground.ask("")) == (1, 7, 7)
@@ -216,18 +218,26 @@ def test_an_optimizer_of_the_class_trains_the_parameter_of_each_object() -> None
     assert [ground.ask(step, target) for target in "aaba"] == [0, -3, 0, -6]
 
 
-@pytest.mark.parametrize("tensor", [torch.nn.Parameter(torch.ones(LARGE), requires_grad=False), torch.ones(300)])
-def test_a_change_of_a_shared_tensor_is_named_once(tensor: torch.Tensor, monkeypatch) -> None:
+@pytest.mark.parametrize(
+    ("tensor", "reasons"),
+    [
+        (torch.nn.Parameter(torch.ones(LARGE), requires_grad=False), ["a tensor of 160,000"]),
+        (torch.ones(3).to_sparse().requires_grad_(), ["a tensor that needs"]),
+        (torch.ones(300), ["a tensor of 1,200 b"]),
+        (torch.ones(250), []),
+    ],
+)
+def test_a_change_of_a_shared_tensor_is_named_once(tensor: torch.Tensor, reasons: list[str], monkeypatch) -> None:
     monkeypatch.setattr(class_tensors, "LENT_SIZE_MAX", 1000)
-    with Simulated(1) as stage:
-        model = stage.add("model", model_with(tensor))
-        stage.ask(model, Do(code=""))
-        assert not stage.logged("shared_tensor_changed")
+    ground = Ground(p={"a": model_with(tensor)})
+    ground.ask("")
+    assert not ground.logged("shared_tensor_changed")
 
-        for _ in range(2):
-            stage.ask(model, Do(code="self.weights.add_(1)"))
+    for _ in range(2):
+        ground.ask("with torch.no_grad(): self.weights.mul_(1)")
 
-        assert [each["attribute"] for each in stage.logged("shared_tensor_changed")] == ["Model.weights"]
+    warnings = [(each["attribute"], each["because"][:19]) for each in ground.logged("shared_tensor_changed")]
+    assert warnings == [("Model.weights", each) for each in reasons]
 
 
 class Score(Message[float]):
@@ -238,8 +248,10 @@ class Scoring(Workflow):
     embeddings = torch.ones(LARGE)
     total = torch.zeros(1)
     factor = torch.nn.Parameter(torch.zeros(1))
+    mask = torch.ones(1).to_sparse()
 
     async def run(self, _message: Score) -> float:
+        assert (type(self.factor), type(self.mask)) == (torch.nn.Parameter, torch.Tensor)
         self.factor.data += 1
         self.total += self.embeddings.sum() * self.factor.item()
         await self.sleep(1)
@@ -248,7 +260,7 @@ class Scoring(Workflow):
 
 def test_each_run_of_a_workflow_has_its_own_tensors() -> None:
     with Simulated(1) as stage:
-        stage.add("scoring", Scoring)
+        stage.add("scoring", Scoring, shards=1)
 
         assert [stage.ask(f"scoring:{key}", Score()) for key in "ab"] == [LARGE, LARGE]
 
@@ -256,6 +268,7 @@ def test_each_run_of_a_workflow_has_its_own_tensors() -> None:
 class Counted(Actor, durable=True, keyed=True):
     embeddings = torch.ones(LARGE)
     total = torch.zeros(2)
+    factor = torch.nn.Parameter(torch.zeros(1))
     calls = 0
 
     @method
@@ -266,8 +279,9 @@ class Counted(Actor, durable=True, keyed=True):
 
 def test_sql_shows_a_small_tensor_whether_or_not_it_is_stored() -> None:
     with Simulated(1) as stage:
-        stage.add("counted", Counted)
+        stage.add("counted", Counted, shards=1)
         stage.ask("counted:a", Counted.add(0))
         stage.ask("counted:b", Counted.add(1))
 
         assert stage.query("select key, total from counted order by key") == [("a", "[0.0,0.0]"), ("b", "[1.0,1.0]")]
+        assert len(stage.query("select * from counted")[0]) == len(("key", "total", "calls"))

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.stateful.durable.shapes import JOURNAL, KEYED, THREE_COPIES
 from zactor import Actor, Message, Ref, Refused, Topic, on
 from zactor.stateful.feeds.messages import ReadFeed
 from zactor.testing import Simulated, Stage
@@ -37,20 +38,15 @@ async def step(number: int) -> None:
 
 
 class Receiver(Actor):
-    def __init__(self) -> None:
-        self.numbers: list[int] = []
-
-    @on
-    def note(self, message: Note) -> None:
-        self.numbers.append(message.number)
-
-
-class DurableReceiver(Actor, durable=True):
     numbers: tuple[int, ...] = ()
 
     @on
     def note(self, message: Note) -> None:
         self.numbers += (message.number,)
+
+
+class DurableReceiver(Receiver, durable=True):
+    pass
 
 
 class Writer(Actor, durable=True):
@@ -81,25 +77,17 @@ class Writer(Actor, durable=True):
         return list(self.numbers)
 
 
-class KeyedWriter(Writer, durable=True, keyed=True):
-    pass
-
-
-SHAPES = {
-    "actor": ("writer", Writer, {}),
-    "copies": ("writer", Writer, {"copies": 3}),
-    "entity": ("writer:1", KeyedWriter, {"shards": 1}),
-}
+SHAPES = {"actor": JOURNAL, "copies": THREE_COPIES, "entity": KEYED}
 
 
 def set_up(stage: Stage, shape: str) -> str:
     """Return the address of a writer that has let the number 0 out, and so knows its receivers."""
     steps.clear()
-    address, kind, keys = SHAPES[shape]
+    address = SHAPES[shape].address("writer")
     stage.add("plain", Receiver)
     stage.add("subscriber", Receiver)
     stage.add("lasting", DurableReceiver)
-    stage.add("writer", kind, plain="plain", lasting="lasting", **keys)
+    stage.add("writer", SHAPES[shape].kind(Writer), plain="plain", lasting="lasting", **SHAPES[shape].keys)
     stage.subscribe("subscriber", "writer")
     stage.run(0.1)
     stage.ask(address, Add(numbers=[0]))
@@ -121,7 +109,7 @@ def test_no_answer_read_page_message_or_step_comes_before_the_commit(simulated: 
     offset = simulated.ask(writer, ReadFeed()).items[-1].offset
     waiting_page = simulated.start_ask(writer, ReadFeed(after=offset, waits=True))
     simulated.run(0.05)
-    for name in ("writer/0", "writer/1", "writer/2") if shape == "copies" else ("writer",):
+    for name in SHAPES[shape].instances("writer"):
         simulated.do("stall_disk", name)
 
     answers = {"waiting page": waiting_page}
@@ -152,7 +140,7 @@ def test_no_answer_read_page_message_or_step_comes_before_the_commit(simulated: 
 @pytest.mark.parametrize("shape", SHAPES)
 def test_messages_leave_in_order_within_a_handler_a_turn_and_a_commit(simulated: Simulated, shape: str) -> None:
     writer = set_up(simulated, shape)
-    for name in ("writer/0", "writer/1", "writer/2") if shape == "copies" else ("writer",):
+    for name in SHAPES[shape].instances("writer"):
         simulated.do("stall_disk", name)
 
     for first in (1, 5, 9):  # three turns wait for the disk, each with two handlers

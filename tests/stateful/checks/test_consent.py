@@ -48,6 +48,24 @@ def test_a_parked_run_excuses_no_waiting_one(monkeypatch: pytest.MonkeyPatch, wa
     ]
 
 
+@pytest.fixture
+def check(monkeypatch):
+    """A function that checks the stopped node `runs`, which has a verdict, between two sound ones. Returns the text."""
+    workflows = {name: instance(name) for name in ("first", "runs", "last")}
+    wanted = topology(*workflows.values())
+    wanted.nodes.update({name: NodeSpec(name, "office.audit", None, {}, {}, None) for name in workflows})
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    monkeypatch.setattr(run_folders, "workflows_in", lambda _topology: workflows)
+
+    def checked(fields: dict, *, adopt=(), discard=(), **options) -> str:
+        verdicts, said = {name: RunsVerdict(name, **(fields if name == "runs" else {})) for name in workflows}, []
+        monkeypatch.setattr(run_folders, "verdict_of_folders", lambda _home, _topology, each: verdicts[each.node])
+        run_folders.check_stored_runs(HOME, wanted, Consent(adopt=adopt, discard=discard), said.append, **options)
+        return "\n".join(said)
+
+    return checked
+
+
 @pytest.mark.parametrize(
     ("verdict", "given", "is_refused"),
     [
@@ -64,32 +82,30 @@ def test_a_parked_run_excuses_no_waiting_one(monkeypatch: pytest.MonkeyPatch, wa
     ],
     ids=str,
 )
-def test_up_refuses_or_warns_of_each_verdict_on_stopped_runs(
-    monkeypatch: pytest.MonkeyPatch, verdict: dict[str, Any], given: dict[str, Any], is_refused: bool
-) -> None:
-    workflows = {name: instance(name) for name in ("first", "runs", "last")}
-    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
-    monkeypatch.setattr(run_folders, "workflows_in", lambda _topology: workflows)
-    monkeypatch.setattr(
-        run_folders,
-        "verdict_of_folders",
-        lambda _home, _topology, each: RunsVerdict(each.node, **(verdict if each.node == "runs" else {})),
-    )
-    wanted = topology(*workflows.values())
-    wanted.nodes.update({name: NodeSpec(name, "office.audit", None, {}, {}, None) for name in workflows})
-    said: list[str] = []
-
-    def up() -> None:
-        consent = Consent(adopt=given.get("adopt", ()))
-        may_erase = given.get("may_erase", False)
-        run_folders.check_stored_runs(HOME, wanted, consent, said.append, may_erase=may_erase)
-
+def test_up_refuses_or_warns_of_each_verdict_on_stopped_runs(check, verdict, given, is_refused) -> None:
     if is_refused:
         with pytest.raises(Refused, match="nothing was started: TEXT"):
-            up()
+            check(verdict, **given)
     else:
-        up()
-        assert "TEXT" in "".join(said)
+        assert "TEXT" in check(verdict, **given)
+
+
+@pytest.mark.parametrize("field", ["objection", "loss"])
+def test_consent_counts_only_for_its_own_node(check, field):
+    for consent in ("adopt", "discard"):
+        assert check({field: "the cause"}, **{consent: ("runs",)}) == ""
+        with pytest.raises(Refused, match="the cause"):
+            check({field: "the cause"}, **{consent: ("first", "last")})
+
+
+@pytest.mark.parametrize("field", ["objection", "loss"])
+def test_where_nobody_can_decide_a_refusal_becomes_a_warning(check, monkeypatch, field):
+    assert "the cause" in check({field: "the cause"}, only_warns_of=("runs",))
+    assert check({field: "the cause"}, only_warns_of=()) == ""
+
+    monkeypatch.setenv("NOTIFY_SOCKET", "@never used")
+
+    assert "the cause" in check({field: "the cause"})
 
 
 @pytest.mark.parametrize(

@@ -137,13 +137,14 @@ FORMS = {
         make = lambda amount: Add(amount=amount)
     """,
 }
+FORMS["basket"] = FORMS["method"].replace("Cart(Keeper)", "Cart(Keeper, version=2)").replace("Cart", "Basket")
 
 
-def _load(monkeypatch: pytest.MonkeyPatch, form: str, options: str = "", name: str = "add") -> types.ModuleType:
+def _load(monkeypatch: pytest.MonkeyPatch, form: str, options: str = "", name: str = "add") -> type[Actor]:
     module = types.ModuleType("carts")
     monkeypatch.setitem(sys.modules, "carts", module)
     exec(HEAD + textwrap.dedent(FORMS[form]).format(options=options, name=name), vars(module))
-    return module
+    return module.Basket if form == "basket" else module.Cart
 
 
 @pytest.mark.parametrize(
@@ -152,30 +153,17 @@ def _load(monkeypatch: pytest.MonkeyPatch, form: str, options: str = "", name: s
         ("method", ("class", ', wire="Cart.add"')),
         ("method", ("method", '(wire="Cart.add")', "put")),
         ("class", ("method", '(wire="carts.Add")')),
+        ("method", ("basket", '(wire="Cart.add")')),
     ],
-    ids=["written out", "renamed", "made a method"],
+    ids=["written out", "renamed", "made a method", "class renamed"],
 )
 def test_stored_messages_outlive_a_change_of_form(monkeypatch: pytest.MonkeyPatch, old: str, new: tuple[str]) -> None:
     deployment = Deployment(monkeypatch)
-    app = _load(monkeypatch, old)
-    with deployment.started({"carts": app.Cart}) as stage:
-        stage.ask("carts:ada", app.Cart.keep())
+    kind = _load(monkeypatch, old)
+    with deployment.started({"carts": kind}) as stage:
+        stage.ask("carts:ada", kind.keep())
 
-    app = _load(monkeypatch, *new)
-    with deployment.started({"carts": app.Cart}) as stage:
+    kind = _load(monkeypatch, *new)
+    with deployment.started({"carts": kind}) as stage:
         stage.run(70)
-        assert stage.ask("carts:ada", app.Cart.look()) == [5, 7]
-
-
-def test_stored_messages_outlive_a_new_name_of_their_class(monkeypatch: pytest.MonkeyPatch) -> None:
-    deployment = Deployment(monkeypatch)
-    app = _load(monkeypatch, "method")
-    with deployment.started({"carts": app.Cart}) as stage:
-        stage.ask("carts:ada", app.Cart.keep())
-
-    renamed = FORMS["method"].replace("Cart(Keeper)", "Cart(Keeper, version=2)").replace("Cart", "Basket")
-    monkeypatch.setitem(FORMS, "method", renamed)
-    app = _load(monkeypatch, "method", '(wire="Cart.add")')
-    with deployment.started({"carts": app.Basket}) as stage:
-        stage.run(70)
-        assert stage.ask("carts:ada", app.Basket.look()) == [5, 7]
+        assert stage.ask("carts:ada", kind.look()) == [5, 7]

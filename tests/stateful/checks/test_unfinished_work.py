@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -40,22 +39,16 @@ def office():
         yield running
 
 
-@contextmanager
-def changed(office, edit):
+def run_with(office, edit, line="up served.yaml --dry-run"):
     source = FILE.read_text()
     for old, new in zip(edit[::2], edit[1::2], strict=True):
         assert old in source
         source = source.replace(old, new)
     (office.place.folder / FILE.name).write_text(source)
     try:
-        yield
+        return office.place.run(f"zactor {line}")
     finally:
         (office.place.folder / FILE.name).write_text(FILE.read_text())
-
-
-def run_with(office, edit, line="up served.yaml --dry-run"):
-    with changed(office, edit):
-        return office.place.run(f"zactor {line}")
 
 
 def test_a_durable_actor_is_not_started_again_without_the_function_of_its_step(office):

@@ -9,6 +9,7 @@ import pytest
 
 from tests.stateful.durable.harness import Ground
 from tests.stateful.durable.shapes import JOURNAL, SHAPES, Shape
+from zactor.sim.virtual import VirtualWorld
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -24,3 +25,11 @@ def shape(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Sh
     """The shape of all durable nodes on each `Ground` of the test."""
     monkeypatch.setattr(Ground, "shape", request.param)
     return Ground.shape
+
+
+@pytest.fixture
+def error_ns(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The error of all wall clocks."""
+    true, error_ns = VirtualWorld.wall_ns, [0]
+    monkeypatch.setattr(VirtualWorld, "wall_ns", lambda world: true(world) + error_ns[0])
+    return error_ns

@@ -10,14 +10,16 @@ from typing import Any
 from unittest import mock
 
 import msgspec
+import pytest
 
 from tests.stateful.durable.shapes import JOURNAL, KEY, Shape
-from zactor import Actor, Message, Ref, Session, Table, Topic, on
+from zactor import Actor, ActorFailed, Message, Ref, Session, Table, Topic, on
 from zactor import Refused as Refused
 from zactor.sim.disk import Machine
 from zactor.sim.heap import IntegerRng
 from zactor.sim.virtual import Outside, Virtual, VirtualWorld
-from zactor.stateful.durable.messages import GiveBack, ListAside
+from zactor.stateful.durable.export import pieces_of
+from zactor.stateful.durable.messages import GetCopy, GiveBack, ListAside
 from zactor.stateful.entities.messages import Activate
 from zactor.stateful.entities.runtime import runtime_in
 from zactor.storage.statefolder import DURABLE
@@ -35,7 +37,7 @@ class Do(Message[Any]):
 
 
 class Odd(Message[None]):
-    """Nobody handles it."""
+    """`Doer` does not handle it."""
 
 
 class Doer(Actor, durable=True, snapshot_bytes=1024):
@@ -173,6 +175,10 @@ class Ground:
             self.run(0.05)
             self._wait_for_leaders()
 
+    def deploy(self, kind: type[Actor]) -> None:
+        self.processes["p"]["a"] = kind
+        self.restart()
+
     def _restart(self, processes: list[str]) -> None:
         for each in processes:
             self.virtual.kill(each)
@@ -214,6 +220,20 @@ class Ground:
         self.run(20, lambda: wait.done)
         return self.virtual.result(wait)
 
+    def fails(self, message: Any, text: str, name: str = "a", error: type[Exception] = ActorFailed) -> None:
+        with pytest.raises(error, match=text):
+            self.ask(message, name)
+
+    def export(self) -> bytes:
+        content, size = self.ask(GetCopy(offset=0))
+        while len(content) < size:
+            content += self.ask(GetCopy(offset=len(content)))[0]
+        return bytes(content)
+
+    def restore(self, content: bytes) -> None:
+        for piece in pieces_of(content):
+            self.ask(piece)
+
     def call(self, function: Callable[[Any], object]) -> None:
         """Call a function with the actor `a`, as a handler."""
         with mock.patch.dict(globals(), function=function):
@@ -226,10 +246,10 @@ class Ground:
         """Run until a time of the virtual clock, however long the last election has taken."""
         self.run(time_s - self.virtual.now_ns / 1e9)
 
-    def give_back(self, name: str = "a") -> int:
-        """Give a node its first parked message again, and return the number of that message."""
+    def give_back(self, name: str = "a", *, drop: bool = False) -> int:
+        """Give a node its first parked message again, or drop it, and return the number of that message."""
         number = int(self.ask(ListAside(), name)[0].id.replace("#", ":").partition(":")[2])
-        self.ask(GiveBack(number=number), name)
+        self.ask(GiveBack(number=number, drop=drop), name)
         return number
 
     def cell(self, name: str) -> Any:

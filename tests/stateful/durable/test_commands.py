@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import io
+import json
 import re
 import sys
 from types import SimpleNamespace
@@ -12,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 import typer
 
-from tests.stateful.durable.test_stored_timers import Arm, Bell, Bells, Ring
+from tests.stateful.durable.test_stored_timers import Arm, Bell, Bells, Ring, Rung
 from zactor import ActorFailed, AskTimeout, Cron, UserError, Workflow
 from zactor.errors import ZactorError
 from zactor.stateful.durable import cli, cli_parked
@@ -40,7 +41,7 @@ class StagedClient:
     def __init__(self, stage):
         self.stage = stage
         sharded = {"bells": True, "jobs": True, "copied": False}
-        durable = ["bell", "clock", "off", "tills/0"]
+        durable = ["bell", "bellboy", "clock", "off", "tills/0"]
         self.book = SimpleNamespace(sharded=sharded, durable=durable, nodes=durable, stopped=["off", "copied/0"])
         self.topology = SimpleNamespace(nodes={"jobs": SimpleNamespace(is_workflow=True)})
 
@@ -68,9 +69,10 @@ class StagedClient:
 def state(virtual, monkeypatch, capsysbinary, tmp_path):
     """Runs a command, compares its output or its error with a text, and returns the output."""
     for name, kind in {"bell": Bell, "clock": Clock, "bells": Bells, "jobs": Job}.items():
-        virtual.add(name, kind, **({"shards": 1} if name.endswith("s") else {}))
+        virtual.add(name, kind, **({"shards": 2} if name.endswith("s") else {}))
     monkeypatch.setattr(cli, "run", lambda work, *_flags: asyncio.run(work(StagedClient(virtual))))
     monkeypatch.setattr("sys.stdin", io.StringIO())
+    monkeypatch.setattr("zactor.stateful.entities.operating.PAGE_ROWS", 2)
     monkeypatch.chdir(tmp_path)
     command = typer.main.get_command(cli.app)
 
@@ -118,6 +120,24 @@ def test_timers_are_shown_with_their_schedules(virtual, state):
     state("get clock --json --exact", '{"hands":{"$tuple":[1,2]},*')
 
 
+@pytest.mark.parametrize(("node", "addresses"), [("bell", ["bell"]), ("bells", ["bells:a", "bells:b", "bells:c"])])
+def test_the_timers_of_the_code_are_listed_and_only_consent_removes_those_of_one_class(virtual, state, node, addresses):
+    for address in addresses:
+        virtual.ask(address, Arm())
+    virtual.run(1)
+    state(f"timers {node} --remove Ring", "*add --yes*")
+    rows = map(json.loads, state(f"timers {node} --json", "*").splitlines())
+    own = [("Ring", ""), ("Ring", "10s"), ("Ring", "10s"), ("RingAgain", "")]
+    listed = sorted((row["address"], row["message"], row.get("every", "")) for row in rows)
+    assert listed == [(address, *timer) for address in addresses for timer in own]
+
+    said = state(f"timers {node} --remove Ring --yes --json", f"* {len(addresses)} stay, since `on_start` declares *")
+    virtual.run(15)
+
+    assert json.loads(said)["removed"] == 2 * len(addresses)
+    assert [virtual.ask(address, Rung()) for address in addresses] == [["declared", "again", "step"]] * len(addresses)
+
+
 def test_an_erasure_needs_consent_and_says_what_became_of_each_entity(virtual, state):
     virtual.ask("bells:a", Arm())
     state("erase bells:a", "this erases bells:a; add --yes to confirm")
@@ -152,7 +172,7 @@ def test_a_command_for_the_wrong_sort_of_node_says_what_to_write(state):
     state("get copied/0", "copied/0 is only a part of copied: write copied instead")
     state("get copied", "copied is stopped; *")
     state("get off", "off is stopped; *")
-    state("get plain", "plain is not durable, * are: bells, jobs, copied, bell, clock, off, tills/0")
+    state("get plain", "plain is not durable, * are: bells, jobs, copied, bell, bellboy, clock, off, tills/0")
     state("erase bell --yes", "bell is not an entity; *")
     state("recover bell", "bell has no shards; * are: bells, jobs, copied")
     state("recover copied", "copied is stopped; *")

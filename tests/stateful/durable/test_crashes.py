@@ -8,9 +8,9 @@ import pytest
 
 from tests.stateful.durable.harness import Do, Doer, Ground, Plain, crash_points, see
 from tests.stateful.durable.shapes import JOURNAL, KEYED, THREE_COPIES, Shape, only_in, slow_in_shards
-from zactor import ActorFailed, Refused
+from zactor import Refused
 from zactor.stateful.durable.export import pieces_of
-from zactor.stateful.durable.messages import GetCopy, ListAside
+from zactor.stateful.durable.messages import ListAside
 
 pytestmark = [pytest.mark.usefixtures("shape"), pytest.mark.costly]
 
@@ -87,8 +87,7 @@ def test_a_message_that_kills_its_process_twice_is_set_aside(way: str, shape: Sh
     three = f"(see(1), Do(code={POISON!r}), see(2))"
     if way == "ask":
         ground.ask(see(1))
-        with pytest.raises(ActorFailed, match=r"parked as a(:1|#..):"):
-            ground.ask(POISON, "asker")
+        ground.fails(POISON, r"parked as a(:1|#..):", "asker")
         ground.ask(see(2))
     elif way == "plain":
         for message in (see(1), *[Do(code=POISON)] * 3, see(2)):
@@ -154,13 +153,11 @@ def test_an_upgrade_is_made_once_and_one_that_fails_changes_nothing(shape: Shape
     ground.processes["p"]["a"], ground.given = Second, {"limit": 0}
     ground.restart()
     if shape == KEYED:  # an entity starts with its next message, and its shard never goes back to older code
-        with pytest.raises(ActorFailed, match="ZeroDivisionError"):
-            ground.ask("1")
+        ground.fails("1", "ZeroDivisionError")
     else:
         assert "ZeroDivisionError" in ground.cell("a").last_error
         assert shape == JOURNAL or "ZeroDivisionError" in ground.cell("a").durable.warnings()["cannot_start"]
-        ground.processes["p"]["a"] = Doer
-        ground.restart()
+        ground.deploy(Doer)
         assert ground.ask("self.seen") == [1]
 
     ground.processes["p"]["a"], ground.given = Second, {}
@@ -174,16 +171,8 @@ def test_an_upgrade_is_made_once_and_one_that_fails_changes_nothing(shape: Shape
         "default",
         {"ratio": 0.2},
     )
-    ground.processes["p"]["a"] = Doer
-    ground.restart()
+    ground.deploy(Doer)
     assert "run the newer code" in str([fields for _, _, _, fields in ground.virtual.logs[-50:]])
-
-
-def copy_of(ground: Ground) -> bytes:
-    content, size = ground.ask(GetCopy(offset=0))
-    while len(content) < size:
-        content += ground.ask(GetCopy(offset=len(content)))[0]
-    return bytes(content)
 
 
 def test_a_copy_brings_attributes_and_timers_to_newer_code_or_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -193,13 +182,11 @@ def test_a_copy_brings_attributes_and_timers_to_newer_code_or_changes_nothing(mo
     new.ask("self.table[2] = self.table[3] = self.extra = 2; self.after(1, see('replaced'))")
     new.run(0.1)
 
-    for piece in pieces_of(copy_of(old)):
-        new.ask(piece)
-    *first, last = pieces_of(copy_of(new))
+    new.restore(old.export())
+    *first, last = pieces_of(new.export())
     for piece in first:
         old.ask(piece)
-    with pytest.raises(Refused, match="version 2"):
-        old.ask(last)
+    old.fails(last, "version 2", error=Refused)
     new.restart()
     new.run()
 
@@ -226,8 +213,7 @@ def test_on_a_full_disk_nothing_is_answered_and_mail_waits(shape: Shape) -> None
     ground = Ground()
     ground.run()
     ground.disk.limit(0)
-    with pytest.raises(ActorFailed, match="OutcomeUnknown"):
-        ground.ask("self.big = bytes(900);", "asker")
+    ground.fails("self.big = bytes(900);", "OutcomeUnknown", "asker")
     for number in range(100):
         ground.say("a", see(number))
         ground.run(0.001)
@@ -280,4 +266,4 @@ def test_an_export_whose_upgrade_fails_is_refused_with_that_line() -> None:
     old = Ground()
     old.ask("self.limit = 0;")
     with pytest.raises(Refused, match=r"^test_crashes.py:\d+: ZeroDivisionError"):
-        Ground(p={"a": Second}).ask(next(pieces_of(copy_of(old))))
+        Ground(p={"a": Second}).restore(old.export())

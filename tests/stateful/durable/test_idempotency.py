@@ -20,7 +20,6 @@ from zactor.recording.recorder import Recorder
 from zactor.stateful.durable import idempotent_answers
 from zactor.stateful.durable.client_sessions import ClientSessions
 from zactor.stateful.durable.entries import FORGOTTEN, IDEMPOTENT, Entries
-from zactor.stateful.durable.export import read_copy, write_copy
 from zactor.stateful.durable.idempotency import IdempotencyKey, IdempotencyKeyReused
 from zactor.stateful.durable.idempotent_answers import message_hash
 from zactor.stateful.durable.messages import ListAside
@@ -65,10 +64,6 @@ def made(seed: int = 1) -> Ground:
 
 def ask(ground: Ground, message: Any, key: Any = "k", by: str = "one") -> Any:
     return ground.ask(Request(message=Do(code=message) if isinstance(message, str) else message, key=key), by)
-
-
-def keys_of(ground: Ground) -> list[str]:
-    return [key for key, _ in ground.shell().entries.of(IDEMPOTENT)]
 
 
 @pytest.mark.extra
@@ -211,7 +206,7 @@ def test_a_full_actor_refuses_new_keys_until_old_ones_expire(limit: str, most: i
 
     assert ask(ground, DRAW, "a") != first
     ground.restart()
-    assert (ask(ground, DRAW, "b"), len(keys_of(ground))) == (second, 2)
+    assert (ask(ground, DRAW, "b"), len(dict(ground.shell().entries.of(IDEMPOTENT)))) == (second, 2)
 
 
 def test_the_limits_are_those_of_the_manual() -> None:
@@ -232,10 +227,9 @@ def test_a_plain_node_takes_a_key_only_for_an_idempotent_message() -> None:
 def test_a_key_follows_its_actor_and_outlives_a_restored_state() -> None:
     ground = Ground(g={"one": Gateway}, q={})
     ground.ask("None")
-    copy = write_copy(ground.context().entries)
+    copy = ground.export()
     first = ask(ground, DRAW)
-    ground.cell("a").durable.restore(read_copy(copy))
-    ground.ask("None")
+    ground.restore(copy)
     ground.processes["q"]["a"] = ground.processes["p"].pop("a")
     for process in "pqg":
         ground.restart(process)

@@ -8,21 +8,7 @@ import pytest
 
 from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, ref, see
 from tests.stateful.durable.shapes import WITHOUT_KEYS, only_in
-from zactor import (
-    Actor,
-    ActorFailed,
-    Bulk,
-    Forbidden,
-    Message,
-    Opaque,
-    Overloaded,
-    Ref,
-    Refused,
-    Table,
-    TooLarge,
-    Unhandled,
-    on,
-)
+from zactor import ActorFailed, Bulk, Forbidden, Message, Opaque, Overloaded, Refused, Table, TooLarge, Unhandled
 from zactor.actor import describe
 from zactor.kernel.connections.rights import FOR_ERASERS, Rights
 from zactor.kernel.formats.wire import AGAIN, NO_MORE, TOLD, Asked, Letter
@@ -39,10 +25,8 @@ class Big(Message[None]):
 
 
 def make(body: str, words: str = "") -> None:
-    exec(
-        f"class Kind(Actor, durable=True, {words}):\n {body}",
-        globals() | {"Actor": Actor, "on": on, "Opaque": Opaque, "Ref": Ref},
-    )
+    imports = "from zactor import Actor, Ref, on"
+    exec(f"{imports}\nclass Kind(Actor, durable=True, {words}):\n {body}", dict(globals()))
 
 
 @pytest.mark.parametrize(
@@ -50,13 +34,13 @@ def make(body: str, words: str = "") -> None:
     [
         ("@on\n async def do(self, message: Do) -> Any: pass", "Kind.do is async.*plain actor beside it"),
         ("async def on_start(self): pass", "on_start is async"),
-        ("def f(self):\n  self.ask(1, 2)", ":3: Kind.f uses self.ask.*plain actor beside it"),
+        ("def f(self):\n  self.ask(1, 2)", ":4: Kind.f uses self.ask.*plain actor beside it"),
         ("def f(me): return [me.spawn(x) for x in 'ab']", "has no children"),
         ("@property\n def f(self): return self.disk", "no disk of its own"),
         ("def f(self): return lambda: self.in_thread(print)", "use self.step"),
         ("def f(self): self.later()", "answer at once"),
         ("__slots__ = ('x',)", "__slots__"),
-        ("pass\n def on_stop(self): pass", ":3: Kind has on_stop"),
+        ("pass\n def on_stop(self): pass", ":4: Kind has on_stop"),
         ("rng = 5", "has rng"),
         ("@on\n def upgrade(self, message: Do) -> Any: pass", "upgrade is a handler"),
         ("pass\nclass Keyed(Kind, keyed=True): erase = 5", "Keyed has erase"),
@@ -123,8 +107,7 @@ def test_an_answer_is_that_of_its_moment_and_a_refusal_is_no_failure() -> None:
     ground = Ground()
     first = ground.outside.ask(ref("a"), Do(code="self.seen"))
 
-    with pytest.raises(Refused, match="no"):
-        ground.ask("self.seen.append(1); throw(Refused('no'))")
+    ground.fails("self.seen.append(1); throw(Refused('no'))", "no", error=Refused)
 
     assert (ground.virtual.result(first), ground.ask("self.seen")) == ([], [1])
 
@@ -157,8 +140,7 @@ def test_a_full_outbox_holds_up_senders_and_loses_nothing(process: str, monkeypa
     for number in range(6):  # three wait at `b` for `c`, and three at `a` for `b`
         ground.ask(f"""self.tell(Ref('b'), Do(code="self.tell(Ref('c'), see({number}))"))""")
         ground.run()
-    with pytest.raises(Overloaded, match="outbox of a for b"):
-        ground.ask("self.tell(Ref('b'), see(0))")
+    ground.fails("self.tell(Ref('b'), see(0))", "outbox of a for b", error=Overloaded)
     ground.resume("r")
     ground.run(5)
 
@@ -197,8 +179,7 @@ def test_a_told_message_that_fails_or_has_no_handler_is_set_aside() -> None:
         ground.give_back("b")
     ground.ask("self.n = 0;", "b")
     number = ground.give_back("b")
-    with pytest.raises(Refused, match=f"no message b[:#]{number} is parked"):
-        ground.ask(GiveBack(number=number), "b")
+    ground.fails(GiveBack(number=number), f"no message b[:#]{number} is parked", "b", error=Refused)
     assert ground.ask("self.n", "b") == 1
 
 
@@ -210,8 +191,7 @@ def test_a_session_is_for_durable_actors_and_commands_are_for_operators() -> Non
         letter = Letter(0, 0, 0, first_id(CLIENT_NUMBER, 1), 0, 0, 0, NO_MORE, Asked(1, (("$1", 1), (how, 1))))
         return rights.objection("@x", kind, "a", "@x", letter)
 
-    with pytest.raises(ActorFailed, match=f"{Unhandled.__name__}: a (is not durable|has no keys)"):
-        ground.ask("1", "asker")
+    ground.fails("1", f"{Unhandled.__name__}: a (is not durable|has no keys)", "asker")
     with pytest.raises(Forbidden):
         ground.virtual.result(ground.virtual.outside("p").ask(ref("b"), GetCopy(offset=0)))
     assert not objection(Do.wire, AGAIN)

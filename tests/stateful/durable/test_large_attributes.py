@@ -24,13 +24,8 @@ class Diary(Actor, durable=True):
         self.rows.update({len(self.rows) + number: {"number": number} for number in range(message.count)})
 
 
-class Diaries(Actor, durable=True, keyed=True):
-    def on_start(self) -> None:
-        self.lines: list[dict[str, int]] = []
-
-    @on
-    def note(self, message: Note) -> None:
-        self.lines += [{"number": number} for number in range(message.count)]
+class Diaries(Diary, keyed=True):
+    pass
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.stateful.durable.harness import Ground, ref
+from tests.stateful.durable.harness import Asker, Ground, ref
 from tests.stateful.durable.shapes import SHAPES
-from zactor import Actor, ActorFailed, Failure, Message, Refused, Session, Table, on
+from zactor import Actor, ActorFailed, Failure, Message, Refused, Table, on
 from zactor.stateful.durable.messages import ListAside
 
 pytestmark = pytest.mark.costly
@@ -176,11 +176,8 @@ def meaning_of(lines: list[Line]) -> list[Any]:
     return [*outcomes, model.parked]
 
 
-class Asker(Actor):
+class LineAsker(Asker):
     """Asks as a client does: it repeats an ask that a crash has cut off."""
-
-    def on_start(self) -> None:
-        self.session = Session(self)
 
     @on(interleave=True)
     async def line(self, message: AskLine) -> Any:
@@ -191,7 +188,7 @@ class Asker(Actor):
 
 
 def outcomes_of(lines: list[Line], seed: int) -> tuple[list[Any], int]:
-    ground = Ground(seed, p=dict.fromkeys(NODES, Machine), asker={"asker": Asker})
+    ground = Ground(seed, p=dict.fromkeys(NODES, Machine), asker={"asker": LineAsker})
     outcomes: list[Any] = []
     for number, line in enumerate(lines):
         ground.keeps_power = line.keeps_power

@@ -70,7 +70,7 @@ class Plant(Ground):
 
     def taken(self) -> list[str]:
         self.run(0.1)
-        return [fields["key"] for _, _, event, fields in self.virtual.logs if event == "taken"]
+        return [fields["key"] for fields in self.logged("taken")]
 
 
 def plant() -> Plant:

@@ -4,14 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.stateful.durable.harness import Doer, Ground
-from zactor import Message, on
+from tests.stateful.durable.harness import Doer, Ground, Odd
+from zactor import on
 
 pytestmark = [pytest.mark.usefixtures("shape"), pytest.mark.costly]
-
-
-class Digest(Message[None]):
-    pass
 
 
 class Tenant(Doer):
@@ -19,14 +15,14 @@ class Tenant(Doer):
 
     def on_start(self) -> None:
         self.digests = 0
-        self.timer = self.every(self.pause_s, Digest())
+        self.timer = self.every(self.pause_s, Odd())
 
     def follow(self) -> None:
         self.cancel(self.timer)
-        self.timer = self.every(self.pause_s, Digest())
+        self.timer = self.every(self.pause_s, Odd())
 
     @on
-    def digest(self, message: Digest) -> None:
+    def digest(self, message: Odd) -> None:
         self.digests += 1
 
 

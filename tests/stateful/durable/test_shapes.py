@@ -9,11 +9,8 @@ import pytest
 
 from tests.stateful.durable.harness import Doer, Ground, see
 from tests.stateful.durable.shapes import KEYED, THREE_COPIES, WITHOUT_KEYS, Shape, only_in
-from zactor import Actor, ActorFailed, Down, LinkChanged, Message, Ref, Refs, Topic, Up, link, on
+from zactor import Actor, Down, LinkChanged, Message, Ref, Refs, Topic, Up, link, on
 from zactor.kernel.queries import inspection
-from zactor.sim.virtual import VirtualWorld
-from zactor.stateful.durable.export import pieces_of
-from zactor.stateful.durable.messages import GetCopy
 from zactor.testing import Simulated
 
 pytestmark = pytest.mark.costly
@@ -288,8 +285,7 @@ def test_a_deleted_default_stays_deleted_until_it_is_set_again(shape: Shape, nam
     ground = Ground()
     ground.ask(f"del self.{name};")
     rest = [each for each in ("seen", "table", "names") if each != name]
-    with pytest.raises(ActorFailed):
-        ground.ask(f"self.{name} = []; 1 / 0")
+    ground.fails(f"self.{name} = []; 1 / 0", "ZeroDivisionError")
     assert ground.ask(NAMES) == rest
 
     ground.restart()
@@ -305,10 +301,10 @@ def test_an_export_has_its_own_deletions(shape: Shape) -> None:
     exports = []
     for code in ("self.x = 1;", "del self.seen;"):
         ground.ask(code)
-        exports.append(ground.ask(GetCopy(offset=0))[0])
+        exports.append(ground.export())
 
     for export, has_seen in zip(exports, (True, False), strict=True):
-        ground.ask(next(pieces_of(export)))
+        ground.restore(export)
         ground.restart()
         assert ground.ask("hasattr(self, 'seen')") == has_seen
 
@@ -323,21 +319,12 @@ def test_new_code_gives_a_new_attribute_its_default_and_no_deleted_one(shape: Sh
     ground = Ground()
     ground.ask("del self.seen;")
 
-    ground.processes["p"]["a"] = type(Doer)("Doer", (Newer,), {"__module__": __name__})
-    ground.restart()
+    ground.deploy(type(Doer)("Doer", (Newer,), {"__module__": __name__}))
 
     assert ground.ask("self.added, hasattr(self, 'seen')") == ("default", False)
 
 
 # --- a wall clock that is stepped
-@pytest.fixture
-def error_ns(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The error of all wall clocks."""
-    true, error_ns = VirtualWorld.wall_ns, [0]
-    monkeypatch.setattr(VirtualWorld, "wall_ns", lambda world: true(world) + error_ns[0])
-    return error_ns
-
-
 @pytest.mark.parametrize("step_ns", [HOUR_NS, -HOUR_NS], ids=["ahead", "behind"])
 def test_timers_keep_their_times_before_during_and_after_a_clock_error(shape: Shape, error_ns, step_ns: int) -> None:
     ground = Ground()

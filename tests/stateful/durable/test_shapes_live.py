@@ -2,49 +2,23 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import sys
 
 import pytest
 
 from tests.cli.transcript import TIMEOUT_S, Place
+from tests.stateful.durable.test_shapes import Add, Counter, Source, Total
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 
-CODE = """
+CODE = f"""
 from zactor import Actor, Down, Message, Ref, Topic, Up, on
 
-class Add(Message[int]):
-    amount: int
-
-class Total(Message[None]):
-    total: int
-
+{"".join(map(inspect.getsource, (Add, Total, Counter, Source)))}
 class Show(Message[list]):
     pass
-
-class Counter(Actor, durable=True):
-    totals: Topic[Total]
-
-    def on_start(self) -> None:
-        self.total = 0
-
-    @on
-    def add(self, message: Add) -> int:
-        self.total += message.amount
-        self.publish(self.totals, Total(total=self.total))
-        return self.total
-
-    def status(self) -> str:
-        return f"total {self.total}"
-
-class Source(Actor):
-    amounts: Topic[Add]
-
-    @on
-    def add(self, message: Add) -> int:
-        self.publish(self.amounts, message)
-        return 0
 
 class Board(Actor):
     counter: Ref[Add]

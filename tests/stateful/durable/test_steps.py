@@ -81,8 +81,7 @@ def test_a_wrong_option_is_named(name, value):
 def test_a_result_whose_handler_is_gone_is_parked():
     ground = Ground(p={"a": Stepper})
     ground.call(lambda actor: actor.step(work, 0.5, then=Strict))
-    ground.processes["p"]["a"] = type(Doer)("Stepper", (Doer,), {})
-    ground.restart()
+    ground.deploy(type(Doer)("Stepper", (Doer,), {}))
     ground.run()
     assert "Stepper has no handler for durable.Strict any more" in ground.ask(ListAside())[0].because
 

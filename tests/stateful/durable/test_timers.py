@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from tests.stateful.durable.harness import Do, Doer, Ground, see
+from tests.stateful.durable.harness import Do, Doer, Ground, Odd, see
 from tests.stateful.durable.shapes import JOURNAL, KEYED, WITHOUT_KEYS, only_in
-from zactor import Duration, Message, on
-from zactor.sim.virtual import VirtualWorld
-from zactor.stateful.durable.export import pieces_of
-from zactor.stateful.durable.messages import GetCopy, ListAside
+from zactor import Duration, on
+from zactor.stateful.durable.messages import ListAside
 
 pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("shape")]
 
@@ -22,7 +18,7 @@ class Ticking(Doer):
     ticks: tuple[tuple[Duration, str], ...] = ()
 
     def on_start(self) -> None:
-        self.seen: list[Any] = []
+        super().on_start()
         self.timers = [self.every(interval, see(name)) for interval, name in self.ticks]
 
 
@@ -108,9 +104,8 @@ def test_a_duration_in_the_state_is_one_after_a_restart():
 
 @pytest.mark.parametrize("ahead_s", [5, 3600])
 @pytest.mark.parametrize("is_back_before", [False, True])
-def test_a_timer_that_is_due_fires_at_the_start_whatever_the_clock_did(monkeypatch, ahead_s, is_back_before):
-    true, error_ns = VirtualWorld.wall_ns, [ahead_s * SECOND]
-    monkeypatch.setattr(VirtualWorld, "wall_ns", lambda world: true(world) + error_ns[0])
+def test_a_timer_that_is_due_fires_at_the_start_whatever_the_clock_did(error_ns, ahead_s, is_back_before):
+    error_ns[0] = ahead_s * SECOND
     ground = Ground()
     ground.ask("None")
     error_ns[0] *= not is_back_before
@@ -139,31 +134,25 @@ def test_the_steady_clock_of_another_boot_makes_no_timer_due():
     assert ground.ask("self.seen") == []
 
 
-class Tidy(Message[None]):
-    pass
-
-
 class Upgraded(Doer, version=2):
     def on_start(self) -> None:
-        self.seen: list[Any] = []
-        self.every(10, Tidy())
+        super().on_start()
+        self.every(10, Odd())
 
     def upgrade(self, version: int) -> None:
         self.seen.append(f"was {version}")
 
     @on
-    def tidy(self, message: Tidy) -> None:
+    def tidy(self, message: Odd) -> None:
         self.seen.append("tidied")
 
 
 def test_a_copy_of_an_older_version_gets_a_schedule_that_the_upgrade_has_added():
     old = Ground()
     old.ask("self.seen.append('old')")
-    copy, _ = old.ask(GetCopy(offset=0))
     new = Ground(p={"a": Upgraded})
 
-    for piece in pieces_of(copy):
-        new.ask(piece)
+    new.restore(old.export())
     new.run(11)
 
     assert new.ask("self.seen") == ["old", "was 1", "tidied"]
@@ -202,10 +191,8 @@ def test_after_a_restore_a_new_timer_has_a_number_that_neither_state_has_used(co
     old, new = Ground(), Ground()
     for ground, count in zip((old, new), counts, strict=True):
         ground.ask(f"[self.after(100, see(0)) for _ in range({count})];")
-    copy, _ = old.ask(GetCopy(offset=0))
 
-    for piece in pieces_of(copy):
-        new.ask(piece)
+    new.restore(old.export())
 
     assert new.ask("self.after(1, see(1))") > 3
 

@@ -8,19 +8,13 @@ import pytest
 
 from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, ref, see
 from tests.stateful.durable.shapes import JOURNAL, KEYED, ONE_COPY, THREE_COPIES, only_in
-from zactor import ActorFailed, Message, Refused, on
+from zactor import Message, Refused, on
 from zactor.stateful.durable import outbox, parked
-from zactor.stateful.durable.messages import Due, GiveBack, ListAside
+from zactor.stateful.durable.messages import Due, ListAside
 
 pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("shape")]
 
 FAILING = "Do(code='self.seen.append(0); 1 / 0')"
-
-
-def drop_first(ground: Ground, name: str) -> None:
-    first, *_ = ground.ask(ListAside(), name)
-    _, _, number = first.id.replace("#", ":").partition(":")
-    ground.ask(GiveBack(number=int(number), drop=True), name)
 
 
 @pytest.mark.parametrize(("message", "parks"), [(FAILING, "b"), ("Odd()", "a")], ids=["failing", "unhandled"])
@@ -33,7 +27,7 @@ def test_a_message_waits_with_all_later_ones_while_there_is_no_room_to_park_it(m
     ground.run(0.3)
     assert (ground.ask("self.seen", "b"), len(ground.ask(ListAside(), parks))) == ([1], 1)
 
-    drop_first(ground, parks)
+    ground.give_back(parks, drop=True)
     ground.run(1)
     ground.restart("q" if parks == "b" else "p")
     assert (ground.ask("self.seen", "b"), len(ground.ask(ListAside(), parks))) == ([1, 2], 1)
@@ -47,9 +41,9 @@ def test_a_failing_timer_stays_until_there_is_room_to_park_it_and_a_dropped_mess
     ground.run(0.1)
     ground.restart()
 
-    drop_first(ground, "a")
+    ground.give_back("a", drop=True)
     ground.run(11)
-    drop_first(ground, "a")
+    ground.give_back("a", drop=True)
     ground.restart()
 
     assert (ground.ask(ListAside()), ground.ask("self.seen")) == ((), [])
@@ -65,8 +59,7 @@ def test_a_refusal_of_a_told_message_or_a_timer_keeps_its_changes_and_parks_noth
     ground.ask("self.after(0, Do(code='object()'));")  # nobody gets this result, so it need not be storable
     ground.run(0.3)
 
-    with pytest.raises(Refused):
-        ground.ask(refusing)
+    ground.fails(refusing, "no", error=Refused)
     assert (ground.ask("self.seen"), ground.ask(ListAside()), len(ground.logged("refused"))) == ([1, 1, 1], (), 3)
 
 
@@ -157,8 +150,7 @@ def test_a_message_that_kills_an_active_object_twice_is_parked(way: str) -> None
     ground.ask(see(1))
 
     if way == "ask":
-        with pytest.raises(ActorFailed, match="killed its process twice"):
-            ground.ask("throw(Death())", "asker")
+        ground.fails("throw(Death())", "killed its process twice", "asker")
     else:
         ground.ask(way.format("Do(code='throw(Death())')"), "asker")
         ground.run(1)
@@ -177,9 +169,7 @@ def test_a_message_that_may_be_dropped_fails_no_handler_at_a_full_outbox(monkeyp
     assert ground.ask("self.seen", "b") == [1]
 
 
-@only_in(
-    ONE_COPY, THREE_COPIES
-)  # an entity handles the message anyway, and without copies the handler's error is logged
+@only_in(ONE_COPY, THREE_COPIES)  # an entity handles it anyway, and without copies the handler's error is logged
 def test_a_plain_tell_that_fails_at_a_full_outbox_is_a_dead_letter(monkeypatch) -> None:
     monkeypatch.setattr(outbox, "MESSAGES_MAX", 2)
     ground = Ground(q={"b": Doer})
@@ -201,8 +191,7 @@ class Obsolete(Doer, version=2):
 def test_a_message_for_an_entity_whose_upgrade_erases_it_goes_to_a_new_entity() -> None:
     ground = Ground()
     ground.ask("self.seen.append(1); self.table[1] = 1;")
-    ground.processes["p"]["a"] = Obsolete
-    ground.restart()
+    ground.deploy(Obsolete)
 
     ground.ask(see(2))
     ground.restart()
@@ -233,8 +222,7 @@ def test_a_periodic_timer_whose_handler_is_gone_is_parked_once_and_ends() -> Non
     ground = Ground(p={"a": Ticker})
     ground.ask(Odd())
 
-    ground.processes["p"]["a"] = Successor
-    ground.restart()
+    ground.deploy(Successor)
     ground.run(3.5)
 
     assert [each.because for each in ground.ask(ListAside())] == ["Successor has no handler for Tick any more"]
@@ -245,8 +233,7 @@ def test_another_class_of_the_same_version_does_not_take_a_state() -> None:
     ground = Ground()
     ground.ask(see(1))
 
-    ground.processes["p"]["a"] = Ticker
-    ground.restart()
+    ground.deploy(Ticker)
 
     assert "the state was stored by the class Doer" in ground.cell("a").last_error
 
