@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.stateful.durable.shapes import JOURNAL, KEYED, THREE_COPIES
+from tests.stateful.durable.test_continuity import Note, Notebook, PlainNotebook
 from zactor import Actor, Message, Ref, Refused, Topic, on
 from zactor.stateful.feeds.messages import ReadFeed
 from zactor.testing import Simulated, Stage
@@ -21,10 +22,6 @@ class Add(Message[None]):
     numbers: list[int]
 
 
-class Note(Message[None]):
-    number: int
-
-
 class Stepped(Message[None]):
     error: str = ""
 
@@ -35,18 +32,6 @@ class Read(Message[list[int]]):
 
 async def step(number: int) -> None:
     steps.append(number)
-
-
-class Receiver(Actor):
-    numbers: tuple[int, ...] = ()
-
-    @on
-    def note(self, message: Note) -> None:
-        self.numbers += (message.number,)
-
-
-class DurableReceiver(Receiver, durable=True):
-    pass
 
 
 class Writer(Actor, durable=True):
@@ -84,9 +69,9 @@ def set_up(stage: Stage, shape: str) -> str:
     """Return the address of a writer that has let the number 0 out, and so knows its receivers."""
     steps.clear()
     address = SHAPES[shape].address("writer")
-    stage.add("plain", Receiver)
-    stage.add("subscriber", Receiver)
-    stage.add("lasting", DurableReceiver)
+    stage.add("plain", PlainNotebook)
+    stage.add("subscriber", PlainNotebook)
+    stage.add("lasting", Notebook)
     stage.add("writer", SHAPES[shape].kind(Writer), plain="plain", lasting="lasting", **SHAPES[shape].keys)
     stage.subscribe("subscriber", "writer")
     stage.run(0.1)
@@ -96,7 +81,7 @@ def set_up(stage: Stage, shape: str) -> str:
 
 
 def seen_outside(stage: Stage) -> list[list[int]]:
-    return [*(list(stage.actor(name).numbers) for name in ("plain", "subscriber", "lasting")), steps]
+    return [*(list(stage.actor(name).seen) for name in ("plain", "subscriber", "lasting")), steps]
 
 
 def items_of(page: Any) -> list[int]:

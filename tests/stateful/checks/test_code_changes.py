@@ -44,6 +44,11 @@ def other_arguments(old: str, new: str, what: str = "another value as argument 1
     )
 
 
+def other_global(call: str, old: str, new: str) -> Case:
+    function, comma, rest = call.partition(", ")
+    return Case(made(call), (old, new), "another value", (made(call), made(f"new_arguments({function}){comma}{rest}")))
+
+
 def other_result(call: str) -> Case:
     refusal = r"is stored as int, and is Decimal now: let its type be int \| Decimal"
     return Case(made(call), ("-> int", "-> Decimal"), refusal, ("-> Decimal", "-> int | Decimal"), (1990,))
@@ -113,12 +118,7 @@ ROWS = {
         other_arguments("Gateway('eu').book", "Gateway('us').book"),
         other_arguments("BY_REGION['eu'].book", "BY_REGION['us'].book"),
         other_arguments("things.book, BY_REGION['eu']", "things.book, BY_REGION['us']"),
-        Case(
-            made("IN_ORDER[0].book"),
-            ('[Gateway("first")]', '[Gateway("canary"), Gateway("first")]'),
-            "another value",
-            ("IN_ORDER[0].book", "new_arguments(IN_ORDER[0].book)"),
-        ),
+        other_global("IN_ORDER[0].book", '[Gateway("first")]', '[Gateway("canary"), Gateway("first")]'),
         other_arguments("things.book, Spot('rome')", "things.book, Spot('oslo')"),
         other_arguments("things.book, functools.partial(decline, 1)", "things.book, functools.partial(decline, 2)"),
         other_arguments("lambda: hotels.book()", "lambda: flights.book()"),
@@ -128,18 +128,8 @@ ROWS = {
             "lambda: things.book(plan.dry_run - 1)",
             "another value as argument 2",
         ),
-        Case(
-            made("lambda: things.book(CITIES)"),
-            ('["rome"]', '["oslo"]'),
-            "another value",
-            ("lambda: things.book(CITIES)", "new_arguments(lambda: things.book(CITIES))"),
-        ),
-        Case(
-            made("things.book, Line(5)"),
-            ("qty: int = 1", "qty: int = 2"),
-            "another value",
-            ("step(things.book", "step(new_arguments(things.book)"),
-        ),
+        other_global("lambda: things.book(CITIES)", '["rome"]', '["oslo"]'),
+        other_global("things.book, Line(5)", "qty: int = 1", "qty: int = 2"),
         other_arguments("lambda: things.book('rome')", "lambda: things.book('oslo')"),
         other_arguments("lambda: things.book(plan.dry_run)", "lambda: things.book(seen)"),
         Case(
@@ -256,18 +246,12 @@ CASES = [
 
 
 def table_of(page: str) -> list[list[str]]:
-    lines = (
-        page_of(page.removesuffix(".md"))
-        .read_text()
-        .partition("<!-- changes -->\n")[2]
-        .partition("<!-- end -->")[0]
-        .splitlines()
-    )
+    lines = page_of(page).read_text().partition("<!-- changes -->\n")[2].partition("<!-- end -->")[0].splitlines()
     return [[cell.strip() for cell in re.split(r"(?<!\\)\|", line)[1:-1]] for line in lines[2:]]
 
 
 def test_each_row_of_the_manual_has_cases_with_its_verdict() -> None:
-    rows = table_of("workflows.md")
+    rows = table_of("workflows")
 
     assert [change for change, _ in rows] == [change for change, _ in ROWS]
     for (_, verdict), ((_, needs), cases) in zip(rows, ROWS.items(), strict=True):
@@ -276,7 +260,7 @@ def test_each_row_of_the_manual_has_cases_with_its_verdict() -> None:
 
 
 def test_each_row_on_stored_classes_is_in_the_table_of_class_changes() -> None:
-    rows = table_of("stored-values.md")
+    rows = table_of("stored-values")
 
     assert {change for change, _ in rows} == {each.row for each in CHANGES.values()} - {""}
     for change, needs in rows:

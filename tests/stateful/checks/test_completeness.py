@@ -12,12 +12,12 @@ import pytest
 
 from tests.stateful.checks.places import finished
 from tests.stateful.entities.test_shards import world  # noqa: F401 - a fixture
-from zactor import Actor, Message, Ref, Table, on
+from zactor import Actor, Message, Ref, Refused, Table, on
 from zactor.kernel.addresses import Sharding
 from zactor.stateful.checks import stored_entities, stored_state
 from zactor.stateful.durable.entries import IDEMPOTENT
 from zactor.stateful.durable.export import read_copy
-from zactor.stateful.durable.kept_values import FAILURE, kept_in
+from zactor.stateful.durable.kept_values import FAILURE, KeptCheck, kept_in, kept_value
 from zactor.stateful.durable.messages import GetCopy, ReadKept
 from zactor.stateful.durable.steps import has_unfinished_steps
 from zactor.topology.model import Instance
@@ -154,3 +154,7 @@ def test_a_kept_answer_holds_up_new_code_until_it_expires():
     values = {IDEMPOTENT + "key": (10, "hash", "", ("shop.Declined", "no", ""))}
 
     assert [len(list(kept_in(values, (FAILURE,), now_ns))) for now_ns in (9, 10)] == [1, 0]
+    values = [kept_value("", (wire, "no", "")) for wire in ("checks.Gone", "other.Gone", Refused.wire)]
+    check = KeptCheck("till")
+    check.add(values, {})
+    assert (check.unreadable(values, {}), "1 answer for idempotency keys" in check.objection()) == (values[:1], True)

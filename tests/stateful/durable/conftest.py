@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.stateful.durable.harness import Ground
+from tests.stateful.durable.harness import Doer, Ground
 from tests.stateful.durable.shapes import JOURNAL, SHAPES, Shape
 from zactor.sim.virtual import VirtualWorld
 
@@ -25,6 +25,17 @@ def shape(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Sh
     """The shape of all durable nodes on each `Ground` of the test."""
     monkeypatch.setattr(Ground, "shape", request.param)
     return Ground.shape
+
+
+@pytest.fixture
+def ground(shape: Shape) -> Ground:
+    return Ground()
+
+
+@pytest.fixture
+def pair(shape: Shape) -> Ground:
+    """A ground with a second durable actor, `b`, in the process `q`."""
+    return Ground(q={"b": Doer})
 
 
 @pytest.fixture

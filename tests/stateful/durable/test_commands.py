@@ -13,16 +13,74 @@ from types import SimpleNamespace
 import pytest
 import typer
 
-from tests.stateful.durable.test_stored_timers import Arm, Bell, Bells, Ring, Rung
-from zactor import ActorFailed, AskTimeout, Cron, UserError, Workflow
+from zactor import Actor, ActorFailed, AskTimeout, Cron, Message, UserError, Workflow, on
 from zactor.errors import ZactorError
 from zactor.stateful.durable import cli, cli_parked
-from zactor.stateful.durable.messages import GiveBack, ListAside
+from zactor.stateful.durable.messages import GiveBack, ListAside, RemoveTimers
 from zactor.stateful.durable.parked import ParkedMessage
 from zactor.stateful.entities.client import key_batches
 from zactor.stateful.erasing.outcomes import Erasure
 
 pytestmark = pytest.mark.costly
+
+
+class Arm(Message[None]):
+    pass
+
+
+class Ring(Message[None]):
+    by: str
+
+
+class RingAgain(Message[None]):
+    pass
+
+
+class Done(Message[None]):
+    error: str = ""
+
+
+class Rung(Message[list[str]]):
+    pass
+
+
+def fail() -> None:
+    raise OSError("away")
+
+
+class Bell(Actor, durable=True):
+    def on_start(self) -> None:
+        self.rung: list[str] = []
+        self.every(10, Ring(by="declared"))
+        self.ended = self.every(11, RingAgain())
+
+    @on
+    def arm(self, _message: Arm) -> None:
+        self.cancel(self.ended)
+        self.after(10, Ring(by="after"))
+        self.every(10, Ring(by="every"))
+        self.after(12, RingAgain())
+        self.step(fail, then=Done, retries=1, pause_s=13)
+
+    @on
+    def ring(self, message: Ring) -> None:
+        self.rung.append(message.by)
+
+    @on
+    def ring_again(self, _message: RingAgain) -> None:
+        self.rung.append("again")
+
+    @on
+    def done(self, _message: Done) -> None:
+        self.rung.append("step")
+
+    @on
+    def show(self, _message: Rung) -> list[str]:
+        return self.rung
+
+
+class Bells(Bell, keyed=True):
+    pass
 
 
 class Job(Workflow):
@@ -136,6 +194,19 @@ def test_the_timers_of_the_code_are_listed_and_only_consent_removes_those_of_one
 
     assert json.loads(said)["removed"] == 2 * len(addresses)
     assert [virtual.ask(address, Rung()) for address in addresses] == [["declared", "again", "step"]] * len(addresses)
+
+
+@pytest.mark.parametrize(("kind", "address"), [(Bell, "bell"), (Bells, "bell:a")])
+def test_a_removal_outlives_a_kill_and_never_takes_the_timer_of_a_step(simulated, kind, address):
+    simulated.add("bell", kind, **({"shards": 1} if kind is Bells else {}))
+    simulated.ask(address, Arm())
+    simulated.run(1)
+
+    assert [simulated.ask(address, RemoveTimers(message=name)) for name in ("StepDue", "Ring")] == [0, 2]
+    simulated.kill(address)
+    simulated.run(17)
+
+    assert sorted(simulated.ask(address, Rung())) == ["again", "declared", "step"]
 
 
 def test_an_erasure_needs_consent_and_says_what_became_of_each_entity(virtual, state):

@@ -35,7 +35,7 @@ class Till(Actor, durable=True):
             self.tell(self.book, Note(number=number))
 
 
-class Notebook(Actor, durable=True):
+class PlainNotebook(Actor):
     def on_start(self) -> None:
         self.seen: list[int] = []
 
@@ -44,10 +44,8 @@ class Notebook(Actor, durable=True):
         self.seen.append(message.number)
 
 
-class PlainNotebook(Actor):
-    @on
-    def note(self, message: Note) -> None:
-        pass
+class Notebook(PlainNotebook, durable=True):
+    pass
 
 
 class DeafNotebook(Actor, durable=True):

@@ -9,7 +9,6 @@ import pytest
 from tests.stateful.durable.harness import Do, Doer, Ground, Plain, crash_points, see
 from tests.stateful.durable.shapes import JOURNAL, KEYED, THREE_COPIES, Shape, only_in, slow_in_shards
 from zactor import Refused
-from zactor.stateful.durable.export import pieces_of
 from zactor.stateful.durable.messages import ListAside
 
 pytestmark = [pytest.mark.usefixtures("shape"), pytest.mark.costly]
@@ -64,8 +63,7 @@ def test_a_state_follows_its_actor_whenever_the_power_fails() -> None:
     assert left > 10
 
 
-def test_all_sorts_of_attributes_are_kept_and_settings_follow_the_topology_until_they_change() -> None:
-    ground = Ground()
+def test_all_sorts_of_attributes_are_kept_and_settings_follow_the_topology_until_they_change(ground) -> None:
     ground.ask("self.marks.append(1); self.names.append('x'); self.table[1] = []; self.more = {1: Table({2: 3})};")
     ground.ask("self.table[1].append(2); self.more[1] = Table({4: 5}); self.same = self.table;")
     ground.given = {"limit": 7, "names": ["y"]}
@@ -82,36 +80,34 @@ POISON = "self.seen.append(0); self.limit == 5 and throw(Death())"
 
 @pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("way", ["ask", "tell", "timer", "plain"])
-def test_a_message_that_kills_its_process_twice_is_set_aside(way: str, shape: Shape) -> None:
-    ground = Ground(q={"b": Doer})
+def test_a_message_that_kills_its_process_twice_is_set_aside(pair, way: str, shape: Shape) -> None:
     three = f"(see(1), Do(code={POISON!r}), see(2))"
     if way == "ask":
-        ground.ask(see(1))
-        ground.fails(POISON, r"parked as a(:1|#..):", "asker")
-        ground.ask(see(2))
+        pair.ask(see(1))
+        pair.fails(POISON, r"parked as a(:1|#..):", "asker")
+        pair.ask(see(2))
     elif way == "plain":
         for message in (see(1), *[Do(code=POISON)] * 3, see(2)):
-            ground.say("a", message)
-            ground.run()
+            pair.say("a", message)
+            pair.run()
     elif way == "tell":
-        ground.ask(f"[self.tell(Ref('a'), each) for each in {three}];", "b")
+        pair.ask(f"[self.tell(Ref('a'), each) for each in {three}];", "b")
     else:
-        ground.ask(f"[self.after(1, each) for each in {three}];")
-    ground.run()
-    ground.restart()
+        pair.ask(f"[self.after(1, each) for each in {three}];")
+    pair.run()
+    pair.restart()
 
     # A router repeats the tell of a plain actor, so none of the three is lost, and each is parked. Else two are lost.
     parked = 3 if way == "plain" and shape != JOURNAL else 1
-    assert (ground.deaths, ground.ask("self.limit = 0; self.seen")) == (2 * parked, [1, 2])
+    assert (pair.deaths, pair.ask("self.limit = 0; self.seen")) == (2 * parked, [1, 2])
     because = "it killed or blocked its process twice" if shape == THREE_COPIES else "it killed its process twice"
-    assert [each.because for each in ground.ask(ListAside())] == [because] * parked
-    ground.give_back()
-    ground.restart()
-    assert (ground.ask("self.seen"), len(ground.ask(ListAside()))) == ([1, 2, 0], parked - 1)
+    assert [each.because for each in pair.ask(ListAside())] == [because] * parked
+    pair.give_back()
+    pair.restart()
+    assert (pair.ask("self.seen"), len(pair.ask(ListAside()))) == ([1, 2, 0], parked - 1)
 
 
-def test_turns_after_ctrl_c_keep_nothing_of_its_handler(shape: Shape) -> None:
-    ground = Ground()
+def test_turns_after_ctrl_c_keep_nothing_of_its_handler(ground, shape: Shape) -> None:
     ground.say("a", Do(code="self.limit == 5 and (self.seen.append(0), throw(KeyboardInterrupt()))"))
     ground.say("a", see(1))
     with pytest.raises(KeyboardInterrupt):
@@ -126,13 +122,14 @@ def test_turns_after_ctrl_c_keep_nothing_of_its_handler(shape: Shape) -> None:
 
 @only_in(JOURNAL)  # a router numbers each message, so none is taken for another
 def test_two_deaths_do_not_count_against_messages_that_are_only_alike() -> None:
-    ground = Ground()
+    ground = Ground(p={"a": Doer, "b": Doer})
     for limit in (5, 0, 5, 0):
         ground.ask(f"self.limit = {limit};")
         ground.say("a", Do(code=POISON))
         ground.run()
 
     assert (ground.deaths, ground.ask("self.seen")) == (2, [0, 0])
+    assert [(each["actor"], each["times"]) for each in ground.logged("died_in_handler")] == [("a", 1)] * 2
 
 
 class Second(Doer, version=2):
@@ -147,8 +144,7 @@ class Second(Doer, version=2):
         self.after(0.5, see("its timer"))
 
 
-def test_an_upgrade_is_made_once_and_one_that_fails_changes_nothing(shape: Shape) -> None:
-    ground = Ground()
+def test_an_upgrade_is_made_once_and_one_that_fails_changes_nothing(ground, shape: Shape) -> None:
     ground.ask(see(1))
     ground.processes["p"]["a"], ground.given = Second, {"limit": 0}
     ground.restart()
@@ -166,11 +162,8 @@ def test_an_upgrade_is_made_once_and_one_that_fails_changes_nothing(shape: Shape
     ground.restart()
     ground.run()
 
-    assert ground.ask("self.seen, self.new, dict(self.table)") == (
-        [1, "upgraded", "its timer"],
-        "default",
-        {"ratio": 0.2},
-    )
+    state = ground.ask("self.seen, self.new, dict(self.table)")
+    assert state == ([1, "upgraded", "its timer"], "default", {"ratio": 0.2})
     ground.deploy(Doer)
     assert "run the newer code" in str([fields for _, _, _, fields in ground.virtual.logs[-50:]])
 
@@ -183,10 +176,8 @@ def test_a_copy_brings_attributes_and_timers_to_newer_code_or_changes_nothing(mo
     new.run(0.1)
 
     new.restore(old.export())
-    *first, last = pieces_of(new.export())
-    for piece in first:
-        old.ask(piece)
-    old.fails(last, "version 2", error=Refused)
+    with pytest.raises(Refused, match="version 2"):
+        old.restore(new.export())
     new.restart()
     new.run()
 
@@ -197,8 +188,7 @@ def test_a_copy_brings_attributes_and_timers_to_newer_code_or_changes_nothing(mo
 
 @only_in(JOURNAL)  # `tests/nodes/entities` damages the files of shards
 @pytest.mark.parametrize("damage", ["flip", "remove"])
-def test_a_damaged_journal_ends_the_process_and_is_never_taken_for_an_empty_one(damage: str) -> None:
-    ground = Ground()
+def test_a_damaged_journal_ends_the_process_and_is_never_taken_for_an_empty_one(ground, damage: str) -> None:
     ground.ask(see(1))
     file = ground.disk.files["@durable/p", "journal.1"]
     file[:] = b"" if damage == "remove" else file[:20] + b"?" + file[21:]
@@ -209,8 +199,7 @@ def test_a_damaged_journal_ends_the_process_and_is_never_taken_for_an_empty_one(
     assert ("if this persists" in ground.cell("a").kernel.fatal) == (damage == "flip")
 
 
-def test_on_a_full_disk_nothing_is_answered_and_mail_waits(shape: Shape) -> None:
-    ground = Ground()
+def test_on_a_full_disk_nothing_is_answered_and_mail_waits(ground, shape: Shape) -> None:
     ground.run()
     ground.disk.limit(0)
     ground.fails("self.big = bytes(900);", "OutcomeUnknown", "asker")
@@ -230,23 +219,21 @@ def test_on_a_full_disk_nothing_is_answered_and_mail_waits(shape: Shape) -> None
 
 
 @only_in(JOURNAL)  # it needs free space for the receiver, which only a journal has reserved
-def test_a_message_whose_record_waits_does_not_leave_with_earlier_ones() -> None:
-    ground = Ground(q={"b": Doer})
-    ground.run()
-    ground.pause("q")
-    ground.ask("self.tell(Ref('b'), see(1))")
-    ground.disk.limit(0)
-    ground.say("a", Do(code="self.big = bytes(900); self.tell(Ref('b'), see(2))"))
-    ground.run()
+def test_a_message_whose_record_waits_does_not_leave_with_earlier_ones(pair) -> None:
+    pair.run()
+    pair.pause("q")
+    pair.ask("self.tell(Ref('b'), see(1))")
+    pair.disk.limit(0)
+    pair.say("a", Do(code="self.big = bytes(900); self.tell(Ref('b'), see(2))"))
+    pair.run()
 
-    ground.resume("q")
-    ground.run()
+    pair.resume("q")
+    pair.run()
 
-    assert ground.cell("b").actor.seen == [1]
+    assert pair.cell("b").actor.seen == [1]
 
 
-def test_a_stop_keeps_what_was_handled() -> None:
-    ground = Ground()
+def test_a_stop_keeps_what_was_handled(ground) -> None:
     ground.ask("self.x = 1;")
     cell, actor = ground.cell("a"), ground.context()._actor
     for number in range(100):

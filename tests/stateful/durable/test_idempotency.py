@@ -12,13 +12,14 @@ import pytest
 
 from tests.stateful.durable.harness import Do, Doer, Ground, crash_points, ref
 from tests.stateful.durable.shapes import JOURNAL, Shape, slow_in_shards
-from zactor import Actor, ActorFailed, Message, Overloaded, Ref, Refused, Secret, Session, UserError, field, on
+from zactor import Actor, ActorFailed, Message, Ref, Refused, Secret, Session, UserError, field, on
 from zactor.debug.replay import Replay
 from zactor.errors import OutcomeUnknown, Unhandled
+from zactor.message import encode
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.stateful.durable import idempotent_answers
-from zactor.stateful.durable.client_sessions import ClientSessions
+from zactor.stateful.durable.client_sessions import ClientSessions, answer_size
 from zactor.stateful.durable.entries import FORGOTTEN, IDEMPOTENT, Entries
 from zactor.stateful.durable.idempotency import IdempotencyKey, IdempotencyKeyReused
 from zactor.stateful.durable.idempotent_answers import message_hash
@@ -62,6 +63,11 @@ def made(seed: int = 1) -> Ground:
     return Ground(seed, p={"a": Till}, g={"one": Gateway}, h={"other": Gateway})
 
 
+@pytest.fixture
+def ground(shape: Shape) -> Ground:
+    return made()
+
+
 def ask(ground: Ground, message: Any, key: Any = "k", by: str = "one") -> Any:
     return ground.ask(Request(message=Do(code=message) if isinstance(message, str) else message, key=key), by)
 
@@ -88,9 +94,7 @@ def test_a_crash_before_any_operation_changes_no_answer_and_repeats_no_effect(ke
     assert left > 20
 
 
-@in_all_shapes
-def test_the_answer_of_a_read_is_on_the_disk_before_it_leaves() -> None:
-    ground = made()
+def test_the_answer_of_a_read_is_on_the_disk_before_it_leaves(ground) -> None:
     ground.keeps_power = False
     assert ask(ground, "len(self.seen)") == 0
     ground.restart()
@@ -109,9 +113,7 @@ def test_requests_at_once_get_one_answer() -> None:
     assert list(map(ground.virtual.result, waits)) == ground.ask("self.seen") * 6
 
 
-@in_all_shapes
-def test_a_key_is_for_one_message_and_belongs_to_its_scope() -> None:
-    ground = made()
+def test_a_key_is_for_one_message_and_belongs_to_its_scope(ground) -> None:
     assert ask(ground, Pay(note={"a": 1, "b": {"x", "y"}})) == ask(ground, Pay(note={"b": {"y", "x"}, "a": 1})) == 1
     for other in (Pay(note={"a": 2}), Pay(), DRAW):
         with pytest.raises(IdempotencyKeyReused, match="use a new one"):
@@ -121,9 +123,7 @@ def test_a_key_is_for_one_message_and_belongs_to_its_scope() -> None:
     assert [ask(ground, Pay(note={"a": 1, "b": {"x", "y"}}), key) for key in keys] == [1, 2, 3, 2]
 
 
-@in_all_shapes
-def test_a_fingerprint_stands_for_a_message_whose_defaults_differ() -> None:
-    ground = made()
+def test_a_fingerprint_stands_for_a_message_whose_defaults_differ(ground) -> None:
     one, other = (IdempotencyKey("k", fingerprint=body) for body in (b"{}", b"{ }"))
 
     assert [ask(ground, Pay(id=uuid.UUID(int=n)), key) for n, key in ((1, one), (2, one), (1, other))] == [1, 1, 1]
@@ -153,9 +153,7 @@ def test_the_hash_tells_values_apart_and_outlives_a_new_field() -> None:
 
 
 @pytest.mark.parametrize(("error", "came"), [("Refused", Refused), ("KeyError", ActorFailed)])
-@in_all_shapes
-def test_a_refusal_and_a_failure_are_repeated(error: str, came: type[Exception]) -> None:
-    ground = made()
+def test_a_refusal_and_a_failure_are_repeated(ground, error: str, came: type[Exception]) -> None:
     for _ in range(2):
         with pytest.raises(came, match="no"):
             ask(ground, f"self.seen or throw({error}('no'))")
@@ -176,9 +174,7 @@ def test_a_request_that_finds_an_outbox_full_leaves_its_key_free(monkeypatch: py
     assert ask(ground, "self.tell(Ref('b'), see(2)); 5") == 5
 
 
-@in_all_shapes
-def test_a_request_that_kills_its_process_is_set_aside_once() -> None:
-    ground = made()
+def test_a_request_that_kills_its_process_is_set_aside_once(ground) -> None:
     for _ in range(2):
         with pytest.raises(ActorFailed, match=r"parked as a(:1|#..):"):
             ask(ground, "throw(Death())")
@@ -186,7 +182,7 @@ def test_a_request_that_kills_its_process_is_set_aside_once() -> None:
     assert (ground.deaths, len(ground.ask(ListAside()))) == (2, 1)
 
 
-@pytest.mark.parametrize(("limit", "most"), [("KEYS_MAX", 2), ("SIZE_MAX", 300)])
+@pytest.mark.parametrize(("limit", "most"), [("KEYS_MAX", 2), ("SIZE_MAX", 2 * answer_size(("", encode(0.5))))])
 @in_all_shapes
 def test_a_full_actor_refuses_new_keys_until_old_ones_expire(limit: str, most: int, monkeypatch: Any) -> None:
     monkeypatch.setattr(idempotent_answers, limit, most)
@@ -198,7 +194,7 @@ def test_a_full_actor_refuses_new_keys_until_old_ones_expire(limit: str, most: i
     second = ask(ground, DRAW, "b")
     ground.restart()
     ground.run_until(began_s + 9.5)
-    with pytest.raises(ActorFailed, match=f"{Overloaded.__name__}.* expires in 1 s"):
+    with pytest.raises(ActorFailed, match=f"Overloaded.* {'keys' if most == 2 else 'answers'} .* expires in 1 s"):
         ask(ground, DRAW, "c")
     assert ask(ground, DRAW, "a") == first
 

@@ -82,7 +82,7 @@ def test_a_snapshot_that_begins_after_small_records_leaves_no_torn_older_journal
 
 def test_after_kills_a_power_failure_at_any_moment_leaves_each_answered_change_whole(monkeypatch) -> None:
     monkeypatch.setattr(harness, "SharedDisk", WatchedDisk)
-    ground = Ground()
+    ground = Ground(p={"b": Roomy, "a": Doer})  # the lower `snapshot_bytes` counts
 
     for count in range(1, 17):
         ground.disk.left = count // 2 if count % 2 else -1
@@ -146,6 +146,17 @@ def test_a_journal_that_has_lost_its_last_answered_record_ends_the_process(size:
     ground.restart()
 
     assert "has lost its end" in ground.cell("a").kernel.fatal
+
+
+def test_a_torn_end_is_logged_and_a_failing_disk_ends_the_process_with_its_own_error(monkeypatch) -> None:
+    ground = Ground(p={"a": Roomy})
+    ground.ask(COUNT)
+    ground.disk.do(Write(FOLDER, "journal.1", ground.cell(FOLDER).actor.journals._journal.size, b"torn"))
+    ground.restart()
+    assert (ground.ask(COUNT), len(ground.logged("journal_cut"))) == (2, 1)
+    monkeypatch.setattr("zactor.storage.length.LengthFile.read", lambda _file: harness.throw(OSError("broken")))
+    ground.restart()
+    assert ground.cell("a").kernel.fatal.endswith("OSError: broken")
 
 
 def test_a_state_that_its_former_process_has_lost_is_not_begun_anew() -> None:
@@ -260,6 +271,7 @@ def test_a_rename_reaches_each_message_of_the_peers_and_puts_a_replaced_state_as
     after, aside = (homefiles.read_states(each, homefiles.listed(each)) for each in (tmp_path, tmp_path / "b"))
     assert (after, aside) == ({"a": {NODE: True}, "b": {"e": "own"}, "peer": of_peer("b")}, {"b": {"e": "replaced"}})
     assert [STATES.is_listed(tmp_path, FOLDER, name) for name in "bc"] == [True, False]
+    assert set(STATES.homes(tmp_path)) == {"b", "peer"}
 
 
 def test_the_latest_of_several_former_processes_gives_the_state_and_a_restart_keeps_that_claim() -> None:

@@ -8,13 +8,14 @@ import pytest
 
 from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, ref, see
 from tests.stateful.durable.shapes import WITHOUT_KEYS, only_in
-from zactor import ActorFailed, Bulk, Forbidden, Message, Opaque, Overloaded, Refused, Table, TooLarge, Unhandled
+from zactor import ActorFailed, Bulk, Forbidden, Message, Opaque, Overloaded, Ref, Refused, Table, TooLarge
 from zactor.actor import describe
 from zactor.kernel.connections.rights import FOR_ERASERS, Rights
 from zactor.kernel.formats.wire import AGAIN, NO_MORE, TOLD, Asked, Letter
 from zactor.message import CLIENT_NUMBER, first_id
 from zactor.stateful.durable import client_sessions, outbox
 from zactor.stateful.durable.entries import Entries
+from zactor.stateful.durable.kinds import ITEMS_MAX
 from zactor.stateful.durable.messages import GetCopy, GiveBack, ListAside
 
 in_all_shapes = pytest.mark.usefixtures("shape")
@@ -25,7 +26,7 @@ class Big(Message[None]):
 
 
 def make(body: str, words: str = "") -> None:
-    imports = "from zactor import Actor, Ref, on"
+    imports = "from zactor import Actor, on"
     exec(f"{imports}\nclass Kind(Actor, durable=True, {words}):\n {body}", dict(globals()))
 
 
@@ -42,6 +43,7 @@ def make(body: str, words: str = "") -> None:
         ("__slots__ = ('x',)", "__slots__"),
         ("pass\n def on_stop(self): pass", ":4: Kind has on_stop"),
         ("rng = 5", "has rng"),
+        ("pass\nclass Keyed(Kind, keyed=True): key: str", "Keyed has key"),
         ("@on\n def upgrade(self, message: Do) -> Any: pass", "upgrade is a handler"),
         ("pass\nclass Keyed(Kind, keyed=True): erase = 5", "Keyed has erase"),
         ("pass\nclass Keyed(Kind, keyed=True): pass\nclass Child(Keyed, keyed=False): pass", "base class is keyed"),
@@ -58,6 +60,7 @@ def test_what_cannot_be_kept_is_refused_when_the_class_is_made(body: str, text: 
 
 def test_names_of_its_own_are_not_refused_and_built_in_messages_are_not_shown() -> None:
     make("def f(self, other):\n  self.ask = other.disk\n  return self.ask, self.send()\n def send(self): pass")
+    make("def f(): pass", f"feed_items={ITEMS_MAX}")
     make("@on\n def cancel(self, message: Do) -> Any: pass", "feed_items=1")
     for words in ("version='2'", "version=0", f"version={1 << 63}", "feed_items=0", "feed_items=1.0", "keyed=1"):
         with pytest.raises(TypeError, match=words):
@@ -80,9 +83,7 @@ def test_names_of_its_own_are_not_refused_and_built_in_messages_are_not_shown() 
         ("self.publish(self.news, 5)", "no topic"),
     ],
 )
-@in_all_shapes
-def test_a_handler_that_fails_never_happened_and_the_others_of_its_turn_did(code: str, text: str) -> None:
-    ground = Ground()
+def test_a_handler_that_fails_never_happened_and_the_others_of_its_turn_did(ground, code: str, text: str) -> None:
     ground.ask("self.table.update({1: [], 2: 2}); self.timer = self.after(1, see('timer'));")
     everything = (
         "self.seen.append(0); self.table[1].append(0); del self.table[2]; self.names.append('x'); self.limit = 1; "
@@ -94,17 +95,11 @@ def test_a_handler_that_fails_never_happened_and_the_others_of_its_turn_did(code
         ground.ask(everything + code)
     ground.run()
 
-    assert ground.ask("self.seen, dict(self.table), self.names, self.limit") == (
-        ["before", "timer"],
-        {1: [], 2: 2},
-        [],
-        5,
-    )
+    state = ground.ask("self.seen, dict(self.table), self.names, self.limit")
+    assert state == (["before", "timer"], {1: [], 2: 2}, [], 5)
 
 
-@in_all_shapes
-def test_an_answer_is_that_of_its_moment_and_a_refusal_is_no_failure() -> None:
-    ground = Ground()
+def test_an_answer_is_that_of_its_moment_and_a_refusal_is_no_failure(ground) -> None:
     first = ground.outside.ask(ref("a"), Do(code="self.seen"))
 
     ground.fails("self.seen.append(1); throw(Refused('no'))", "no", error=Refused)
@@ -147,40 +142,34 @@ def test_a_full_outbox_holds_up_senders_and_loses_nothing(process: str, monkeypa
     assert ground.ask("self.seen", "c") == list(range(6))
 
 
-@in_all_shapes
-def test_the_limit_of_an_outbox_holds_within_one_handler(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_limit_of_an_outbox_holds_within_one_handler(pair, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outbox, "SIZE_MAX", 3000)
-    ground = Ground(q={"b": Doer})
     tell = "[self.tell(Ref('b'), see('x' * 1000)) for _ in range({})];"
 
-    ground.ask(tell.format(3))
-    ground.run()
-    with pytest.raises(ActorFailed, match=r"Overloaded: a handler of a(:k)? sent b(:k)? more than"):
-        ground.ask(tell.format(4))
-    ground.ask(f"self.after(0, Do(code={tell.format(4)!r}));")
-    ground.run()
+    pair.ask(tell.format(3))
+    pair.run()
+    pair.fails(tell.format(4), r"Overloaded: a handler of a(:k)? sent b(:k)? more than")
+    pair.ask(f"self.after(0, Do(code={tell.format(4)!r}));")
+    pair.run()
 
-    assert ground.ask("len(self.seen)", "b") == 3
-    assert len(ground.ask(ListAside())) == 1  # it would never fit, so it does not come again and again
+    assert pair.ask("len(self.seen)", "b") == 3
+    assert len(pair.ask(ListAside())) == 1  # it would never fit, so it does not come again and again
 
 
-@in_all_shapes
-def test_a_told_message_that_fails_or_has_no_handler_is_set_aside() -> None:
-    ground = Ground(q={"b": Doer})
-    ground.ask("[self.tell(Ref('b'), each) for each in (Do(code='self.n += 1;'), Odd(), see(1))];")
-    ground.run()
+def test_a_told_message_that_fails_or_has_no_handler_is_set_aside(pair) -> None:
+    pair.ask("[self.tell(Ref('b'), each) for each in (Do(code='self.n += 1;'), Odd(), see(1))];")
+    pair.run()
 
-    assert ground.ask("self.seen", "b") == [1]
-    assert [(each.id[0], each.message) for name in "ab" for each in ground.ask(ListAside(), name)] == [
-        ("a", "Odd"),
-        ("b", "Do"),
-    ]
+    assert pair.ask("self.seen", "b") == [1]
+    parked = [(each.id[0], each.message) for name in "ab" for each in pair.ask(ListAside(), name)]
+    assert parked == [("a", "Odd"), ("b", "Do")]
+    pair.shell("b").parked.discard(ref("b").name, "Odd")
     with pytest.raises(ActorFailed, match="AttributeError"):
-        ground.give_back("b")
-    ground.ask("self.n = 0;", "b")
-    number = ground.give_back("b")
-    ground.fails(GiveBack(number=number), f"no message b[:#]{number} is parked", "b", error=Refused)
-    assert ground.ask("self.n", "b") == 1
+        pair.give_back("b")
+    pair.ask("self.n = 0;", "b")
+    number = pair.give_back("b")
+    pair.fails(GiveBack(number=number), f"no message b[:#]{number} is parked", "b", error=Refused)
+    assert pair.ask("self.n", "b") == 1
 
 
 @in_all_shapes
@@ -191,7 +180,7 @@ def test_a_session_is_for_durable_actors_and_commands_are_for_operators() -> Non
         letter = Letter(0, 0, 0, first_id(CLIENT_NUMBER, 1), 0, 0, 0, NO_MORE, Asked(1, (("$1", 1), (how, 1))))
         return rights.objection("@x", kind, "a", "@x", letter)
 
-    ground.fails("1", f"{Unhandled.__name__}: a (is not durable|has no keys)", "asker")
+    ground.fails("1", "Unhandled: a (is not durable|has no keys)", "asker")
     with pytest.raises(Forbidden):
         ground.virtual.result(ground.virtual.outside("p").ask(ref("b"), GetCopy(offset=0)))
     assert not objection(Do.wire, AGAIN)
@@ -212,21 +201,16 @@ def test_no_ask_of_a_dropped_session_is_done_again(monkeypatch: pytest.MonkeyPat
         assert box.asked(session, 1, 1, True) == "new"
         box.answered(session, 1, ("", b""))
 
-    attempts: list[Any] = [
-        ("$2", 1, 1, False),
-        ("$5", 1, 1, False),
-        ("$5", 2, 1, True),
-        ("$5", 1, 1, False),
-        ("$6", 1, 1, False),
-    ]
-    assert [box.asked(*each) for each in attempts] == ["done", "unknown", "new", "unknown", "new"]
+    attempts = [("$2", 1), ("$5", 1), ("$5", 2), ("$5", 1), ("$6", 1)]
+    verdicts = [box.asked(session, number, 1, is_first=number == 2) for session, number in attempts]
+    assert verdicts == ["done", "unknown", "new", "unknown", "new"]
     assert sorted(entries.values) == ["f", "s$6"]
 
 
 def test_a_wrong_use_of_self_is_named_and_none_works_outside_of_a_handler() -> None:
     ground = Ground()
     for function, text in [
-        (lambda actor: actor.tell(actor.ref, 5), "without Bulk, not a int"),
+        (lambda actor: actor.tell(Ref("a"), 5), "without Bulk, not a int"),
         (lambda actor: actor.tell(actor.ref, Big(content=b"")), "without Bulk, not a Big"),
         (lambda actor: actor.tell(actor.ref, Opaque(name="Do", body=b"")), "without Bulk, not a Opaque"),
         (lambda actor: actor.publish("news", see(1)), "has no topic 'news'"),
@@ -241,7 +225,7 @@ def test_a_wrong_use_of_self_is_named_and_none_works_outside_of_a_handler() -> N
 class Stocked(Doer):
     CONSTANT = [1]  # noqa: RUF012
     bare: ClassVar = [1]
-    typed: ClassVar[list[int]] = [1]
+    typed: ClassVar[list[Any]] = [1]
     stock = Table({"tea": [1]})
 
     @staticmethod

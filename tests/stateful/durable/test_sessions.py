@@ -218,7 +218,7 @@ def test_an_idempotency_key_holds_its_room_and_its_answer_until_it_expires(monke
     assert answers.names_of("ada") == ([] if hides_name else ["00 old ada"])
     assert answers.objection(LIFETIME_NS - 1)
 
-    assert answers.find("00 old ada", LIFETIME_NS) is None
+    assert (answers.find("00 old ada", LIFETIME_NS), answers.expiry_of("00 old ada")) == (None, 0)
     assert (answers.objection(LIFETIME_NS), answers.entities(), len(entries.values)) == ("", ["bob"], 1)
     assert answers.find("00 young bob", LIFETIME_NS).answer == ANSWER
 

@@ -281,8 +281,7 @@ NAMES = "[name for name in ('seen', 'table', 'names') if name in vars(self)]"
 
 
 @pytest.mark.parametrize("name", ["seen", "table", "names"], ids=["on_start", "class body", "setting"])
-def test_a_deleted_default_stays_deleted_until_it_is_set_again(shape: Shape, name: str) -> None:
-    ground = Ground()
+def test_a_deleted_default_stays_deleted_until_it_is_set_again(ground, name: str) -> None:
     ground.ask(f"del self.{name};")
     rest = [each for each in ("seen", "table", "names") if each != name]
     ground.fails(f"self.{name} = []; 1 / 0", "ZeroDivisionError")
@@ -296,8 +295,7 @@ def test_a_deleted_default_stays_deleted_until_it_is_set_again(shape: Shape, nam
     assert ground.ask(f"self.{name}") == [7]
 
 
-def test_an_export_has_its_own_deletions(shape: Shape) -> None:
-    ground = Ground()
+def test_an_export_has_its_own_deletions(ground) -> None:
     exports = []
     for code in ("self.x = 1;", "del self.seen;"):
         ground.ask(code)
@@ -315,8 +313,7 @@ class Newer(Doer):
         self.added = "default"
 
 
-def test_new_code_gives_a_new_attribute_its_default_and_no_deleted_one(shape: Shape) -> None:
-    ground = Ground()
+def test_new_code_gives_a_new_attribute_its_default_and_no_deleted_one(ground) -> None:
     ground.ask("del self.seen;")
 
     ground.deploy(type(Doer)("Doer", (Newer,), {"__module__": __name__}))

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import dataclasses
 import io
 import subprocess
 import sys
 import urllib.error
+from types import SimpleNamespace
 
 import httpx
 import pytest
 import requests
+from botocore.errorfactory import BaseClientExceptions, ClientError
 
 from zactor import Refused
 from zactor.kernel.versions import read_body
@@ -30,6 +33,7 @@ class Barred(Refused):
 
 
 HELD = {"near": [type("Near", (KeyError,), {})], "far": [[type("Far", (KeyError,), {})]], "other": int}
+Denied = type("Denied", (urllib.error.HTTPError,), {})
 
 
 def with_parts(error: BaseException, **parts: object) -> BaseException:
@@ -74,6 +78,7 @@ def test_a_class_without_a_name_in_its_module_is_found_by_a_short_path_or_by_its
     lost = []
     assert [type(error_from(stored_error(kind(), lost))) for kind in kinds] == [*kinds[:2], KeyError]
     assert lost == [("Far", "KeyError")]
+    assert stored_errors.classes_of_failure(kinds[1].wire, stored_error(Barred())) == {Barred}
     assert [class_at((__name__, "HELD", key)) for key in ("near", "other", "gone")] == [None] * 3
 
 
@@ -89,8 +94,30 @@ def test_the_objects_of_http_clients_are_kept_without_secrets_also_if_they_are_i
     found = again(error, response=response, request=request, bare=httpx.Response(503))
     assert (found.response.url, found.request.url, found.response.content) == (kept, kept, b"slow" if url else b"")
     assert (found.bare.status_code, found.__cause__.read()) == (503, b"pay")
+    assert isinstance(again(Denied("", 403, "no", None, None)), Denied)
     with pytest.raises(LookupError):
         library_errors.from_library_part(("headers", "builtins", "list", []))
+
+
+def test_the_parts_of_aiohttp_and_stripe_are_kept_without_secrets_and_only_whole(monkeypatch):
+    request, json_text = dataclasses.make_dataclass("RequestInfo", ["url", "method"]), type("ErrorObject", (str,), {})
+    monkeypatch.setitem(sys.modules, "aiohttp", SimpleNamespace(RequestInfo=request))
+    monkeypatch.setitem(sys.modules, "stripe", SimpleNamespace(ErrorObject=json_text))
+    parts = [library_errors.library_part(each, 2) for each in (request("/a?k", "GET"), *map(json_text, ("{}", "{ }")))]
+    assert parts == [("aiohttp.RequestInfo", "GET", "/a"), ("stripe.ErrorObject", "{}"), None]
+
+
+def test_a_class_of_botocore_is_caught_only_by_its_own_service_also_before_that_has_a_client():
+    def service(name: str, error: str = "Gone") -> type:
+        return type(name, (BaseClientExceptions,), {error: type(error, (ClientError,), {"__module__": path[0]})})
+
+    path = ("botocore.errorfactory", "Mail", "Gone")
+    others = service("Post"), service("Mail", "Other")
+    kind = class_at(path)
+    assert kind.__bases__ == (ClientError,)
+    own, _ = service("Mail"), service("Mail", "Other")
+    assert [issubclass(kind, each.Gone) for each in (own, others[0])] == [True, False]
+    assert [stored_errors.path_to(each({}, "Send")) for each in (kind, own.Gone)] == [path] * 2
 
 
 @pytest.mark.parametrize("has_cause", [False, True])
@@ -114,7 +141,7 @@ class Jammed(subprocess.SubprocessError):
 
 def test_a_text_of_unstored_parts_stays_and_a_class_that_is_gone_becomes_its_nearest_base(monkeypatch):
     lost = []
-    content = stored_error(again(Jammed(), file=sys), lost)
+    content = stored_error(again(Jammed(5), file=sys), lost)
     monkeypatch.delitem(globals(), "Jammed")
     content = stored_errors.migrated_error(content, Migration({}, "", is_upgrade=False))
     assert (repr(error_from(content)), lost) == ("SubprocessError('sys')", [])

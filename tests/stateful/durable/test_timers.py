@@ -6,8 +6,9 @@ import pytest
 
 from tests.stateful.durable.harness import Do, Doer, Ground, Odd, see
 from tests.stateful.durable.shapes import JOURNAL, KEYED, WITHOUT_KEYS, only_in
-from zactor import Duration, on
+from zactor import Cron, Duration, on
 from zactor.stateful.durable.messages import ListAside
+from zactor.stateful.durable.timers import timers_in
 
 pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("shape")]
 
@@ -76,8 +77,23 @@ def test_a_changed_timer_keeps_its_number_and_a_cancelled_one_stays_so(changed):
     assert ground.ask("len(self.seen)") == 2
 
 
-def test_it_goes_on_after_its_handler_has_raised_and_outlives_restarts_until_it_cancels_itself():
-    ground = Ground()
+@only_in(JOURNAL)  # all shapes share the declarations
+def test_changed_timers_are_matched_by_their_messages_and_a_new_line_counts_at_once(monkeypatch):
+    ground = ticking((100, "x"), (100, "y"))
+    ground.given = {}
+    for declared, expected in [
+        ([(50, see("y")), (60, see("x")), (9, Odd())], {1: 60, 2: 50, 5: 9}),
+        ([(70, see("y")), (8, Odd())], {2: 70, 5: 8}),
+        ([(80, see("z")), (Cron("0 9 * * *", "UTC"), Odd())], {2: 80, 5: 86_400}),
+    ]:
+        monkeypatch.setattr(Upgraded, "DECLARED", declared)
+        ground.deploy(Upgraded)
+        timers = timers_in(ground.context().entries)
+        assert {number: timer.span_ns // SECOND for number, timer in timers.items()} == expected
+    assert timers[5].due_ns // SECOND % 86_400 == 9 * 3600
+
+
+def test_it_goes_on_after_its_handler_has_raised_and_outlives_restarts_until_it_cancels_itself(ground):
     code = (
         "self.seen.append(1 / (round((self.now_ns() - self.began_ns) / 1e10) - 3)); "
         "len(self.seen) == 3 and self.cancel(self.timer)"
@@ -122,8 +138,7 @@ def test_a_timer_that_is_due_fires_at_the_start_whatever_the_clock_did(error_ns,
 
 
 @only_in(JOURNAL)  # it writes an entry; `test_shapes.py` moves timers between computers
-def test_the_steady_clock_of_another_boot_makes_no_timer_due():
-    ground = Ground()
+def test_the_steady_clock_of_another_boot_makes_no_timer_due(ground):
     ground.ask("self.after(100, see('due'));")
     entries = ground.context().entries
     entries.put("t1", (*entries.values["t1"][:4], 77, 1))
@@ -135,9 +150,12 @@ def test_the_steady_clock_of_another_boot_makes_no_timer_due():
 
 
 class Upgraded(Doer, version=2):
+    DECLARED = ((10, Odd()),)
+
     def on_start(self) -> None:
         super().on_start()
-        self.every(10, Odd())
+        for each in self.DECLARED:
+            self.every(*each)
 
     def upgrade(self, version: int) -> None:
         self.seen.append(f"was {version}")
@@ -174,8 +192,7 @@ def test_a_changed_interval_ends_no_later_than_the_old_or_the_new_one_would(befo
 
 
 @only_in(JOURNAL)  # a shard has its timers sorted on the disk
-def test_timers_that_became_due_during_a_stop_fire_in_the_order_of_their_times():
-    ground = Ground()
+def test_timers_that_became_due_during_a_stop_fire_in_the_order_of_their_times(ground):
     ground.ask("[self.after(seconds, see(seconds)) for seconds in (3, 1, 2)];")
     ground.kill("p")
     ground.run(5)

@@ -50,33 +50,42 @@ def test_a_failing_timer_stays_until_there_is_room_to_park_it_and_a_dropped_mess
 
 
 @only_in(JOURNAL, KEYED)
-def test_a_refusal_of_a_told_message_or_a_timer_keeps_its_changes_and_parks_nothing() -> None:
-    ground = Ground(q={"b": Doer})
+def test_a_refusal_of_a_told_message_or_a_timer_keeps_its_changes_and_parks_nothing(pair) -> None:
     refusing = Do(code="self.seen.append(1); throw(Refused('no'))")
 
-    ground.ask(f"self.tell(Ref('a'), Do(code={refusing.code!r}));", "b")
-    ground.ask(f"self.after(0, Do(code={refusing.code!r}));")
-    ground.ask("self.after(0, Do(code='object()'));")  # nobody gets this result, so it need not be storable
-    ground.run(0.3)
+    pair.ask(f"self.tell(Ref('a'), Do(code={refusing.code!r}));", "b")
+    pair.ask(f"self.after(0, Do(code={refusing.code!r}));")
+    pair.ask("self.after(0, Do(code='object()'));")  # nobody gets this result, so it need not be storable
+    pair.run(0.3)
 
-    ground.fails(refusing, "no", error=Refused)
-    assert (ground.ask("self.seen"), ground.ask(ListAside()), len(ground.logged("refused"))) == ([1, 1, 1], (), 3)
+    pair.fails(refusing, "no", error=Refused)
+    assert (pair.ask("self.seen"), pair.ask(ListAside()), len(pair.logged("refused"))) == ([1, 1, 1], (), 3)
 
 
+@pytest.mark.parametrize("how", ["after", "every"])
 @only_in(JOURNAL, KEYED)
-def test_a_timer_that_finds_an_outbox_full_comes_again_and_counts_once(monkeypatch) -> None:
+def test_a_timer_that_finds_an_outbox_full_comes_again_and_counts_once(pair, monkeypatch, how) -> None:
     monkeypatch.setattr(outbox, "MESSAGES_MAX", 1)
-    ground = Ground(q={"b": Doer})
-    ground.pause("q")
-    code = "self.seen.append(2); self.tell(Ref('b'), see(2));"
-    ground.ask(f"self.tell(Ref('b'), see(1)); self.after(0, Do(code={code!r}));")
-    ground.run(0.5)
-    assert ground.ask("self.seen") == []
+    pair.pause("q")
+    code = "self.seen.append(2); self.tell(Ref('b'), see(2)); self.cancel(1);"
+    pair.ask(f"self.tell(Ref('b'), see(1)); self.{how}(0.1, Do(code={code!r}));")
+    pair.run(0.5)
+    assert pair.ask("self.seen") == []
 
-    ground.resume("q")
-    ground.run(1)
+    pair.resume("q")
+    pair.run(1)
 
-    assert (ground.ask("self.seen"), ground.ask("self.seen", "b"), ground.ask(ListAside())) == ([2], [1, 2], ())
+    assert (pair.ask("self.seen"), pair.ask("self.seen", "b"), pair.ask(ListAside())) == ([2], [1, 2], ())
+
+
+@only_in(JOURNAL)  # all shapes share the delivery
+def test_children_that_were_told_leave_nothing_behind() -> None:
+    ground = Ground(q=dict.fromkeys(("pool/0", "pool/child", "plain"), Plain))
+    for name in ground.processes["q"]:
+        ground.ask(f"self.tell(Ref('{name}'), see(1));")
+        ground.run(0.6)
+    assert list(ground.shell().store.sent_numbers()) == ["nopool/0", "noplain"]
+    assert list(ground.shell().delivery.receivers.plain) == ["pool/child", "plain"]
 
 
 @only_in(JOURNAL, ONE_COPY)
@@ -93,24 +102,22 @@ def test_a_plain_receiver_gets_no_message_again_after_a_crash_of_the_sender() ->
 
 
 @only_in(JOURNAL, ONE_COPY)
-def test_a_told_message_that_changes_nothing_is_not_handled_again_after_a_crash_of_both_sides() -> None:
-    ground = Ground(q={"b": Doer})
-    ground.ask("None", "b")
-    ground.ask("""self.tell(Ref('b'), Do(code="self.limit == 5 or self.seen.append(1)"));""")
-    ground.run(0.05)
+def test_a_told_message_that_changes_nothing_is_not_handled_again_after_a_crash_of_both_sides(pair) -> None:
+    pair.ask("None", "b")
+    pair.ask("""self.tell(Ref('b'), Do(code="self.limit == 5 or self.seen.append(1)"));""")
+    pair.run(0.05)
 
-    ground.kill("p")
-    ground.given = {"limit": 0}
-    ground.restart("q")
-    ground.restart("p")
-    ground.run(0.3)
+    pair.kill("p")
+    pair.given = {"limit": 0}
+    pair.restart("q")
+    pair.restart("p")
+    pair.run(0.3)
 
-    assert ground.ask("self.seen", "b") == []
+    assert pair.ask("self.seen", "b") == []
 
 
 @only_in(JOURNAL, KEYED)
-def test_each_sort_of_change_alone_outlives_a_kill_right_after_its_answer() -> None:
-    ground = Ground()
+def test_each_sort_of_change_alone_outlives_a_kill_right_after_its_answer(ground) -> None:
     ground.ask("self.table.update({1: [], 2: []}); self.timer = self.after(3, see('cancelled'));")
     draw = "self.rng.random()"
     changes = [
@@ -132,21 +139,20 @@ def test_each_sort_of_change_alone_outlives_a_kill_right_after_its_answer() -> N
 
 
 @only_in(JOURNAL)  # the timers of a shard are rows
-def test_no_stranger_fires_a_timer() -> None:
-    ground = Ground()
+def test_no_stranger_fires_a_timer_and_one_that_is_due_can_still_be_cancelled(ground) -> None:
     number = ground.ask("self.after(1, see('due'))")
+    ground.ask("self.after(0, Do(code='self.cancel(3)')); self.after(0, see('cancelled'))")
 
     ground.say("a", Due(message="Do", timer=number))
 
     assert ground.ask("self.seen") == []
     ground.run(1.1)
-    assert ground.ask("self.seen") == ["due"]
+    assert (ground.ask("self.seen"), ground.cell("a").last_error or "") == (["due"], "")
 
 
 @pytest.mark.parametrize("way", ["ask", "self.after(0.01, {})", "self.tell(self.ref, {})"])
 @only_in(JOURNAL, KEYED)  # `test_crashes.py` has all ways in all shapes
-def test_a_message_that_kills_an_active_object_twice_is_parked(way: str) -> None:
-    ground = Ground()
+def test_a_message_that_kills_an_active_object_twice_is_parked(ground, way: str) -> None:
     ground.ask(see(1))
 
     if way == "ask":
@@ -159,27 +165,25 @@ def test_a_message_that_kills_an_active_object_twice_is_parked(way: str) -> None
 
 
 @only_in(JOURNAL)  # all shapes share the transaction
-def test_a_message_that_may_be_dropped_fails_no_handler_at_a_full_outbox(monkeypatch) -> None:
+def test_a_message_that_may_be_dropped_fails_no_handler_at_a_full_outbox(pair, monkeypatch) -> None:
     monkeypatch.setattr(outbox, "MESSAGES_MAX", 1)
-    ground = Ground(q={"b": Doer})
 
-    ground.ask("[self.tell(type(self.ref)('b', drop=True), see(each)) for each in (1, 2)];")
-    ground.run(0.3)
+    pair.ask("[self.tell(type(self.ref)('b', drop=True), see(each)) for each in (1, 2)];")
+    pair.run(0.3)
 
-    assert ground.ask("self.seen", "b") == [1]
+    assert pair.ask("self.seen", "b") == [1]
 
 
 @only_in(ONE_COPY, THREE_COPIES)  # an entity handles it anyway, and without copies the handler's error is logged
-def test_a_plain_tell_that_fails_at_a_full_outbox_is_a_dead_letter(monkeypatch) -> None:
+def test_a_plain_tell_that_fails_at_a_full_outbox_is_a_dead_letter(pair, monkeypatch) -> None:
     monkeypatch.setattr(outbox, "MESSAGES_MAX", 2)
-    ground = Ground(q={"b": Doer})
-    ground.kill("q")
+    pair.kill("q")
 
     for number in range(3):
-        ground.say("a", Do(code=f"self.seen.append({number}); self.tell(Ref('b'), see({number}))"))
+        pair.say("a", Do(code=f"self.seen.append({number}); self.tell(Ref('b'), see({number}))"))
 
-    assert ground.ask("self.seen") == [0, 1]
-    assert ground.outside._cell.kernel.dead["full"] == 1
+    assert pair.ask("self.seen") == [0, 1]
+    assert pair.outside._cell.kernel.dead["full"] == 1
 
 
 class Obsolete(Doer, version=2):
@@ -188,8 +192,7 @@ class Obsolete(Doer, version=2):
 
 
 @only_in(KEYED)
-def test_a_message_for_an_entity_whose_upgrade_erases_it_goes_to_a_new_entity() -> None:
-    ground = Ground()
+def test_a_message_for_an_entity_whose_upgrade_erases_it_goes_to_a_new_entity(ground) -> None:
     ground.ask("self.seen.append(1); self.table[1] = 1;")
     ground.deploy(Obsolete)
 
@@ -229,8 +232,7 @@ def test_a_periodic_timer_whose_handler_is_gone_is_parked_once_and_ends() -> Non
 
 
 @only_in(JOURNAL)  # all shapes share the start
-def test_another_class_of_the_same_version_does_not_take_a_state() -> None:
-    ground = Ground()
+def test_another_class_of_the_same_version_does_not_take_a_state(ground) -> None:
     ground.ask(see(1))
 
     ground.deploy(Ticker)
@@ -239,17 +241,16 @@ def test_another_class_of_the_same_version_does_not_take_a_state() -> None:
 
 
 @only_in(JOURNAL, KEYED)
-def test_a_message_that_its_sender_has_parked_is_no_loss_and_reaches_the_new_code_of_its_receiver() -> None:
-    ground = Ground(q={"b": Doer})
-    ground.ask("self.tell(Ref('b'), see(1)); self.tell(Ref('b'), Odd());")
-    ground.run(0.2)
-    ground.processes["q"]["b"] = type(Doer)("Doer", (Ticker,), {})
+def test_a_message_that_its_sender_has_parked_is_no_loss_and_reaches_the_new_code_of_its_receiver(pair) -> None:
+    pair.ask("self.tell(Ref('b'), see(1)); self.tell(Ref('b'), Odd());")
+    pair.run(0.2)
+    pair.processes["q"]["b"] = type(Doer)("Doer", (Ticker,), {})
     for process in "pq":
-        ground.restart(process)
-    ground.give_back()
-    ground.run(0.2)
-    assert (ground.ask("self.cancel(1)", "b"), ground.ask(ListAside())) == (True, ())
-    assert [len(ground.logged(each)) for each in ("message_given_back", "state_outdated")] == [1, 0]
+        pair.restart(process)
+    pair.give_back()
+    pair.run(0.2)
+    assert (pair.ask("self.cancel(1)", "b"), pair.ask(ListAside())) == (True, ())
+    assert [len(pair.logged(each)) for each in ("message_given_back", "state_outdated")] == [1, 0]
 
 
 @pytest.mark.parametrize(("name", "kind"), [("b", Doer), ("plain", Plain)])
