@@ -81,3 +81,10 @@ def digest_of(values: object) -> int:
         return crc32c(blanked(encode(values)))
     except Exception:  # a value that cannot be encoded is represented by its text, without addresses
         return crc32c(re.sub(" at 0x[0-9a-f]+", "", repr(values)).encode())
+
+
+def as_recorded(cell: Cell, number: int) -> int:
+    """Give the recording of an actor a number that a replay could not compute. In a replay, return the recorded one."""
+    tap = cell.kernel.tap
+    recorded: int = number if tap is None else tap.reading(cell, number)
+    return recorded

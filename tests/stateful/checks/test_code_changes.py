@@ -54,6 +54,10 @@ def other_result(call: str) -> Case:
     return Case(made(call), ("-> int", "-> Decimal"), refusal, ("-> Decimal", "-> int | Decimal"), (1990,))
 
 
+def new_fields(before: str = "", after: str = "") -> Case:
+    return Case(LINE, ("    qty: int = 1\n", f"{before}    qty: int = 1\n{after}"))
+
+
 def free(old: str, new: str) -> Case:
     return Case(made(old), (made(old), made(new)))
 
@@ -209,24 +213,12 @@ ROWS = {
         free("things.book, 'rome'", "bare(things.book), 'rome', retries=3, timeout_s=5"),
     ],
     ("An argument is now passed by name or by `partial`, or its class gets a field with a default.", "free"): [
-        Case(
-            LINE,
-            (
-                "    qty: int = 1\n",
-                "    qty: int = 1\n" + "".join(f"    new{number}: int = 0\n" for number in range(9)),
-            ),
-        ),
-        Case(
-            LINE,
-            ("    qty: int = 1\n", "    qty: int = 1\n    id: Any = dataclasses.field(default_factory=lambda: 5)\n"),
-        ),
+        new_fields(after="".join(f"    new{number}: int = 0\n" for number in range(9))),
+        new_fields(after="    id: Any = dataclasses.field(default_factory=lambda: 5)\n"),
         free("things.book, 'rome', 2", "things.book, nights=2, what='rome'"),
         free("things.book, 'rome', 2", "functools.partial(things.book, 'rome'), 2"),
         free("things.book, {'a': 1, 'b': {'x', 'y'}}", "things.book, {'b': {'y', 'x'}, 'a': 1}"),
-        Case(
-            LINE,
-            ("    qty: int = 1\n", "    tags: list[str] = dataclasses.field(default_factory=list)\n    qty: int = 1\n"),
-        ),
+        new_fields(before="    tags: list[str] = dataclasses.field(default_factory=list)\n"),
     ],
     ("An argument is a secret, a client with new credentials, or a time that differs in each replay.", "free"): [
         Case(made("things.book, self.token, f'Bearer {self.token.reveal()}'"), ("first-token", "second-token")),

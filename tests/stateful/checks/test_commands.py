@@ -228,9 +228,7 @@ def test_a_retry_of_all_finds_the_message_that_its_sender_has_parked(own_depot):
 
 
 @pytest.mark.extra
-@pytest.mark.parametrize(
-    "how", ["up", *(pytest.param(each, marks=pytest.mark.extra) for each in ("restart", "start", "down"))]
-)
+@pytest.mark.parametrize("how", ["up", "restart", "start", "down"])
 def test_a_lower_retention_erases_runs_only_with_yes(how):
     with started({"shipping": NODES["shipping"]}) as depot:
         for key in "12":

@@ -41,11 +41,8 @@ def test_a_parked_run_excuses_no_waiting_one(monkeypatch: pytest.MonkeyPatch, wa
 
     checks = [deployment.check_of_runs("audits", kind) for kind in (Audit, OtherStepOfTheParked, OtherFirstStep)]
 
-    assert [(bool(each.objection()), each.only_parked) for each in checks] == [
-        (False, True),
-        (True, True),
-        (True, False),
-    ]
+    verdicts = [(bool(each.objection()), each.only_parked) for each in checks]
+    assert verdicts == [(False, True), (True, True), (True, False)]
 
 
 @pytest.fixture

@@ -40,10 +40,6 @@ class Done(Message[None]):
     error: str = ""
 
 
-class Rung(Message[list[str]]):
-    pass
-
-
 def fail() -> None:
     raise OSError("away")
 
@@ -73,10 +69,6 @@ class Bell(Actor, durable=True):
     @on
     def done(self, _message: Done) -> None:
         self.rung.append("step")
-
-    @on
-    def show(self, _message: Rung) -> list[str]:
-        return self.rung
 
 
 class Bells(Bell, keyed=True):
@@ -193,7 +185,7 @@ def test_the_timers_of_the_code_are_listed_and_only_consent_removes_those_of_one
     virtual.run(15)
 
     assert json.loads(said)["removed"] == 2 * len(addresses)
-    assert [virtual.ask(address, Rung()) for address in addresses] == [["declared", "again", "step"]] * len(addresses)
+    assert [virtual.actor(address).rung for address in addresses] == [["declared", "again", "step"]] * len(addresses)
 
 
 @pytest.mark.parametrize(("kind", "address"), [(Bell, "bell"), (Bells, "bell:a")])
@@ -206,7 +198,7 @@ def test_a_removal_outlives_a_kill_and_never_takes_the_timer_of_a_step(simulated
     simulated.kill(address)
     simulated.run(17)
 
-    assert sorted(simulated.ask(address, Rung())) == ["again", "declared", "step"]
+    assert sorted(simulated.actor(address).rung) == ["again", "declared", "step"]
 
 
 def test_an_erasure_needs_consent_and_says_what_became_of_each_entity(virtual, state):

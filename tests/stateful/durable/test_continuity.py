@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.stateful.durable.harness import Ground
+from tests.stateful.durable.harness import Doer, Ground
 from tests.stateful.durable.shapes import JOURNAL, ONE_COPY, Shape, only_in
 from zactor import Actor, Message, Ref, on
 from zactor.kernel.queries.inspection import inspect
@@ -45,10 +45,6 @@ class PlainNotebook(Actor):
 
 
 class Notebook(PlainNotebook, durable=True):
-    pass
-
-
-class DeafNotebook(Actor, durable=True):
     pass
 
 
@@ -161,7 +157,7 @@ def test_an_older_receiver_is_noticed_by_a_sender_that_has_started_again(stage: 
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-@pytest.mark.parametrize("before", [PlainNotebook, DeafNotebook])
+@pytest.mark.parametrize("before", [PlainNotebook, Doer])
 def test_messages_that_a_receiver_never_kept_are_no_loss(before: type[Actor], restarts: bool) -> None:
     with Simulated(1) as stage:
         stage.add("till", Till, book=stage.add("book", before))

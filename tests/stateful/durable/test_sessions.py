@@ -31,8 +31,7 @@ def restarted(entries: Entries, disk: dict[str, object]) -> Entries:
 @pytest.mark.parametrize("seed", range(4))
 def test_a_client_gets_each_answer_again_until_it_has_confirmed_it_and_nothing_runs_twice(seed: int) -> None:
     rng = Random(seed)
-    disk: dict[str, object] = {}
-    entries = Entries({})
+    entries, disk = Entries({}), {}
     sessions = ClientSessions(entries)
     done: set[int] = set()
     confirmed = 1
@@ -63,8 +62,7 @@ ROOM_FOR_TWO = [("SESSIONS_MAX", 2), ("ANSWERS_SIZE_MAX", 2 * answer_size(ANSWER
 @pytest.mark.parametrize("bound", ROOM_FOR_TWO, ids=str)
 def test_the_client_that_was_silent_for_longest_loses_its_session(monkeypatch, bound, restarts: bool) -> None:
     monkeypatch.setattr(client_sessions, *bound)
-    disk: dict[str, object] = {}
-    entries = Entries({})
+    entries, disk = Entries({}), {}
     sessions = ClientSessions(entries)
 
     for name, number in ((A, 1), (B, 1), (A, 2), (A, 3), (C, 1)):
@@ -82,8 +80,7 @@ def test_the_client_that_was_silent_for_longest_loses_its_session(monkeypatch, b
 @pytest.mark.parametrize("bound", ROOM_FOR_TWO, ids=str)
 def test_the_router_that_was_silent_for_longest_loses_its_session(monkeypatch, bound, restarts: bool) -> None:
     monkeypatch.setattr(ordered_sessions, *bound)
-    disk: dict[str, object] = {}
-    entries = Entries({})
+    entries, disk = Entries({}), {}
     sessions = OrderedSessions(entries)
 
     for name, number in ((B, 1), (A, 1), (B, 2), (A, 2), (B, 3), (C, 1)):
@@ -107,8 +104,7 @@ def test_a_session_whose_id_could_outrank_all_later_ones_is_refused(name: str) -
 @pytest.mark.parametrize("seed", range(4))
 def test_a_new_leader_has_each_answer_for_which_a_router_waits(seed: int) -> None:
     rng = Random(seed)
-    disk: dict[str, object] = {}
-    entries = Entries({})
+    entries, disk = Entries({}), {}
     sessions = OrderedSessions(entries)
     answers = {}
     lowest = 1

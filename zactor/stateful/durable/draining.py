@@ -107,6 +107,9 @@ class NodeSteps:
         self._stop_ns = 0  # when the stop began; 0 before
         self._awaited: set[str] | None = None  # the other processes that may still drain; None until they are asked
 
+    def __contains__(self, runner: Drainable) -> bool:
+        return runner in self._runners
+
     def add(self, runner: Drainable) -> None:
         """Take a new runner."""
         self._runners[runner] = None

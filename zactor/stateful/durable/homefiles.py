@@ -159,7 +159,10 @@ def renamed(entries: dict[str, Any], names: Mapping[str, str]) -> dict[str, Any]
 def _readdressed(outgoing: list[Any], name: str) -> list[Any]:
     """Return an `OUTGOING` entry for a renamed receiver. An entry with a trace context has the address, too."""
     kind, body, *optional = outgoing
-    return [kind, body, name, *optional[1:]] if optional else outgoing
+    if not optional:
+        return outgoing
+    _old_address, *trace = optional
+    return [kind, body, name, *trace]
 
 
 def _remove_unused(state: Path) -> None:

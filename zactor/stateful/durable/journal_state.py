@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.addresses import channel_of
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, sender_name
+from zactor.kernel.tap import as_recorded
 from zactor.stateful.durable.commits import RECORDS_MAX
 from zactor.stateful.durable.delivery import KnownReceivers
 from zactor.stateful.durable.entries import EPOCH, NUMBER, OUTGOING, STRIKES, Changes, Entries, outgoing_entries
@@ -167,8 +168,7 @@ class JournalState:
 
     def recorded(self, fact: bool) -> bool:
         """Give the recording a fact. In a replay, return the recorded one."""
-        tap = self._cell.kernel.tap
-        return fact if tap is None else bool(tap.reading(self._cell, int(fact)))
+        return bool(as_recorded(self._cell, int(fact)))
 
     def _suspect_returns(self, suspect: Suspect) -> None:
         """Remove a message's strikes with the record of this turn. After another death the marker has the count."""

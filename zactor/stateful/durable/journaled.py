@@ -48,7 +48,7 @@ from zactor.stateful.durable.shell import HELD
 from zactor.stateful.durable.state_store import DurableRequest
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.store import DurableStore, store_of
-from zactor.stateful.durable.timers import CANCELLED, FULL_NS, Timers, must_park, timers_in
+from zactor.stateful.durable.timers import BY_PERMIT_NS, CANCELLED, FULL_NS, Timers, must_park, timers_in
 from zactor.stateful.feeds.writing import feed_of, follow_on
 from zactor.stateful.holds.of_actors import hold_warnings
 from zactor.stateful.limits.process import limit_counts, limit_warnings
@@ -100,8 +100,11 @@ class JournaledActor(DurableContext):
         assert not self.must_write, "the changes of a turn go into its record"
         assert not self.timers.changes, "the timers of a transaction are set or discarded at its end"
         assert shell.must_write or not shell.commits.held, "a held effect waits for a record"
-        waiting = {number for number, timer in timers_in(self.entries).items() if timer.sort != CANCELLED}
-        assert waiting == self.timers.tokens.keys(), "each stored timer will wake the actor, and no other timer will"
+        waiting = {number: timer for number, timer in timers_in(self.entries).items() if timer.sort != CANCELLED}
+        assert waiting.keys() == self.timers.tokens.keys(), "each stored timer will wake the actor, and no other will"
+        for number, timer in waiting.items():
+            needs_permit = timer.due_ns == BY_PERMIT_NS and not self._kernel.is_on_hold
+            assert self.timers.is_queued(number) == needs_permit, "only a permit fires the timer of a queued step"
         if self._store.is_idle:
             self._assert_synced(self._store.journals.states[self.name])
 

@@ -165,8 +165,7 @@ class Journals:
         for part in parts:
             self._can_append = part is parts[-1]
             await self.append(self._journal, part)
-        if parts:
-            self._length.note(self._present_length())
+        self._length.note(self._present_length())
         if not self._length.is_written:  # the disk was full at the start
             await self._length.write(self._length.known)
         most = max(self.snapshot_bytes, self._snapshot_size)

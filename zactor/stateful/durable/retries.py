@@ -124,6 +124,7 @@ def fix_wait(error: RetryAfter, wall_ns: int) -> str:
 
 def pause_after(cell: Cell, options: StepOptions, ended: StepEnded) -> int:
     """Return the nanoseconds between a failed attempt and the next one."""
+    from zactor.kernel.tap import as_recorded
     from zactor.stateful.durable.stored_errors import StoredError  # only now: users import this module for `RetryAfter`
 
     usual_ns = options.pause_after(ended.attempt)
@@ -133,8 +134,8 @@ def pause_after(cell: Cell, options: StepOptions, ended: StepEnded) -> int:
     asked_ns: int = loads(attributes[_WAIT]) if _WAIT in attributes else _NO_WAIT
     has_jitter = getattr(cell.kernel.world, "has_jitter", True)
     share = zlib.crc32(f"{ended.attempt} {ended.key}".encode()) % _SHARES if has_jitter else 0
-    if (tap := cell.kernel.tap) is not None:  # a replay has another world, and may lack the attributes of the error
-        asked_ns = tap.reading(cell, asked_ns)
-        share = tap.reading(cell, share)
+    # A replay has another world, and may lack the attributes of the error.
+    asked_ns = as_recorded(cell, asked_ns)
+    share = as_recorded(cell, share)
     pause_ns = usual_ns if asked_ns == _NO_WAIT else asked_ns
     return pause_ns + min(pause_ns // JITTER_PARTS, JITTER_NS_MAX) * share // _SHARES

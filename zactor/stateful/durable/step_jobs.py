@@ -12,7 +12,7 @@ import msgspec
 
 from zactor.backoff import Backoff
 from zactor.errors import Refused
-from zactor.kernel.cell import Mail, Wait
+from zactor.kernel.cell import NOTHING, Mail, Wait
 from zactor.message import BUILT_IN, Message
 from zactor.stateful.durable.attempts import Attempt
 from zactor.stateful.durable.stored_errors import error_text
@@ -134,7 +134,7 @@ class StepJob(msgspec.Struct, eq=False):
     limit: StepLimit | None = None
     since_ns: int = 0
     is_alone: bool = False  # the step outlives the entity `owner`, so an erasure does not cancel the step
-    mail: Mail | None = None
+    mail: Mail = msgspec.field(default_factory=lambda: NOTHING)  # the cause, from the commit on
     wait: Wait | None = None
     gated_call: Wait | None = None
     deadline_ns: int = 0

@@ -33,11 +33,11 @@ from msgspec.structs import replace
 from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Cancelled, Failure, OutcomeUnknown, Refused, Unhandled, ZactorError
 from zactor.kernel.asking.numbered import ask_numbered
-from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, without_ask
+from zactor.kernel.cell import Cell, Mail, Wait, without_ask
 from zactor.kernel.events import StepOwner, step_owner
 from zactor.kernel.formats.wire import IsDurable
 from zactor.kernel.interface import RuntimeKernel
-from zactor.kernel.tap import Tap
+from zactor.kernel.tap import Tap, as_recorded
 from zactor.message import Message, Ref
 from zactor.stateful.durable.attempt_hooks import HookedFunction, hooks_of
 from zactor.stateful.durable.attempts import KEY_PARAMETER, Attempt, StepAsk, traits_of, with_attempt
@@ -110,9 +110,14 @@ class StepRunner:
         free_places = RUNNING_MAX - (len(self._running) - limited_count)
         assert free_places >= 0, "at most `RUNNING_MAX` attempts run without a limit"
         assert not (self._waiting and free_places), "no attempt waits while a place is free"
+        if self._gate is not None and self in self._of_node:  # else the runner is closed
+            assert self._gate.is_paused == self._is_draining, "the gate is shut during a drain, and only then"
+        assert all(job.limit is None for job in self._waiting), "only its limit holds back a limited attempt"
         for job in self._running:
             assert job.admitted_ns is not None, "an attempt begins only after the commit of its turn"
             assert job.ended is None, "an attempt that has ended gives up its place"
+            assert job.wait is not None, "an attempt that has a place has a wait for its result"
+            assert job.batches is None or self._cell.sharding is None, "a shard records no batches of items"
             if _has_returned(job):
                 continue
             if job.deadline_ns:
@@ -148,11 +153,8 @@ class StepRunner:
     def message_to_queue(self, owner: str, step: str, key: str, limit: StepLimit) -> StepDueByPermit | None:
         """Return the timer message for a step whose attempt has waited long for a permit, or else None."""
         waiter = self.gate.waiter_to_queue(owner, key)
-        since_ns = 0 if waiter is None else waiter.since_ns
-        is_async = int(waiter is not None and waiter.is_async)
-        if (tap := self._kernel.tap) is not None:  # a replay has no permits
-            since_ns = tap.reading(self._cell, since_ns)
-            is_async = tap.reading(self._cell, is_async)
+        since_ns = as_recorded(self._cell, 0 if waiter is None else waiter.since_ns)  # a replay has no permits
+        is_async = as_recorded(self._cell, int(waiter is not None and waiter.is_async))
         if not since_ns:
             return None
         return StepDueByPermit(
@@ -174,8 +176,8 @@ class StepRunner:
                 job.batches.close()
             if job in self._running:
                 self._remove_running(job)
-            if job.wait is not None and job.wait.is_pending:
-                self._kernel.waits.forget(job.wait)
+            if (wait := _pending_wait(job)) is not None:
+                self._kernel.waits.forget(wait)
 
     def losses_after(self, owner: str, step: str, key: str, losses: int) -> int:
         """Return the new count of an attempt that was given to `add` before, or that is held. See `lost_steps.py`."""
@@ -306,13 +308,15 @@ class StepRunner:
 
     def _emitted(self, job: StepJob, bodies: list[bytes]) -> None:
         """Take a batch from the world, between two turns."""
-        if job.wait is None or _has_returned(job):  # a timeout or a stop has ended the attempt
+        if _pending_wait(job) is None:  # a timeout or a stop has ended the attempt
             return
         if job.batches is not None:
             job.batches.add(bodies)
         elif not job.is_alone:
             self._take_items(job, bodies)
-        elif job.signals is not None and job.signals._emitter is not None:  # the feed was erased with its entity
+        else:  # the feed was erased with its entity
+            assert job.signals is not None, "an attempt has its signals until its end"
+            assert job.signals._emitter is not None, "the batch has come from that emitter"
             job.signals._emitter.release(bodies)
 
     # --- a stop or a handover
@@ -432,7 +436,7 @@ class StepRunner:
         if kernel.log_debug:
             self._log("debug", "step_began", job, {}, is_turn=False)
         job.gated_call = node.background.new_wait(function_ended)
-        kernel.run_for(job.mail or NOTHING, self._call, job, job.gated_call.id, operation)
+        kernel.run_for(job.mail, self._call, job, job.gated_call.id, operation)
 
     def _call(self, job: StepJob, token: int, operation: Call | InThread) -> None:
         kernel = self._kernel
@@ -445,7 +449,7 @@ class StepRunner:
         # Not the variables of the handler that has made the step: an attempt after a crash would lack them.
         variables = (self._cell.variables if job.variables is None else job.variables).copy()
         variables.run(step_owner.set, StepOwner(self._cell.name, job.owner))  # for its log events and prints
-        if self._cell.spans is None and (job.mail is None or job.mail.trace is None):
+        if self._cell.spans is None and job.mail.trace is None:
             variables.run(kernel.world.begin, token, operation)
         else:
             mail = self._traces.begin_attempt(job, variables)
@@ -479,8 +483,8 @@ class StepRunner:
     def _has_given_up(self, signals: Attempt, error: BaseException) -> bool:
         """Return whether a function has raised `Cancelled` because of a cancellation or a stop."""
         has_given_up = int(isinstance(error.__cause__, Cancelled) and (signals.is_cancelled or signals.is_stopping))
-        tap = self._kernel.tap if self._cell.sharding is None else None  # the replay of an entity has no attempts
-        return bool(has_given_up if tap is None else tap.reading(self._cell, has_given_up))
+        is_recorded = self._cell.sharding is None  # the replay of an entity has no attempts
+        return bool(as_recorded(self._cell, has_given_up) if is_recorded else has_given_up)
 
     def _give_back(self, jobs: list[StepJob]) -> None:
         """Tell each owner that these attempts have neither ended nor been lost."""
@@ -515,13 +519,13 @@ class StepRunner:
     def _stop(self, job: StepJob, error: Exception | None) -> None:
         if job.signals is not None:
             job.signals._end()
-        if job.wait is not None and job.wait.is_pending:
+        if (wait := _pending_wait(job)) is not None:
             if job.gated_call is not None:
                 self.gate.node.left_calls[job.gated_call.id] = job.name
-                self.gate.node.background.interrupt(job.gated_call, is_async=isinstance(job.wait.operation, Call))
+                self.gate.node.background.interrupt(job.gated_call, is_async=isinstance(wait.operation, Call))
             elif job.deadline_ns:
-                self._kernel.world.cancel(job.wait.id)
-            self._kernel.settle(job.wait, None, error)
+                self._kernel.world.cancel(wait.id)
+            self._kernel.settle(wait, None, error)
 
     def _look_at(self, deadline_ns: int) -> None:
         self._look_ns = deadline_ns
@@ -621,7 +625,7 @@ class StepRunner:
         if self._jobs.get(job.key) is job:
             kernel = self._kernel
             target: Ref[Any] = Ref(job.target)
-            wait = kernel.run_for(job.mail or NOTHING, kernel.ask, self._cell, target, IsDurable(), WATCHDOG_NS_MAX)
+            wait = kernel.run_for(job.mail, kernel.ask, self._cell, target, IsDurable(), WATCHDOG_NS_MAX)
             wait.mail = job.mail
             wait.notify = found
 
@@ -634,7 +638,12 @@ def _key_field(owner: str) -> dict[str, Any]:
 
 def _has_returned(job: StepJob) -> bool:
     """Return whether the end of a running attempt waits for the next turn of its actor."""
-    return job.wait is not None and not job.wait.is_pending
+    return _pending_wait(job) is None
+
+
+def _pending_wait(job: StepJob) -> Wait | None:
+    """Return the wait of an attempt that has begun, and has no result yet."""
+    return job.wait if job.wait is not None and job.wait.is_pending else None
 
 
 def _interrupt(job: StepJob, *, is_cancelled: bool = False, is_stopping: bool = False) -> None:
@@ -643,7 +652,7 @@ def _interrupt(job: StepJob, *, is_cancelled: bool = False, is_stopping: bool = 
 
 
 # --- the asks of `Attempt.ask`, which the kernel of the step's own process makes
-def begin_ask(cell: Cell, cause: Mail | None, ask: StepAsk) -> None:
+def begin_ask(cell: Cell, cause: Mail, ask: StepAsk) -> None:
     """Hand an ask to the kernel, from any thread. `cause` keeps the ask in the trace of the step.
 
     A `Client` would need the topology's name and address book, a thread and connections of its own, and does not work
@@ -651,12 +660,12 @@ def begin_ask(cell: Cell, cause: Mail | None, ask: StepAsk) -> None:
     """
     world = cell.kernel.world
     assert isinstance(world, StepItems), "the world runs steps"
-    if cause is not None and (trace := caller_trace()) is not None:  # the span of the attempt, or one within it
+    if (trace := caller_trace()) is not None:  # the span of the attempt, or one within it
         cause = replace(cause, trace=trace)
 
     def deliver(_items: list[bytes]) -> None:
         background = background_of(cell, "steps")
-        background.soon(partial(_find_out, background.cell, cause or NOTHING, ask))
+        background.soon(partial(_find_out, background.cell, cause, ask))
 
     world.report(deliver, b"")
 

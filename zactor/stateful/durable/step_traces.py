@@ -12,7 +12,7 @@ from contextvars import Context
 from typing import NamedTuple
 
 from zactor.errors import Cancelled, Refused
-from zactor.kernel.cell import NOTHING, Cell, Mail
+from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tracing import place_of, report_failure, wants_failures
 from zactor.stateful.durable.step_jobs import StepJob
 from zactor.tracing.current import make_current
@@ -39,7 +39,7 @@ class StepTraces:
 
     def begin_attempt(self, job: StepJob, variables: Context) -> Mail:
         """Make the context of an attempt current in its `variables`. Return the job's mail with that context."""
-        mail = job.mail or NOTHING
+        mail = job.mail
         spans = self._cell.spans
         if spans is None or spans.skips(mail.trace):
             variables.run(make_current, mail.trace)
@@ -73,7 +73,7 @@ class StepTraces:
         if job.is_failure_wanted:
             node, _, key = job.owner.partition(":")
             fields = {"step": job.name, "attempt": job.attempt} | ({"key": key} if key else {})
-            trace = job.trace or (job.mail or NOTHING).trace
+            trace = job.trace or job.mail.trace
             what = f"the step {job.name} of {node} has failed"
             report_failure(self._cell, "step_failed", what, job.error, fields | {"message_type": job.name}, trace)
         job.error = None

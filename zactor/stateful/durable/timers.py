@@ -17,6 +17,7 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Failure, Unhandled
 from zactor.jobs.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.cell import NOTHING, Cell
+from zactor.kernel.tap import as_recorded
 from zactor.kernel.versions import read_message
 from zactor.message import BUILT_IN, Message, Opaque, no_handler
 from zactor.stateful.durable.entries import NUMBER, TIMER, Entries, Kept, entries_of_kind, name_of
@@ -154,6 +155,10 @@ class Timers:
         self.source = entries  # has the timers that can be cancelled; an export does while it is upgraded
         self._stored: dict[int, _Declaration] = {}  # the declarations that `on_start` has not repeated yet
         self._declared: dict[int, _Declaration] | None = None  # while `on_start` runs
+
+    def is_queued(self, number: int) -> bool:
+        """Return whether the gate fires a timer that waits, and not the kernel."""
+        return self.tokens[number] == _NO_TOKEN
 
     # --- the context of the actor
     def after(self, span_ns: int, message: Message[object]) -> int:
@@ -402,9 +407,7 @@ class Timers:
         return steady_left_ns if self._is_of_this_boot(timer) else left_ns
 
     def _is_of_this_boot(self, timer: Timer) -> bool:
-        kernel = self._cell.kernel
-        is_same_boot = int(timer.boot == kernel.world.boot)
-        return bool(is_same_boot if kernel.tap is None else kernel.tap.reading(self._cell, is_same_boot))
+        return bool(as_recorded(self._cell, int(timer.boot == self._cell.kernel.world.boot)))
 
     def count_beyond(self, source: Entries) -> None:
         """Give new timers numbers that the actor of an export has never had."""

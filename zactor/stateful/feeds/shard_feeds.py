@@ -42,7 +42,7 @@ class ShardFeeds:
     def queue(self, job: StepJob, bodies: list[bytes]) -> None:
         """Have the items of an attempt stored in the shard's next turn."""
         _, _, key = job.owner.partition(":")
-        request = BatchRequest(job.mail or NOTHING, NOTHING.message, None, key=key, job=job, bodies=bodies)
+        request = BatchRequest(job.mail, NOTHING.message, None, key=key, job=job, bodies=bodies)
         self._shard.take_again((request,))
 
     def store(self, request: BatchRequest) -> None:

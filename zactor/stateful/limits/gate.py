@@ -32,7 +32,7 @@ class StepGate:
         self.node = permits_of(cell)
         self._waiters: dict[str, dict[str, PermitWaiter]] = {}  # by owner, and by the idempotency key of the step
         self._thread_waiters: dict[str, Callable[[], None]] = {}
-        self._is_paused = False
+        self.is_paused = False
         self._linked = set(linked_limits(cell).values())
 
     # --- attempts
@@ -93,7 +93,7 @@ class StepGate:
         if waiter is None or waiter.given_ns is None or waiter.has_had_permit:  # the next permit will be its own
             return None
         has_waited = self._kernel.now_ns >= waiter.given_ns + QUEUE_AFTER_NS
-        return waiter if has_waited and not self._is_paused and waiter.limit.node in self._linked else None
+        return waiter if has_waited and not self.is_paused and waiter.limit.node in self._linked else None
 
     def keep_place(self, owner: str, key: str) -> None:
         """Forget the attempt of a step that is queued in this turn."""
@@ -142,7 +142,7 @@ class StepGate:
     # --- a stop or a handover
     def pause(self) -> None:
         """Let no attempt pass, and leave the permits to other runners."""
-        self._is_paused = True
+        self.is_paused = True
         for key in list(self._thread_waiters):
             self._leave_threads(key)
         enlisted = [waiter for waiter in self._all() if waiter.ticket]
@@ -151,7 +151,7 @@ class StepGate:
 
     def resume(self) -> None:
         """Undo `pause` for the waiters of permits."""
-        self._is_paused = False
+        self.is_paused = False
         for waiter in sorted(self._all(), key=lambda each: each.since_ns):
             self._enlist(waiter)
 
@@ -184,7 +184,7 @@ class StepGate:
         return waiter
 
     def _enlist(self, waiter: PermitWaiter) -> None:
-        if not waiter.ticket and not self._is_paused:
+        if not waiter.ticket and not self.is_paused:
             self._holder(waiter).add(waiter)
 
     def _drop_if_unwanted(self, waiter: PermitWaiter) -> None:
