@@ -280,7 +280,7 @@ def test_bulk_beyond_the_limit_of_a_message_is_too_large() -> None:
 
     with pytest.raises(TooLarge, match=f"limit .* {BULK_BYTES_MAX:,}"):
         outside.say("store", Image(name="a", pixels=bytes(BULK_BYTES_MAX), mask=b"x"))
-    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* at most {MESSAGE_SIZE_MAX}"):
+    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* the limit is {MESSAGE_SIZE_MAX}"):
         virtual.result(outside.ask(outside.to("store"), Text(size=MESSAGE_SIZE_MAX)))
 
     assert got(back) == []
