@@ -151,6 +151,7 @@ async def test_a_close_fails_the_step_that_waits_and_a_second_close_does_not_cut
         (False, "given", None, ["MainThread", "iterate"]),
         (True, "called", None, ["iterate", "MainThread", "MainThread"]),
         (True, "given", None, ["MainThread"] * 2),
+        (True, "given, and awaitable", None, ["MainThread"] * 2),
         (True, "awaited", None, ["MainThread"] * 3),
     ],
 )
@@ -168,9 +169,11 @@ async def test_a_source_is_made_read_and_closed_in_its_thread_and_a_given_one_st
         yield note(7)
 
     methods = {"__aiter__": rows} if is_async else {"__iter__": lambda _: iter([note(7)])}
+    if "awaitable" in how:
+        methods["__await__"] = lambda _: iter(())
     source = type("Cursor", (), {"__init__": lambda _: note(), "close": lambda _: note(), **methods})
     if how != "called":
-        source = Given(source() if how == "given" else asyncio.sleep(0, source()))
+        source = Given(source() if "given" in how else asyncio.sleep(0, source()))
     calls._iteration = Iteration(threads)
     for token, items in ((1, [7]), (2, [])):
         calls.step(token, source)

@@ -291,7 +291,7 @@ class LiveIteration:
 
     def _take_closables(self) -> list[Any]:
         """Forget and return the objects to close: the iterator, and its source unless the actor gave the source."""
-        is_given = self._function.__class__ is Given and not inspect.isawaitable(self._function())
+        is_given = self._function.__class__ is Given and self._source is self._function()
         parts = [self._iterator] if is_given or self._iterator is self._source else [self._iterator, self._source]
         self._iterator = self._source = None
         return parts
