@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 import pydantic
 
+from tests.kernel.basics import front_and_back
 from zactor import Actor, Bulk, Message, Opaque, Ref, Topic, on
 from zactor.kernel.scheduler import Kernel
 from zactor.sim.virtual import Virtual
@@ -235,9 +236,7 @@ def got(kernel: Kernel, name: str = "keeper") -> list[Any]:
 
 def pair(placement: str = "remote", *, is_old: bool = False) -> tuple[Virtual, Kernel, Kernel, Any]:
     """Return a world with the camera in `front`, the keeper there or in `back`, and an actor to ask with."""
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     if is_old:
         back.peers.us.protocols = (3, 5)
     front.life.add("camera", Camera)

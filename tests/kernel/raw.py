@@ -84,3 +84,9 @@ class RawClient:
             for each in self.frames
             for letter in each.letters
         ]
+
+
+def welcomed_client(virtual: Virtual, kernel: Kernel, name: str = "@raw") -> RawClient:
+    client = RawClient(virtual, kernel, name)
+    assert client.hello(expected=kernel.process)
+    return client

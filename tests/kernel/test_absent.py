@@ -6,14 +6,16 @@ from typing import Any
 
 import pytest
 
+from tests.kernel import test_sessions
 from tests.kernel.balance import assert_balanced
+from tests.kernel.basics import Item, Load, Look
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskTimeout, ConnectionLost, Overloaded
 from zactor.kernel.connections.lane import OUTBOX_MESSAGES
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.formats.wire import BULK, MAIL
 from zactor.kernel.scheduler import Kernel
-from zactor.message import Bulk, Envelope, Message, Ref
+from zactor.message import Envelope, Message, Ref
 from zactor.sim.virtual import Outside, Virtual
 
 pytestmark = pytest.mark.costly
@@ -21,34 +23,11 @@ pytestmark = pytest.mark.costly
 TIMEOUT_NS = 1_000_000_000
 
 
-class Item(Message[int]):
-    number: int
-
-
-class Load(Message[int]):
-    number: int
-    body: Bulk
-
-
 class Left(Message[int]):
     """Answered by the time that is left for the answer."""
 
 
-class Look(Message[None]):
-    name: str
-
-
-class Receiver(Actor):
-    """Notes what comes."""
-
-    def on_start(self) -> None:
-        self.numbers: list[int] = []
-
-    @on
-    def item(self, message: Item) -> int:
-        self.numbers.append(message.number)
-        return message.number
-
+class Receiver(test_sessions.Receiver):
     @on
     def load(self, message: Load) -> int:
         self.numbers.append(message.number + len(message.body))

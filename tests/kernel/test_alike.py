@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.kernel.raw import WELCOME, RawClient
+from tests.kernel.basics import one_node
+from tests.kernel.raw import WELCOME, welcomed_client
 from zactor.actor import Actor, on
 from zactor.kernel.connections.lane import FrameBuilder, frame
 from zactor.kernel.connections.link import LocalIdentity, PeerLink
@@ -104,8 +105,7 @@ def _taken(data: bytes) -> tuple[list[object], dict[str, int], dict[str, int]]:
     back = virtual.add("back")
     back.life.add("taker", Taker)
     virtual.start()
-    client = RawClient(virtual, back)
-    client.hello()
+    client = welcomed_client(virtual, back)
     back.receive(client.source(MAIL), data)
     virtual.run()
     taker = back.cells["taker"].actor
@@ -144,3 +144,13 @@ def test_what_is_no_array_of_messages_is_refused_and_what_came_before_it_is_not(
 def test_what_is_in_a_letter_is_known_by_its_type() -> None:
     assert [letter.count for letter in decode_frame(_letter(1, [2])).letters] == [1]
     assert next(unfolded([Letter(0, 0, 0, 1, 0, 0, 0, msgspec.Raw(b"\x90"))])).id == 1
+
+
+def test_the_further_messages_of_a_letter_count_towards_the_bytes_of_a_mailbox(monkeypatch) -> None:
+    data = _letter(3, [2], [3], [4])
+    monkeypatch.setattr("zactor.kernel.delivery.incoming.MAILBOX_BYTES", len(data) // 4 * 3)
+    virtual, kernel = one_node("taker", Taker)
+
+    kernel.receive(welcomed_client(virtual, kernel).source(MAIL), data)
+
+    assert kernel.cells["taker"].paused == {"@raw"}

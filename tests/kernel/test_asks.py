@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Add, Greet, Slow, Unknown, front_and_back, one_node
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import (
@@ -26,14 +27,10 @@ from zactor.errors import (
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX
 from zactor.kernel.scheduler import Kernel
 from zactor.message import MESSAGE_SIZE_MAX, Envelope, Message, Ref, format_id
-from zactor.sim.virtual import Virtual
+from zactor.sim.virtual import Outside, Virtual
 from zactor.values.bulk import BULK_BYTES_MAX
 
 MILLISECOND_NS = 1_000_000
-
-
-class Greet(Message[str]):
-    name: str
 
 
 class Fail(Message[None]):
@@ -42,10 +39,6 @@ class Fail(Message[None]):
 
 class Refuse(Message[None]):
     text: str
-
-
-class Slow(Message[str]):
-    seconds: float
 
 
 class Left(Message[int | None]):
@@ -70,10 +63,6 @@ class Fill(Message[bytes]):
 
 
 class Wrong(Message[int]):
-    pass
-
-
-class Unknown(Message[None]):
     pass
 
 
@@ -200,10 +189,6 @@ class Total(Message[int]):
     numbers: tuple[int, ...]
 
 
-class Add(Message[int]):
-    number: int
-
-
 class Adder(Actor):
     """Remembers what it was asked."""
 
@@ -240,16 +225,14 @@ class Gatherer(Actor):
         return (self.adder, Total(numbers=numbers)) if sum(numbers) else None
 
 
-def two(placement: str) -> tuple[Virtual, Kernel, Kernel]:
+def two(placement: str) -> tuple[Virtual, Kernel, Kernel, Outside]:
     """One process with everything (`local`), or the server in a process of its own (`remote`)."""
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     back.life.add("server", Server)
     front.life.add("middle", Middle, links={"server": "server"})
     virtual.start()
     virtual.run()
-    return virtual, front, back
+    return virtual, front, back, virtual.outside("front")
 
 
 def server_of(back: Kernel) -> Server:
@@ -263,8 +246,7 @@ both = pytest.mark.parametrize("placement", ["local", "remote"])
 
 @both
 def test_an_ask_is_answered(placement: str) -> None:
-    virtual, _, _ = two(placement)
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two(placement)
 
     assert virtual.result(outside.ask(outside.to("server"), Greet(name="world"))) == "Hello, world!"
     assert_all_balanced(virtual)
@@ -293,8 +275,7 @@ def test_a_process_that_never_sent_anything_can_answer() -> None:
 def test_an_error_has_the_same_type_and_text_wherever_the_other_lives(
     placement: str, message: Message[None], kind: type[Failure], text: str
 ) -> None:
-    virtual, _, _ = two(placement)
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two(placement)
 
     with pytest.raises(kind, match=text) as caught:
         virtual.result(outside.ask(outside.to("server"), message))
@@ -305,8 +286,7 @@ def test_an_error_has_the_same_type_and_text_wherever_the_other_lives(
 
 @both
 def test_a_failure_carries_the_rendered_traceback(placement: str) -> None:
-    virtual, _, _ = two(placement)
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two(placement)
 
     with pytest.raises(ActorFailed) as caught:
         virtual.result(outside.ask(outside.to("server"), Fail(text="torn")))
@@ -316,8 +296,7 @@ def test_a_failure_carries_the_rendered_traceback(placement: str) -> None:
 
 @both
 def test_a_refusal_is_an_answer_and_no_failure_of_the_actor(placement: str) -> None:
-    virtual, _, back = two(placement)
-    outside = virtual.outside("front")
+    virtual, _, back, outside = two(placement)
     before = server_of(back)
 
     with pytest.raises(NotToday) as caught:
@@ -330,8 +309,7 @@ def test_a_refusal_is_an_answer_and_no_failure_of_the_actor(placement: str) -> N
 
 @both
 def test_an_ask_of_nobody_fails_at_once(placement: str) -> None:
-    virtual, front, back = two(placement)
-    outside = virtual.outside("front")
+    virtual, front, back, outside = two(placement)
     started_ns = virtual.now_ns
     unknown = "nobody" if placement == "local" else "server/nobody"
 
@@ -345,8 +323,7 @@ def test_an_ask_of_nobody_fails_at_once(placement: str) -> None:
 
 @both
 def test_a_timeout_names_message_id_and_target(placement: str) -> None:
-    virtual, front, _ = two(placement)
-    outside = virtual.outside("front")
+    virtual, front, _, outside = two(placement)
 
     wait = outside.ask(outside.to("server"), Slow(seconds=9.0), timeout_s=0.05)
     number = format_id(front.sequence)
@@ -358,8 +335,7 @@ def test_a_timeout_names_message_id_and_target(placement: str) -> None:
 
 @both
 def test_a_nested_ask_times_out_with_the_outer_one(placement: str) -> None:
-    virtual, front, back = two(placement)
-    outside = virtual.outside("front")
+    virtual, front, back, outside = two(placement)
     started_ns = virtual.now_ns
 
     with pytest.raises(AskTimeout):
@@ -375,8 +351,7 @@ def test_a_nested_ask_times_out_with_the_outer_one(placement: str) -> None:
 
 @both
 def test_a_deadline_is_inherited_and_crosses_processes_as_time_left(placement: str) -> None:
-    virtual, _, _ = two(placement)
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two(placement)
 
     left_ns = virtual.result(outside.ask(outside.to("middle"), Left(), timeout_s=0.2))
 
@@ -385,9 +360,7 @@ def test_a_deadline_is_inherited_and_crosses_processes_as_time_left(placement: s
 
 @both
 def test_a_tell_has_no_deadline(placement: str) -> None:
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, _, back = front_and_back(placement)
     seen: list[int | None] = []
 
     class Noting(Server):
@@ -406,8 +379,7 @@ def test_a_tell_has_no_deadline(placement: str) -> None:
 
 @both
 def test_a_handler_is_cancelled_when_its_asker_stops(placement: str) -> None:
-    virtual, front, back = two(placement)
-    outside = virtual.outside("front")
+    virtual, front, back, outside = two(placement)
     outside.ask(outside.to("middle"), Pass(seconds=9.0))
     virtual.run(seconds=0.01)
 
@@ -420,8 +392,7 @@ def test_a_handler_is_cancelled_when_its_asker_stops(placement: str) -> None:
 
 
 def test_a_handler_is_cancelled_when_the_process_of_its_asker_is_killed() -> None:
-    virtual, _, back = two("remote")
-    outside = virtual.outside("front")
+    virtual, _, back, outside = two("remote")
     outside.ask(outside.to("middle"), Pass(seconds=9.0))
     virtual.run(seconds=0.01)
 
@@ -474,10 +445,7 @@ class Stubborn(Actor):
 
 
 def test_a_handler_is_cancelled_once_and_may_clean_up_with_awaits() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("stubborn", Stubborn)
-    virtual.start()
+    virtual, kernel = one_node("stubborn", Stubborn)
     outside = virtual.outside("p")
     with pytest.raises(AskTimeout):
         virtual.result(outside.ask(outside.to("stubborn"), Slow(seconds=9.0), timeout_s=0.01))
@@ -491,8 +459,7 @@ def test_a_handler_is_cancelled_once_and_may_clean_up_with_awaits() -> None:
 
 @both
 def test_a_later_is_answered_in_a_later_turn(placement: str) -> None:
-    virtual, _, _ = two(placement)
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two(placement)
     wait = outside.ask(outside.to("server"), Postpone())
     virtual.run(seconds=0.01)
 
@@ -507,8 +474,7 @@ def test_a_later_is_answered_in_a_later_turn(placement: str) -> None:
 def test_a_later_can_fail_and_one_that_is_dropped_was_never_answered(
     placement: str, how: str, kind: type[Failure]
 ) -> None:
-    virtual, _, _ = two(placement)
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two(placement)
     wait = outside.ask(outside.to("server"), Postpone())
     virtual.run(seconds=0.01)
 
@@ -522,8 +488,7 @@ def test_a_later_can_fail_and_one_that_is_dropped_was_never_answered(
 
 @both
 def test_an_actor_that_stops_with_laters_open_fails_their_askers_at_once(placement: str) -> None:
-    virtual, _, back = two(placement)
-    outside = virtual.outside("front")
+    virtual, _, back, outside = two(placement)
     waits = [outside.ask(outside.to("server"), Postpone()) for _ in range(3)]
     virtual.run(seconds=0.01)
 
@@ -539,8 +504,7 @@ def test_an_actor_that_stops_with_laters_open_fails_their_askers_at_once(placeme
 
 
 def test_a_refusal_that_its_asker_keeps_holds_nothing_of_the_actor_that_refused() -> None:
-    virtual, _, _ = two("local")
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two("local")
     refused = outside.ask(outside.to("server"), Refuse(text="no"))
     postponed = outside.ask(outside.to("server"), Postpone())
     with pytest.raises(NotToday) as kept:
@@ -554,8 +518,7 @@ def test_a_refusal_that_its_asker_keeps_holds_nothing_of_the_actor_that_refused(
 
 
 def test_a_later_of_a_tell_answers_nobody() -> None:
-    virtual, _, _ = two("local")
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two("local")
 
     outside.say("server", Postpone())
     outside.say("server", Settle(how="reply"))
@@ -565,8 +528,7 @@ def test_a_later_of_a_tell_answers_nobody() -> None:
 
 
 def test_when_the_process_of_the_target_dies_its_asks_fail_at_once() -> None:
-    virtual, front, _ = two("remote")
-    outside = virtual.outside("front")
+    virtual, front, _, outside = two("remote")
     wait = outside.ask(outside.to("server"), Slow(seconds=9.0))
     virtual.run(seconds=0.01)
 
@@ -578,8 +540,7 @@ def test_when_the_process_of_the_target_dies_its_asks_fail_at_once() -> None:
 
 
 def test_an_answer_that_is_too_large_to_travel_fails_its_asker() -> None:
-    virtual, _, back = two("remote")
-    outside = virtual.outside("front")
+    virtual, _, back, outside = two("remote")
     before = server_of(back)
 
     with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* limit .* {BULK_BYTES_MAX:,}"):
@@ -590,8 +551,7 @@ def test_an_answer_that_is_too_large_to_travel_fails_its_asker() -> None:
 
 
 def test_an_answer_that_cannot_be_encoded_fails_its_asker_and_not_its_actor() -> None:
-    virtual, _, back = two("remote")
-    outside = virtual.outside("front")
+    virtual, _, back, outside = two("remote")
     before = server_of(back)
 
     with pytest.raises(ActorFailed, match="its answer cannot be sent"):
@@ -601,8 +561,7 @@ def test_an_answer_that_cannot_be_encoded_fails_its_asker_and_not_its_actor() ->
 
 
 def test_an_answer_of_another_type_is_refused_by_the_process_that_asked() -> None:
-    virtual, _, _ = two("remote")
-    outside = virtual.outside("front")
+    virtual, _, _, outside = two("remote")
 
     with pytest.raises(Unhandled, match="the answer of server: Expected `int`, got `str`"):
         virtual.result(outside.ask(outside.to("server"), Wrong()))
@@ -610,8 +569,7 @@ def test_an_answer_of_another_type_is_refused_by_the_process_that_asked() -> Non
 
 @pytest.mark.parametrize("name", ["x" * (MESSAGE_SIZE_MAX + 1), "\ud800"])
 def test_a_message_that_cannot_travel_is_refused_where_it_is_sent(name: str) -> None:
-    virtual, front, _ = two("remote")
-    outside = virtual.outside("front")
+    virtual, front, _, outside = two("remote")
 
     for give in (outside.ask, outside.tell, outside.send):
         with pytest.raises((TooLarge, UnicodeEncodeError)):
@@ -624,9 +582,7 @@ def test_a_message_that_cannot_travel_is_refused_where_it_is_sent(name: str) -> 
 
 @both
 def test_asks_nested_too_deep_are_refused_and_those_below_it_are_not(placement: str) -> None:
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     front.life.add("one", Diver, links={"other": "two"})
     back.life.add("two", Diver, links={"other": "one"})
     virtual.start()
@@ -643,10 +599,7 @@ def test_asks_nested_too_deep_are_refused_and_those_below_it_are_not(placement: 
 
 
 def test_an_ask_that_expires_in_a_mailbox_is_a_dead_letter() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("stubborn", Stubborn)
-    virtual.start()
+    virtual, kernel = one_node("stubborn", Stubborn)
     outside = virtual.outside("p")
     first = outside.ask(outside.to("stubborn"), Slow(seconds=0.2))
     second = outside.ask(outside.to("stubborn"), Slow(seconds=0.2), timeout_s=0.1)
@@ -705,9 +658,7 @@ class Reaching(Actor):
 @pytest.mark.parametrize("told", ["what only its own loop understands", None])
 @pytest.mark.parametrize("is_first", [True, False])
 def test_awaiting_something_of_asyncio_says_how_it_is_done(told: str | None, is_first: bool) -> None:
-    virtual = Virtual()
-    virtual.add("p").life.add("reaching", Reaching, {"told": told, "is_first": is_first})
-    virtual.start()
+    virtual, _ = one_node("reaching", Reaching, {"told": told, "is_first": is_first})
     outside = virtual.outside("p")
 
     with pytest.raises(ActorFailed, match=r"In test_asks\.py:\d+ write: await self\.call\("):
@@ -716,9 +667,7 @@ def test_awaiting_something_of_asyncio_says_how_it_is_done(told: str | None, is_
 
 # --- asked when the turn has ended
 def gathering(placement: str) -> tuple[Virtual, Kernel, Adder]:
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     back.life.add("adder", Adder)
     front.life.add("gatherer", Gatherer, links={"adder": "adder"})
     virtual.start()
@@ -826,8 +775,7 @@ class Grower(Actor):
 
 
 def growing() -> tuple[Virtual, Grower, Copier]:
-    virtual = Virtual()
-    front, back = virtual.add("front"), virtual.add("back")
+    virtual, front, back = front_and_back()
     back.life.add("copier", Copier)
     front.life.add("grower", Grower, links={"copier": "copier"})
     virtual.start()

@@ -19,6 +19,7 @@ from zactor.kernel.cell import NOTHING, Mail
 from zactor.kernel.connections.lane import EMPTY, ClosedFrame
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.progress import PATIENCE_NS, RATE_MIN, SECOND_NS, ReaderProgress
+from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery import backlogs
 from zactor.kernel.delivery.deferring import EVERYBODY, DeferredWork
 from zactor.kernel.formats.wire import BULK, CONTROL, INDEPENDENT
@@ -69,6 +70,7 @@ class Batched(Plain):
 
 class Streamed(Stream[bytes]):
     number: int
+    size: int = SIZE
 
 
 class Tokens(Stream[int]):
@@ -88,7 +90,7 @@ class Renderer(Actor):
 
     def render(self, message: Any) -> bytes:
         self.answered.append(message.number)
-        return bytes(getattr(message, "size", SIZE))
+        return bytes(message.size)
 
     @on
     def plain(self, message: Plain) -> bytes:
@@ -295,8 +297,9 @@ def test_deferred_asks_can_be_cancelled(kind):
     burst.end()
 
 
-def test_a_stop_makes_dead_letters_of_deferred_messages():
-    burst = Burst()
+@pytest.mark.parametrize("kind", [Renderer, Serial])
+def test_a_stop_makes_dead_letters_of_deferred_messages(kind):
+    burst = Burst(kind=kind)
     burst.stall()
     asks = [burst.ask(Plain(number=number)) for number in range(COUNT)]
     burst.virtual.run(1)
@@ -468,7 +471,7 @@ def test_a_heavy_request_of_another_caller_of_a_gateway_waits_too():
     assert -2 not in burst.answered()
 
 
-@pytest.mark.invariants_of("DeferredWork", "LargeArrivals")
+@pytest.mark.invariants_of("DeferredWork", "LargeArrivals", "Backlogs", "HeldMessages", "Cycles", "Watching")
 def test_the_bound_of_held_messages_has_the_deferred_ones():
     burst = Burst(kind=Serial)
     burst.kernels["worker"].hooks.can_be_killed = True
@@ -545,10 +548,16 @@ def test_of_the_running_handlers_only_an_interleaved_one_for_a_far_asker_is_put_
     getattr(burst.virtual.outside(process), how)(Ref("worker"), kind(number=1, size=1))
     burst.virtual.run(0.0005)
 
-    deferring(burst, EVERYBODY, Plain, kind)
+    work = deferring(burst, EVERYBODY, Plain, kind)
+    actor = burst.kernels["worker"].cells["worker"].actor
+    actor.disk.commit(1)  # a result that no handler awaits
     burst.virtual.run(0.1)
 
     assert burst.answered() == ([] if (kind, process, how) == (Interleaved, "pool", "ask") else [1])
+    actor._cell.kernel.settle(other := actor.sleep(9), None, None)
+    work.resume(EVERYBODY)
+    burst.virtual.run(0.1)
+    assert (burst.answered(), other.done) == ([1], True)
 
 
 @pytest.mark.parametrize("kind", [Waiting, Limited])
@@ -568,3 +577,46 @@ def test_waiting_messages_of_each_deferred_process_step_aside_until_that_process
         burst.virtual.run(0.1)
         assert burst.answered() == [0] * 5 + answered
         work.resume(process)
+
+
+@pytest.mark.parametrize(("is_pool", "kind"), [(False, Plain), (True, Plain), (False, Streamed)])
+def test_small_answers_that_pile_up_put_their_reader_behind_too(is_pool, kind):
+    burst = Burst(is_pool=is_pool, clients=1)
+    world, cell = burst.kernels[burst.target].world, burst.clients[0]
+    send = world.send
+    world.send = lambda process, *frame: process != cell.name and send(process, *frame)
+    ask = cell.kernel.streams.open if kind is Streamed else cell.kernel.ask
+
+    for number in range(220):
+        ask(cell, Ref(burst.target), kind(number=number, size=55_000), 10**12)
+    burst.virtual.run(0.5)
+
+    assert [each["reader"] for each in burst.logged("reader_behind")] == [cell.name]
+
+
+def test_a_client_that_reads_nothing_is_named_by_its_key_and_a_gateway_is_not_judged():
+    burst = Burst(clients=0)
+    kernel = burst.kernels["worker"]
+    for name, rights in (("@a", Rights("ada")), ("@gateway-1", None)):
+        link = PeerLink(kernel.peers.us, name, 1, rights=rights)
+        link.lanes[BULK].keep(ClosedFrame(EMPTY, [], 0, 2 << 20, 0, 0))
+        kernel.backlogs.answered(None, link, 2 << 20, Plain)
+        kernel.backlogs.flushed(link)
+    burst.virtual.run(2 * PATIENCE_NS / SECOND_NS)
+
+    assert [each["client"] for each in burst.logged("reader_too_slow")] == ["key ada"]
+
+
+@pytest.mark.parametrize(("kind", "answered"), [(Plain, [1]), (Limited, [])])
+def test_a_deferred_ask_of_an_asker_that_has_gone_is_dropped_only_if_it_is_pooled(kind, answered):
+    burst = Burst(clients=1)
+    work = deferring(burst, EVERYBODY, Plain)
+    ask = burst.ask(kind(number=1))
+    burst.virtual.run(0.1)
+
+    ask.cell.kernel.cancel_ask(ask, withdraws=False)
+    burst.virtual.run(0.1)
+    work.resume(EVERYBODY)
+
+    burst.end()
+    assert burst.answered() == answered

@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.kernel.balance import assert_all_balanced, assert_balanced
+from tests.kernel.basics import Hold, Note
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
 from zactor.errors import ConnectionLost, Failure, Overloaded, Refused
@@ -29,16 +30,8 @@ class Tick(Message[None]):
     pass
 
 
-class Note(Message[None]):
-    text: str
-
-
 class Stranger(Message[None]):
     pass
-
-
-class Hold(Message[None]):
-    seconds: float
 
 
 class Busy(Actor):

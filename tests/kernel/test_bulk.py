@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.kernel.balance import assert_all_balanced, assert_balanced
+from tests.kernel.basics import front_and_back
 from zactor.actor import Actor, on
 from zactor.debug.replay import Replay
 from zactor.errors import ActorFailed, TooLarge, Unhandled
@@ -130,9 +131,7 @@ class Source(Actor):
 
 
 def two(placement: str) -> tuple[Virtual, Kernel, Kernel, Any]:
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     front.life.add("source", Source, links={"store": "store"})
     back.life.add("store", Store)
     virtual.start()

@@ -63,7 +63,7 @@ def test_a_cancellation_does_not_overtake_its_ask(pool: Pool) -> None:
 def test_a_batch_is_cancelled_when_its_last_caller_has_gone(pool: Pool) -> None:
     asks = pool.start(Slow(n=1), Slow(n=2))
     pool.run()
-    pool.cancel(asks[0])
+    pool.cancel(asks[0], asks[0])
     assert pool.outcomes(asks)[1] == 2
 
     asks = pool.start(Slow(n=3), Slow(n=4))
@@ -162,16 +162,17 @@ def test_a_durable_actor_is_exempt() -> None:
     assert pool.outcomes(asks) == [1, 3]
 
 
-def test_an_older_process_is_not_waited_for() -> None:
+@pytest.mark.parametrize("protocol", [3, 4])
+def test_an_older_process_is_not_waited_for(protocol: int) -> None:
     pool = Pool()
     asks = pool.start(Serial(n=1))
     pool.run()
     link = pool.kernel("caller").peers.links["worker"]
-    link.protocol = 3
+    link.protocol = protocol
 
     pool.cancel(*asks)
 
-    assert asks[0].id not in pool.kernel("caller").pending
+    assert asks[0].is_pending == (protocol == 4)
 
 
 def test_the_cancellation_goes_on_to_the_asks_of_a_handler() -> None:
@@ -341,11 +342,13 @@ def test_an_endless_ask_of_a_killed_process_leaves_the_mailbox() -> None:
     assert pool.actor().begun == [1, 3]
 
 
-def test_a_cancelled_ask_makes_room_for_a_sender_while_the_handler_still_waits() -> None:
-    pool = Pool("near", mailbox_size=1)
+@pytest.mark.parametrize("place", ["near", "far"])
+def test_a_cancelled_ask_makes_room_for_a_sender_while_the_handler_still_waits(place: str) -> None:
+    pool = Pool(place, mailbox_size=1)
     pool.start(Serial(n=1, seconds=10))
     pool.run()
-    asks = pool.start(Serial(n=2))
+    asks = pool.start(Serial(n=2), Peek())  # the second finds the mailbox full
+    pool.run()
     sent = pool.caller.send(pool.target, Serial(n=3), 5)
     pool.run()
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import front_and_back
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import AskCycle, AskTimeout
@@ -103,15 +104,15 @@ class Lazy(Actor):
         self._later.reply("later")
 
 
-def ring(size: int, placement: str, kind: type[Actor] = Member) -> Virtual:
-    """Actors `m0`, `m1`, ..., each asking the next; all in one process or each in its own."""
+def ring(size: int, placement: str, kind: type[Actor] = Member, count: int = 1) -> Virtual:
+    """`count` rings of actors `m0`, `m1`, ..., each asking the next; all in one process or each in its own."""
     virtual = Virtual()
-    for index in range(size):
+    for index in range(size * count):
         process = "p" if placement == "local" else f"p{index}"
         if process not in virtual.processes:
             virtual.add(process)
         kernel = virtual.processes[process].kernel
-        kernel.life.add(f"m{index}", kind, links={"next": f"m{(index + 1) % size}"})
+        kernel.life.add(f"m{index}", kind, links={"next": f"m{index - index % size + (index + 1) % size}"})
     virtual.start()
     virtual.run()
     return virtual
@@ -182,15 +183,7 @@ def test_a_ring_whose_last_edge_comes_long_after_the_others_is_found_too(placeme
 
 @placements
 def test_two_rings_at_once_fail_one_ask_each(placement: str) -> None:
-    virtual = Virtual()
-    for index in range(4):
-        process = "p" if placement == "local" else f"p{index}"
-        if process not in virtual.processes:
-            virtual.add(process)
-        partner = index ^ 1
-        virtual.processes[process].kernel.life.add(f"m{index}", Member, links={"next": f"m{partner}"})
-    virtual.start()
-    virtual.run()
+    virtual = ring(2, placement, count=2)
     outside = outside_of(virtual)
 
     waits = [outside.ask(outside.to(f"m{index}"), Begin(seconds=0.01), timeout_s=30.0) for index in range(4)]
@@ -213,9 +206,7 @@ def test_handlers_that_can_be_overtaken_ask_each_other_without_a_cycle(placement
 
 @placements
 def test_an_ask_that_a_later_will_answer_is_no_cycle(placement: str) -> None:
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     front.life.add("m0", Member, links={"next": "lazy"})
     back.life.add("lazy", Lazy, links={"next": "m0"})
     virtual.start()
@@ -235,9 +226,7 @@ def test_an_ask_that_a_later_will_answer_is_no_cycle(placement: str) -> None:
 
 @placements
 def test_a_slow_answer_is_no_cycle(placement: str) -> None:
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     front.life.add("m0", Member, links={"next": "slow"})
 
     class SlowMember(Member):

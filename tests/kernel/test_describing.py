@@ -71,6 +71,7 @@ def test_no_question_ends_the_process() -> None:
     unknown = asked(Write(node="adder", message="Subtract", words=()))
 
     assert [type(each) for each in (exits, damaged, unknown)] == [Refused] * 3
+    assert "Subtract" in str(unknown)
     assert isinstance(asked(Describe(node="nobody")), ActorStopped)
 
 

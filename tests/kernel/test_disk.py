@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Break, Note, front_and_back, one_node
 from zactor.actor import Actor, on
 from zactor.errors import ActorFailed, DiskFailed, DiskFull
 from zactor.kernel.scheduler import Kernel
@@ -38,10 +39,6 @@ class Late(Message[str]):
     pass
 
 
-class Break(Message[None]):
-    pass
-
-
 class Files(Message[tuple[str, ...]]):
     pass
 
@@ -52,10 +49,6 @@ class Fetch(Message[int]):
 
 class Replace(Message[tuple[str, ...]]):
     data: bytes
-
-
-class Note(Message[None]):
-    text: str
 
 
 class Writer(Actor):
@@ -155,10 +148,7 @@ class Torn(MemoryDisk):
 
 
 def one(kind: type[Actor] = Writer) -> tuple[Virtual, Kernel, Any, Any]:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("writer", kind)
-    virtual.start()
+    virtual, kernel = one_node("writer", kind)
     virtual.run()
     return virtual, kernel, kernel.cells["writer"].actor, virtual.outside("p")
 
@@ -236,8 +226,7 @@ def test_one_commit_is_under_way_and_what_comes_meanwhile_is_the_next() -> None:
 
 
 def test_what_a_turn_sends_has_left_before_its_sync_begins() -> None:
-    virtual = Virtual()
-    front, back = virtual.add("front"), virtual.add("back")
+    virtual, front, back = front_and_back()
     back.life.add("sink", Sink)
     front.life.add("writer", Writer, links={"to": "sink"})
     virtual.start()
@@ -333,7 +322,8 @@ class Quick(Writer):
     supervision = Supervision(backoff_min_ns=10_000, backoff_max_ns=10_000)
 
 
-def test_a_restart_does_not_hear_of_the_commits_of_the_object_before() -> None:
+@pytest.mark.parametrize("pause_s", [0, 1], ids=["during the old sync", "after it"])
+def test_a_restart_does_not_hear_of_the_commits_of_the_object_before(pause_s: int) -> None:
     virtual, kernel, _, outside = one(Quick)
     outside.say("writer", Commit(write_id=1))
     virtual.run(seconds=0.000_01)
@@ -344,7 +334,7 @@ def test_a_restart_does_not_hear_of_the_commits_of_the_object_before() -> None:
     assert kernel.cells["writer"].generation == 1
     assert len(kernel.waits.syncs) == 1
 
-    virtual.run()
+    virtual.run(seconds=pause_s)
     assert writer.synced_ids == []
     outside.say("writer", Commit(write_id=3))
     virtual.run()
@@ -389,9 +379,7 @@ class Caller(Actor):
 
 
 def test_a_call_of_a_library_needs_a_stand_in_here() -> None:
-    virtual = Virtual()
-    virtual.add("p").life.add("caller", Caller)
-    virtual.start()
+    virtual, _ = one_node("caller", Caller)
     outside = virtual.outside("p")
 
     with pytest.raises(ActorFailed, match=rf"{SimulationEscape.__name__}: self\.call\(fetch\) needs a stand-in"):
@@ -402,9 +390,7 @@ def test_a_call_of_a_library_needs_a_stand_in_here() -> None:
 
 
 def test_a_function_in_a_thread_gives_its_value_or_its_error() -> None:
-    virtual = Virtual()
-    virtual.add("p").life.add("caller", Caller)
-    virtual.start()
+    virtual, _ = one_node("caller", Caller)
     outside = virtual.outside("p")
 
     assert virtual.result(outside.ask(outside.to("caller"), Late())) == "7"

@@ -76,12 +76,13 @@ def test_it_does_not_drift_outlives_a_failure_and_replays(tmp_path):
 def test_one_message_waits_for_a_slow_actor_and_cancel_takes_it_away():
     virtual, actor, _ = started(takes_s=3.2)
 
+    actor.after(4.5, Do(code="self.ticks.append(0)"))  # waits ahead of the next tick
     virtual.run(seconds=7)
     assert actor.cancel(actor.timer)
     assert not actor.cancel(actor.timer)
     virtual.run()
 
-    assert actor.ticks == [1, 4.2]
+    assert actor.ticks == [1, 4.2, 0]
 
 
 @pytest.mark.parametrize("interval", [0, -1, timedelta(0)])

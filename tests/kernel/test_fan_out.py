@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from tests.kernel.test_topics import Emit, World
+from tests.kernel.test_topics import Emit, Reading, World
 from zactor import Actor, Message, Topic, on
 from zactor.kernel.delivery.deferring import DeferredWork
 from zactor.message import Envelope
@@ -155,3 +155,16 @@ def test_published_messages_are_deferred_with_their_process_and_fill_its_mailbox
     world.virtual.run(seconds=1)
 
     assert world.heard("ear") == list(range(in_the_end))
+
+
+@pytest.mark.invariants_of("Publishing", "_PublisherState", "Subscribing")
+@pytest.mark.parametrize("process", ["p", "q"])
+def test_a_published_message_does_not_overtake_a_sender_that_waits(process: str) -> None:
+    world = World().add("ear", process, 4, takes_s=1.0).start(ear="*")
+    sender = world.virtual.outside(process)
+    for number in range(10, 15):
+        sender.send(sender.to("ear"), Reading(key="a", number=number), 9)
+
+    world.emit(1)
+
+    assert (world.heard("ear"), world.kernels[process].dead) == (list(range(10, 15)), {"full": 1})

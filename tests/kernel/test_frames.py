@@ -11,7 +11,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.kernel.balance import assert_all_balanced, assert_balanced
-from tests.kernel.raw import RawClient
+from tests.kernel.basics import Greet, front_and_back
+from tests.kernel.raw import RawClient, welcomed_client
 from zactor.actor import Actor, on
 from zactor.clocks.hlc import AHEAD_NS_MAX
 from zactor.errors import Refused
@@ -23,10 +24,6 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref, encode
 from zactor.sim.heap import WALL_NS
 from zactor.sim.virtual import Virtual
-
-
-class Greet(Message[str]):
-    name: str
 
 
 class Checked(Message[None]):
@@ -84,8 +81,7 @@ Capture = list[tuple[str, bytes]]
 
 def two(kind: type[Actor] = Server) -> tuple[Virtual, Kernel, Kernel, Capture]:
     """A process that asks and one that answers, and what the second got: source and frame."""
-    virtual = Virtual()
-    front, back = virtual.add("front"), virtual.add("back")
+    virtual, front, back = front_and_back()
     back.life.add("server", kind)
     front.life.add("passing", Passing, links={"server": "server"})
     captured: Capture = []
@@ -110,8 +106,7 @@ def assert_still_answers(virtual: Virtual, process: str) -> None:
     kernel = virtual.processes[process].kernel
     outside = virtual.outside(process)
     assert virtual.result(outside.ask(outside.to("server"), Greet(name="a"))) == "Hello, a!"
-    client = RawClient(virtual, kernel, "@afterwards")
-    client.hello()
+    client = welcomed_client(virtual, kernel, "@afterwards")
     virtual.run(seconds=0.01)
     client.letter(Greet.wire, "server", ("b",), number=5, ask=(1_000_000_000, (("@afterwards/1", 5),)))
     virtual.run(seconds=0.01)
@@ -185,8 +180,7 @@ def test_arbitrary_bytes_are_counted_and_dropped(data: bytes, source: str) -> No
 )
 def test_an_introduced_client_may_say_anything(kind: str, body: Any, number: int, target: str) -> None:
     virtual, front, back, _ = two()
-    client = RawClient(virtual, back)
-    client.hello()
+    client = welcomed_client(virtual, back)
     virtual.run(seconds=0.01)
 
     client.letter(kind, target, body, number=number)
@@ -213,8 +207,7 @@ def test_a_client_is_welcomed_answered_and_can_say_goodbye() -> None:
 
 def test_a_ref_to_a_client_that_has_left_leads_to_a_dead_letter() -> None:
     virtual, _, back, _ = two()
-    client = RawClient(virtual, back)
-    client.hello()
+    client = welcomed_client(virtual, back)
     virtual.run(seconds=0.01)
     outside = virtual.outside("back")
     ref: Ref[Any] = Ref("@raw/1")
@@ -231,8 +224,7 @@ def test_a_ref_to_a_client_that_has_left_leads_to_a_dead_letter() -> None:
 
 def test_inspection_is_answered_while_a_mailbox_is_full() -> None:
     virtual, _, back, _ = two(Small)
-    client = RawClient(virtual, back)
-    client.hello()
+    client = welcomed_client(virtual, back)
     virtual.run(seconds=0.01)
     outside = virtual.outside("back")
     outside.say("server", Hold())
@@ -361,8 +353,7 @@ def test_another_version_of_the_protocol_is_refused() -> None:
 
 def test_a_stamp_far_ahead_is_delivered_counted_and_does_not_move_our_clock() -> None:
     virtual, _, back, _ = two()
-    client = RawClient(virtual, back)
-    client.hello()
+    client = welcomed_client(virtual, back)
     virtual.run(seconds=0.01)
     handled = back.handled
     ahead = WALL_NS + virtual.now_ns + AHEAD_NS_MAX
@@ -377,8 +368,7 @@ def test_a_stamp_far_ahead_is_delivered_counted_and_does_not_move_our_clock() ->
 
 def test_a_stamp_a_little_ahead_moves_our_clock() -> None:
     virtual, _, back, _ = two()
-    client = RawClient(virtual, back)
-    client.hello()
+    client = welcomed_client(virtual, back)
     virtual.run(seconds=0.01)
     ahead = WALL_NS + virtual.now_ns + AHEAD_NS_MAX // 2
 
@@ -390,8 +380,7 @@ def test_a_stamp_a_little_ahead_moves_our_clock() -> None:
 
 def test_a_message_that_fails_its_own_check_is_undecodable() -> None:
     virtual, _, back, _ = two()
-    client = RawClient(virtual, back)
-    client.hello()
+    client = welcomed_client(virtual, back)
     virtual.run(seconds=0.01)
 
     client.letter(Checked.wire, "server", (-1,))
@@ -495,11 +484,12 @@ def test_a_name_that_is_too_long_to_travel_is_unknown_and_does_not_spoil_a_frame
     outside = virtual.outside("front")
     handled = back.handled
 
-    outside.say("server/" + "x" * 300, Greet(name="lost"))
+    outside.say("server/" + "x" * 249, Greet(name="lost"))
+    outside.say("server/" + "x" * 248, Greet(name="travels"))
     outside.say("server", Greet(name="good"))
     virtual.run(seconds=0.01)
 
-    assert front.dead == {"unknown": 1}
+    assert front.dead == back.dead == {"unknown": 1}
     assert back.peers.rejections == {}
     assert back.handled == handled + 1
     assert_all_balanced(virtual)
@@ -549,11 +539,15 @@ def test_letters_about_what_is_gone_or_belongs_to_others_change_nothing() -> Non
     for wait in waits:
         client.letter("$reply", "", "wrong", wait.id)
         client.letter("$error", "", (Picky.wire, "text", ""), wait.id)
+        client.letter("$part", "", (0, 1, [1]), wait.id)
+    client.letter("$break", "", (waits[0].id, "a sleep is in no ring"))
     client.letter("$probe", "nobody", [("a", 1)])
     client.letter("$probe", "server", [])
+    client.letter(Greet.wire, "server", ("late",), ask=(-1, ()))
     client.letter("$take_back", "nobody", None)
     client.letter("$release", "", (b"block", 0))
     client.letter("$shared", "", (b"block",), lane=BULK)
 
     assert ([*map(virtual.result, waits)], back.peers.rejections) == ([None, "Hello, x!"], {})
     assert client.letters()[-1] == ("$release", 0, [b"block", UNREADABLE])
+    assert back.dead == {"expired": 1}

@@ -9,6 +9,7 @@ import pytest
 from tests.kernel.pools import Limited, Peek, Pool, Serial, Worker
 from tests.kernel.raw import RawClient
 from zactor.actor import on
+from zactor.kernel.asking.cancelling import IndexedMailbox
 from zactor.kernel.cell import Mail
 from zactor.kernel.delivery.deferring import DeferredWork
 from zactor.message import Message
@@ -53,10 +54,13 @@ def test_of_the_asks_of_one_letter_exactly_those_beyond_the_bound_are_refused(co
     ("tells", "is_own", "outcomes"),
     [(3, True, [0, "Overloaded"]), (3, False, ["Overloaded"] * 2), (2, True, ["Overloaded"])],
 )
+@pytest.mark.parametrize("is_indexed", [False, True])
 def test_a_full_mailbox_takes_only_the_ask_behind_its_senders_own_surplus_tell(
-    tells: int, is_own: bool, outcomes: list[Any]
+    is_indexed: bool, tells: int, is_own: bool, outcomes: list[Any]
 ) -> None:
     pool = busy("far", 2)
+    if is_indexed:  # as after a cancellation in a long mailbox
+        pool.actor()._cell.mailbox = IndexedMailbox(pool.actor()._cell)
     teller = pool.caller if is_own else pool.virtual.outside("caller")
 
     for _ in range(tells):

@@ -7,13 +7,14 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_balanced
+from tests.kernel.basics import Hold, Load
 from tests.kernel.fake_network import Cables
-from tests.kernel.raw import RawClient
+from tests.kernel.raw import welcomed_client
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ActorStopped, ConnectionLost, Failure
 from zactor.kernel.formats.wire import BULK, MAIL, decode_frame
 from zactor.kernel.scheduler import Kernel
-from zactor.message import Bulk, Message, Ref
+from zactor.message import Message, Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual
 
 pytestmark = pytest.mark.costly
@@ -25,15 +26,6 @@ FLOOD = 20_000
 class Item(Message[int]):
     number: int
     load: bytes = b""
-
-
-class Load(Message[int]):
-    number: int
-    body: Bulk
-
-
-class Hold(Message[None]):
-    seconds: float
 
 
 class Flood(Message[None]):
@@ -521,8 +513,7 @@ def test_a_process_that_left_while_others_stay_is_not_greeted_into_a_refusal() -
 def test_a_client_leaves_when_all_it_sent_has_come() -> None:
     """BYE overtakes mail, since control is a connection of its own: it says how much is still to come."""
     virtual, (front, _) = processes("front", "back")
-    client = RawClient(virtual, front)
-    client.hello(expected="front")
+    client = welcomed_client(virtual, front)
     virtual.run()
     client.sequences[MAIL] = 2
     client.goodbye()
@@ -542,8 +533,7 @@ def test_a_client_leaves_when_all_it_sent_has_come() -> None:
 
 def test_a_process_leaves_its_clients_too() -> None:
     virtual, (front, _) = processes("front", "back")
-    client = RawClient(virtual, front)
-    client.hello(expected="front")
+    client = welcomed_client(virtual, front)
     virtual.run()
 
     front.peers.leave()
@@ -559,8 +549,7 @@ def test_a_process_leaves_its_clients_too() -> None:
 
 def test_a_client_that_vanishes_without_a_word_holds_nobody_up() -> None:
     virtual, (front, _) = processes("front", "back")
-    client = RawClient(virtual, front)
-    client.hello(expected="front")
+    client = welcomed_client(virtual, front)
     virtual.run()
     front.peers.leave()
     virtual.run()
@@ -574,8 +563,7 @@ def test_a_client_that_vanishes_without_a_word_holds_nobody_up() -> None:
 @pytest.mark.parametrize("body", [None, 7, (1,), ("a", "b"), (0, 0, 0)])
 def test_a_goodbye_that_is_none_is_refused(body: Any) -> None:
     virtual, (front, _) = processes("front", "back")
-    client = RawClient(virtual, front)
-    client.hello(expected="front")
+    client = welcomed_client(virtual, front)
     virtual.run()
 
     client.letter("$bye", "", body)

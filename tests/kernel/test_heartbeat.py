@@ -7,27 +7,20 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced, assert_balanced
+from tests.kernel.basics import Greet, Look
 from tests.kernel.fake_network import Cables
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskTimeout, ConnectionLost
 from zactor.kernel.delivery.peers import BEATS
 from zactor.kernel.scheduler import Kernel
-from zactor.message import Message, Ref
+from zactor.message import Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual
 
 pytestmark = pytest.mark.costly
 
 TIMEOUT_NS = 1_000_000_000
 INTERVAL_NS = TIMEOUT_NS // BEATS
-
-
-class Greet(Message[str]):
-    name: str
-
-
-class Look(Message[None]):
-    name: str
 
 
 class Server(Actor):

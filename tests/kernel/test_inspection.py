@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.kernel.basics import one_node
 from tests.kernel.pools import Peek, Pool
 from tests.kernel.scripted import RunAlone, Scripted, start_script
 from zactor.actor import Actor, on
@@ -63,10 +64,10 @@ class Worker(Actor):
         return str(self.line)
 
 
-def started(**given: Any) -> tuple[Virtual, Kernel, Any]:
+def started(kind: type[Worker] = Worker, **given: Any) -> tuple[Virtual, Kernel, Any]:
     virtual = Virtual()
     kernel = virtual.add("p")
-    kernel.life.add("worker", Worker, {"virtual": virtual, **given})
+    kernel.life.add("worker", kind, {"virtual": virtual, **given})
     virtual.start()
     virtual.run()
     return virtual, kernel, virtual.outside("p")
@@ -102,6 +103,20 @@ def test_what_waits_for_an_answer_takes_no_time() -> None:
     virtual.run(seconds=100.0)
 
     assert about(kernel)["busy_ns"] == 0
+
+
+def test_the_turn_of_an_actor_with_batches_ends_after_its_time() -> None:
+    class Batching(Worker):
+        @on(batch=2)
+        def rest(self, messages: list[Rest]) -> None:
+            pass
+
+    _, kernel, outside = started(Batching)
+    for _ in range(5):
+        outside.say("worker", Work(takes_ns=MS))
+    kernel.run()
+
+    assert about(kernel)["handled"] == 3
 
 
 # --- slow handlers
@@ -182,10 +197,7 @@ def test_a_slow_async_stop_is_logged_as_such() -> None:
 def test_a_status_is_what_the_kind_says_and_nothing_without_one() -> None:
     assert about(started(line=lambda worker: f"{worker._done} done")[1])["status"] == "0 done"
 
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("worker", Actor)
-    virtual.start()
+    virtual, kernel = one_node("worker", Actor)
     virtual.run()
     assert about(kernel)["status"] == ""
 
@@ -219,10 +231,7 @@ def test_a_handler_that_is_called_status_is_none() -> None:
         def status(self, message: Rest) -> None:  # type: ignore[override]
             pass
 
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("worker", Parcel)
-    virtual.start()
+    virtual, kernel = one_node("worker", Parcel)
     virtual.run()
 
     assert about(kernel)["status"] == ""

@@ -148,6 +148,7 @@ def test_a_stopping_node_waits_for_its_jobs_and_accepts_no_more() -> None:
     pool = Pool(kind=Holder, policy=Supervision(directives=((Overloaded, "resume"),)))
     kernel = pool.kernel("worker")
     start_jobs(pool, Job(), flags=JOB | ACCEPTANCE)
+    pool.start(Job())  # a `Later` that is no job is not waited for
     pool.run()
 
     kernel.stopping.stop_node("worker", "stopped")

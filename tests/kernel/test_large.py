@@ -236,10 +236,11 @@ def test_a_large_message_in_a_mailbox_does_not_stop_small_mail(monkeypatch: pyte
     virtual, _, back, outside = pair()
     back.life.add("other", Keeper)
     virtual.start()
-    outside.say("keeper", Hang(seconds=100))
-    outside.say("keeper", Frame(pixels=array_of(LARGE)))
-    virtual.run(seconds=1)
-    assert back.cells["keeper"].bytes > LARGE
+    for seconds in (1.5, 100):  # the first of the two large messages is handled
+        outside.say("keeper", Hang(seconds=seconds))
+        outside.say("keeper", Frame(pixels=array_of(LARGE)))
+        virtual.run(seconds=1)
+    assert back.cells["keeper"].bytes == sum(back.arrivals.waiting.values()) > LARGE
 
     assert [ask(virtual, outside, "other", Small(number=number)) for number in range(100)] == list(range(100))
 
@@ -348,9 +349,11 @@ def test_a_handler_of_opaque_finds_nested_arrays_in_the_body_where_they_fit(plac
     message = SHAPES["any"](array_of(MIB))
 
     outside.say("reader", message)
+    outside.say("reader", SHAPES["any"](array_of(LARGE)))
     virtual.run()
 
-    assert [(bytes(each.body), each.blobs) for each in got(back, "reader")] == [(encoded(split(message)[0]), ())]
+    small, large = got(back, "reader")
+    assert (bytes(small.body), small.blobs, len(large.blobs)) == (encoded(split(message)[0]), (), 1)
 
 
 # --- a sender that does not finish

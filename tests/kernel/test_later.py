@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Work
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.debug.replay import Replay
@@ -17,10 +18,6 @@ from zactor.message import Envelope, Message, Opaque, Ref
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
-
-
-class Work(Message[str]):
-    name: str
 
 
 class Look(Message[str], idempotent=True):

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Add, Postponed, front_and_back, one_node
 from zactor.actor import Actor, Down, on
 from zactor.context import Later
 from zactor.errors import ActorFailed, ActorStopped, Overloaded
@@ -19,10 +20,6 @@ from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
 
 SECOND_NS = 1_000_000_000
-
-
-class Add(Message[int]):
-    number: int
 
 
 class Break(Message[None]):
@@ -52,10 +49,6 @@ class Send(Message[None]):
 class StopIt(Message[None]):
     child: Ref[Any] | None = None
     then_fail: bool = False
-
-
-class Postponed(Message[int]):
-    pass
 
 
 class Sum(Actor):
@@ -162,10 +155,7 @@ class Stubborn(Actor):
 
 
 def one(kind: type[Actor], **given: Any) -> tuple[Virtual, Kernel, Any]:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("it", kind, given)
-    virtual.start()
+    virtual, kernel = one_node("it", kind, given)
     virtual.run(seconds=0.001)
     return virtual, kernel, virtual.outside("p")
 
@@ -189,10 +179,7 @@ def test_resume_keeps_the_object_and_its_state() -> None:
 
 
 def test_what_a_kind_says_of_an_error_holds_whatever_a_topology_says_of_restarts() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("it", Resuming, policy=Supervision(when="never"))
-    virtual.start()
+    virtual, kernel = one_node("it", Resuming, policy=Supervision(when="never"))
     virtual.run()
     before, outside = actor_of(kernel), virtual.outside("p")
 
@@ -614,8 +601,7 @@ class Asking(Actor):
 
 
 def test_on_start_may_ask_across_processes_in_any_order_of_start_and_no_first_message_is_lost() -> None:
-    virtual = Virtual()
-    front, back = virtual.add("front"), virtual.add("back")
+    virtual, front, back = front_and_back()
     front.life.add("asking", Asking, links={"server": "sum"})
     back.life.add("sum", Sum)
     back.life.add("back-asking", Asking, links={"server": "asking"})

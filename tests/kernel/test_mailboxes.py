@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import front_and_back
 from zactor.actor import Actor, link, on
 from zactor.errors import ActorFailed, Overloaded, TooLarge
 from zactor.kernel.cell import MAILBOX_BYTES
@@ -127,14 +128,17 @@ class Hasty(Sender):
 def two(
     placement: str, receiver: type[Actor] = Receiver, sender: type[Actor] = Sender
 ) -> tuple[Virtual, Kernel, Kernel, Any]:
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     front.life.add("sender", sender, links={"to": "receiver"})
     back.life.add("receiver", receiver)
     virtual.start()
     virtual.run(seconds=0.01)
     return virtual, front, back, virtual.outside("front")
+
+
+def hold_receiver(virtual: Virtual, outside: Any) -> None:
+    outside.say("receiver", Hold(seconds=0.5))
+    virtual.run(seconds=0.01)
 
 
 def received(back: Kernel) -> list[int]:
@@ -172,8 +176,7 @@ def test_what_a_topology_says_of_a_mailbox_stands_above_its_kind_and_the_links_t
     virtual.run(seconds=0.01)
     outside = virtual.outside("front")
 
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
     outside.say("sender", Tell(count=20))
     virtual.run()
 
@@ -185,8 +188,7 @@ def test_what_a_topology_says_of_a_mailbox_stands_above_its_kind_and_the_links_t
 @both
 def test_a_link_that_drops_counts_and_raises_nothing(placement: str) -> None:
     virtual, front, back, outside = two(placement, Small, Dropping)
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
     for _ in range(3):
         outside.say("sender", Tell(count=20))
         virtual.run(seconds=0.01)
@@ -200,8 +202,7 @@ def test_a_link_that_drops_counts_and_raises_nothing(placement: str) -> None:
 
 def test_a_tell_to_a_paused_actor_elsewhere_raises() -> None:
     virtual, front, back, outside = two("remote", Small)
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
     outside.say("sender", Tell(count=20))
     virtual.run(seconds=0.01)
 
@@ -233,8 +234,7 @@ def test_a_tell_to_a_full_outbox_raises() -> None:
 @both
 def test_an_ask_of_a_full_actor_is_overloaded(placement: str) -> None:
     virtual, _, _, outside = two(placement, Small)
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
     for number in range(10):
         outside.say("receiver", Item(number=number))
     virtual.run(seconds=0.01)
@@ -256,8 +256,7 @@ def test_a_flood_of_sends_to_a_paused_receiver_arrives_complete_and_in_order(
     placement: str, sender: type[Actor]
 ) -> None:
     virtual, _, back, outside = two(placement, Receiver, sender)
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
 
     sent = virtual.result(outside.ask(outside.to("sender"), Flood(count=FLOOD)))
     virtual.run()
@@ -345,8 +344,7 @@ def test_nobody_overtakes_those_who_wait_for_room_in_an_outbox() -> None:
 def test_a_sender_that_is_gone_while_it_waits_for_room_leaves_the_books_balanced() -> None:
     for placement in ("local", "remote"):
         virtual, front, _, outside = two(placement, Small)
-        outside.say("receiver", Hold(seconds=0.5))
-        virtual.run(seconds=0.01)
+        hold_receiver(virtual, outside)
         outside.ask(outside.to("sender"), Flood(count=100))
         virtual.run(seconds=0.1)
 
@@ -358,8 +356,7 @@ def test_a_sender_that_is_gone_while_it_waits_for_room_leaves_the_books_balanced
 
 def test_sends_that_wait_for_a_process_hear_that_it_is_lost() -> None:
     virtual, front, _, outside = two("remote", Small)
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
     wait = outside.ask(outside.to("sender"), Flood(count=FLOOD))
     virtual.run(seconds=0.1)
 
@@ -392,8 +389,7 @@ def test_an_actor_whose_mailbox_is_full_still_gets_its_answers(placement: str) -
 
 def test_a_full_actor_can_be_stopped_and_looked_at() -> None:
     virtual, kernel, _, outside = two("local", Small)
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
     for number in range(10):
         outside.say("receiver", Item(number=number))
 
@@ -431,8 +427,7 @@ def test_pause_and_resume_hold_a_full_mailbox_near_its_bound() -> None:
 
 def test_the_bytes_of_a_mailbox_are_bounded_too() -> None:
     virtual, front, back, outside = two("remote")
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
     load = bytes(4 << 20)
     wait = outside.ask(outside.to("sender"), Flood(count=40, load=load))
     virtual.run(seconds=0.1)
@@ -452,8 +447,7 @@ def test_one_full_actor_does_not_hold_up_its_neighbours() -> None:
     virtual, _, back, outside = two("remote", Small)
     back.life.spawn(Receiver, "neighbour")
     virtual.publish()
-    outside.say("receiver", Hold(seconds=0.5))
-    virtual.run(seconds=0.01)
+    hold_receiver(virtual, outside)
     outside.ask(outside.to("sender"), Flood(count=500))
     virtual.run(seconds=0.1)
     started_ns = virtual.now_ns

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Note, Work
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.debug.replay import Replay
@@ -18,10 +19,6 @@ from zactor.message import Bulk, Message, Opaque, Ref, encode
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
-
-
-class Work(Message[str]):
-    name: str
 
 
 class WorkLater(Message[str], wire=Work.wire):
@@ -44,10 +41,6 @@ class Part(msgspec.Struct, frozen=True):
 
 class Cut(Message[Part]):
     size: int
-
-
-class Note(Message[None]):
-    text: str
 
 
 class Unknown(Message[str]):
@@ -339,10 +332,15 @@ def test_pieces_that_do_not_fit_the_message_are_unhandled(placement: str) -> Non
 
 
 @placed
-@pytest.mark.parametrize("name", ["", "$bye", "$reply", "x" * 300])
-def test_an_opaque_of_a_name_that_no_message_has_harms_nobody(placement: str, name: str) -> None:
+@pytest.mark.parametrize(
+    ("name", "body"),
+    [(name, encode((0, 0))) for name in ("", "$bye", "$reply", "x" * 300)]
+    + [(Work.wire, body) for body in (b"", b"\xc1", encode(1) + encode(2), encode(Work(name="x"))[:-1])],
+)
+def test_an_opaque_whose_name_or_body_is_of_no_message_harms_nobody(placement: str, name: str, body: bytes) -> None:
+    """The body is put into a frame as it is, beside the letters of others."""
     virtual, _, _, outside = line(placement)
-    made = Opaque(name=name, body=msgspec.Raw(encode((0, 0))))
+    made = Opaque(name=name, body=msgspec.Raw(body))
 
     for target in ("worker", "relay0"):
         try:
@@ -355,30 +353,6 @@ def test_an_opaque_of_a_name_that_no_message_has_harms_nobody(placement: str, na
     assert virtual.result(outside.ask(outside.to("relay0"), Work(name="x"))) == "worked on x"
     for world in virtual.processes.values():
         assert world.kernel.peers.rejections == {}
-        assert all(peer.session == 1 for peer in world.kernel.peers.links.values())
-
-
-@placed
-@pytest.mark.parametrize(
-    "body",
-    [b"", b"\xc1", encode(1) + encode(2), encode(Work(name="x"))[:-1]],
-    ids=["nothing", "no msgpack", "two values", "cut short"],
-)
-def test_an_opaque_whose_body_is_no_message_harms_nobody(placement: str, body: bytes) -> None:
-    """The body is put into a frame as it is, beside the letters of others."""
-    virtual, _, _, outside = line(placement)
-    made = Opaque(name=Work.wire, body=msgspec.Raw(body))
-
-    for target in ("worker", "relay0"):
-        try:
-            wait = outside.ask(outside.to(target), made, timeout_s=0.5)
-        except (ValueError, TypeError):
-            continue
-        with pytest.raises(Failure):
-            virtual.result(wait)
-
-    assert virtual.result(outside.ask(outside.to("relay0"), Work(name="x"))) == "worked on x"
-    for world in virtual.processes.values():
         assert all(peer.session == 1 for peer in world.kernel.peers.links.values())
 
 

@@ -40,11 +40,12 @@ def test_a_timer_does_not_overtake_the_messages_that_wait_when_a_place_becomes_f
     assert pool.actor().begun == [1, 2, 3, 4]
 
 
-def test_more_waiting_messages_than_a_turn_takes_all_begin_in_their_order() -> None:
-    pool = Pool("near", Single)
+@pytest.mark.parametrize("mailbox_size", [4, 1000])
+def test_more_waiting_messages_than_a_turn_takes_all_begin_in_their_order(mailbox_size: int) -> None:
+    pool = Pool("near", Single, mailbox_size=mailbox_size)
     pool.caller.say("worker", Nap(n=0, seconds=1))
     for n in range(1, 140):
-        pool.caller.say("worker", Nap(n=n))
+        pool.caller.send(pool.target, Nap(n=n), 9)
 
     pool.run(2)
 
@@ -74,9 +75,7 @@ def test_a_handler_that_ends_at_once_takes_no_place() -> None:
 class Fragile(Worker):
     @on(batch=4, concurrency=1)
     async def slow(self, messages: list[Slow]) -> list[int]:
-        numbers = [each.n for each in messages]
-        await self.nap(numbers, 1.0)
-        return numbers
+        return await super().slow(messages)
 
 
 @pytest.mark.parametrize("kind", [Limited, Slow])

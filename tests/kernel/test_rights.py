@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.kernel.balance import assert_balanced
-from tests.kernel.raw import RawClient
+from tests.kernel.raw import RawClient, welcomed_client
 from zactor.actor import Actor, on
 from zactor.kernel.connections.lane import FrameBuilder, frame, greeting
 from zactor.kernel.connections.rights import Rights, covers
@@ -65,8 +65,7 @@ def joined(rights: Rights) -> tuple[Virtual, Kernel, RawClient]:
     back.hooks.rights_of = lambda source: rights if source.startswith("@") else None
     virtual.start()
     virtual.run(seconds=0.01)
-    program = RawClient(virtual, back)
-    assert program.hello()
+    program = welcomed_client(virtual, back)
     virtual.run(seconds=0.01)
     return virtual, back, program
 
@@ -111,12 +110,13 @@ def test_who_may_not_watch_a_node_is_told_that_it_is_down_for_good_and_why() -> 
 
     program.letter("$watch", "open", None)
     program.letter("$watch", "shut", None)
+    program.letter("$subscribe", "shut", ((), 0))
     virtual.run(seconds=0.01)
 
-    heard = [(kind, body) for kind, _, body in program.letters() if kind in ("$up", "$down")]
+    heard = [(kind, body) for kind, _, body in program.letters() if kind in ("$up", "$down", "$subscribed")]
     refusal = "client key report does not let you watch shut; it is for: watch open"
-    assert sorted(heard) == [("$down", [refusal, True]), ("$up", None)]
-    assert back.peers.rejections == {"forbidden": 1}
+    assert sorted(heard) == [("$down", [refusal, True]), ("$subscribed", refusal), ("$up", None)]
+    assert back.peers.rejections == {"forbidden": 2}
     assert list(back.watching.watchers) == ["open"]
 
 
@@ -148,6 +148,7 @@ def test_a_program_cannot_speak_for_others(number: int, ask: Any) -> None:
 
 def test_a_program_cannot_greet_as_a_process_or_as_another_program() -> None:
     virtual, back, program = joined(Rights("report"))
+    assert program.hello()
     back.hooks.rights_of = lambda _source: Rights("other")
 
     assert not program.hello()

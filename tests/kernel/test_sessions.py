@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.kernel.balance import assert_balanced
+from tests.kernel.basics import Item, Load, Look, front_and_back
 from tests.kernel.fake_network import Cables
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, Down, Up, on
@@ -19,27 +20,14 @@ from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.formats.wire import BULK, CONTROL, MAIL, PROTOCOLS, ConnectionRoute, Frame, decode_frame
 from zactor.kernel.scheduler import Kernel
-from zactor.message import Bulk, Message, Ref
+from zactor.message import Message, Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual
 
 TIMEOUT_NS = 1_000_000_000
 
 
-class Item(Message[int]):
-    number: int
-
-
-class Load(Message[int]):
-    number: int
-    body: Bulk
-
-
 class Hold(Message[None]):
     pass
-
-
-class Look(Message[None]):
-    name: str
 
 
 class Receiver(Actor):
@@ -274,8 +262,7 @@ def test_the_higher_of_two_sessions_holds_however_far_they_are_apart(times: tupl
 
 def test_a_greeting_of_a_higher_session_is_answered_in_it_though_ours_is_under_way() -> None:
     """HELLO of session 1 is in flight, or was lost, when the other side, which had lost us before, says HELLO of 2."""
-    virtual = Virtual()
-    front, back = virtual.add("front"), virtual.add("back")
+    virtual, front, back = front_and_back()
     front.life.add("near", Receiver)
     back.life.add("far", Receiver)
     virtual.start()
@@ -381,8 +368,7 @@ def test_asks_that_had_left_and_asks_that_had_not_fail_at_once_and_say_which_the
 
 
 def test_an_ask_before_the_first_greeting_was_never_sent() -> None:
-    virtual = Virtual()
-    front, back = virtual.add("front"), virtual.add("back")
+    virtual, front, back = front_and_back()
     back.life.add("far", Receiver)
     front.life.add("near", Receiver)
     virtual.start()

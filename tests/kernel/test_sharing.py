@@ -36,7 +36,7 @@ from tests.kernel.large import (
     got,
     noise,
 )
-from tests.kernel.raw import RawClient
+from tests.kernel.raw import welcomed_client
 from tests.support.arrays import unguarded
 from zactor import ConnectionLost, Message, NotBegun
 from zactor.debug.replay import Replay
@@ -176,7 +176,8 @@ def test_a_large_message_arrives_through_a_block_which_is_used_again(shape: str)
     assert_all_balanced(world.virtual)
 
 
-def test_bulk_stays_bytes_and_holds_no_block() -> None:
+def test_bulk_stays_bytes_and_holds_no_block(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zactor.kernel.delivery.sharing.BULK_BYTES_MAX", 3 * MIB)
     world = World()
 
     for _ in range(3):
@@ -184,6 +185,9 @@ def test_bulk_stays_bytes_and_holds_no_block() -> None:
 
     assert [type(each.content) for each in got(world.kernels["keeper"])] == [bytes] * 3
     assert (blocks_in(world.pool), world.memories["keeper"].socket_bytes) == (3, 0)
+    for size in (2 * MIB - 1, 2 * MIB, 3 * MIB + 1):  # only the second is worth a block
+        world.ask("keeper", Blob(content=bytes(size)))
+    assert world.memories["keeper"].socket_bytes == 5 * MIB
 
 
 def test_answers_are_shared_too() -> None:
@@ -658,8 +662,7 @@ def test_a_client_with_a_key_and_an_older_one_get_no_block(
 @pytest.mark.parametrize("body", [None, SharedHead(bytes(16), [1], [0], b"x"), SharedHead(bytes(17))])
 def test_a_bad_shared_letter_ends_its_session_alone(body: Any) -> None:
     world = World()
-    program = RawClient(world.virtual, world.kernels["keeper"])
-    program.hello(expected="keeper")
+    program = welcomed_client(world.virtual, world.kernels["keeper"])
 
     program.letter(SHARED, "", body, lane=BULK)
 
@@ -669,15 +672,15 @@ def test_a_bad_shared_letter_ends_its_session_alone(body: Any) -> None:
 
 @pytest.mark.parametrize(
     ("sizes", "checksums", "rights", "is_taken"),
-    [([64], [0], None, True), ([64], [0], Rights("ada"), False), ([65], [0], None, False), ([64], [], None, False)],
+    [([64], [0], None, True), ([64], [0], Rights("ada"), False)]
+    + [(sizes, checksums, None, False) for sizes, checksums in (([65], [0]), ([64], []), ([], []))],
 )
 def test_a_shared_message_must_fit_its_block_and_come_without_a_key(sizes, checksums, rights, is_taken) -> None:
     virtual = Virtual()
     kernel = virtual.add("back")
     Memory(kernel).borrowed.read = lambda _block_id, _on_gone: memoryview(bytes(128))
     kernel.hooks.rights_of = lambda _source: rights
-    program = RawClient(virtual, kernel)
-    program.hello()
+    program = welcomed_client(virtual, kernel)
 
     program.letter(SHARED, "", SharedHead(bytes(16), sizes, checksums, content_of("x", None, 1)), lane=BULK)
 

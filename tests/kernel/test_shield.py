@@ -191,3 +191,12 @@ def test_a_plain_def_may_override_a_shielded_method(virtual: Stage) -> None:
     virtual.ask(clerk, Clerk.work())
 
     assert virtual.actor(clerk).slept == [0.0]
+
+
+@pytest.mark.parametrize("kind", [Serial, Slow])
+def test_a_tell_is_handled_too(kind: Any) -> None:
+    pool = Pool("near", Shielded)
+    pool.caller.say("worker", kind(n=7))
+
+    pool.end()
+    assert finished(pool) == [7]

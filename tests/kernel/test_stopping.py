@@ -295,3 +295,13 @@ def test_queued_mail_is_worked_off_and_a_handler_that_began_during_the_stop_gets
     world.virtual.run(seconds=10)
 
     assert (len(world.events("done")), world.reasons()) == (count, {"w": "first"})
+
+
+def test_a_child_that_is_cut_off_in_a_stop_of_its_own_leaves_its_parent_alone():
+    world = World(0.5, p=(Parent,))
+    world.kernel.life.stop("p/child")
+    world.virtual.run(seconds=2)
+
+    world.stop()
+
+    assert (world.events("on_stop_cut_off"), world.reasons()) == (["p/child"], {"p": "down"})

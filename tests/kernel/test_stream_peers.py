@@ -10,7 +10,7 @@ import pytest
 from msgspec import Raw
 
 from nodes.balancer.actor import Broker
-from tests.kernel.raw import RawClient
+from tests.kernel.raw import RawClient, welcomed_client
 from tests.kernel.test_rights import OWN
 from tests.kernel.test_streams import Blocks, Count, Read, Reader, Source, Words, outcome
 from zactor.actor import Actor, on
@@ -169,8 +169,7 @@ def raw_client(rights: Rights | None, name: str = "@raw") -> tuple[Virtual, Any,
     back.hooks.rights_of = lambda _source: rights
     virtual.start()
     virtual.run(seconds=0.01)
-    client = RawClient(virtual, back, name)
-    assert client.hello()
+    client = welcomed_client(virtual, back, name)
     return virtual, back, client
 
 
@@ -188,8 +187,7 @@ def test_a_key_needs_the_right_to_ask_for_a_stream(may: Any, yielded: int) -> No
 
 def test_credit_counts_only_from_the_reader_and_only_for_items_that_left() -> None:
     virtual, back, client = raw_client(None)
-    other = RawClient(virtual, back, "@other")
-    assert other.hello()
+    other = welcomed_client(virtual, back, "@other")
     client.letter(Count.wire, "source", (), OWN + 1, ask=STREAM)
     virtual.run(seconds=0.1)
 

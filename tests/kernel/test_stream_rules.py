@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.pools import Pool
+from tests.kernel.raw import welcomed_client
 from tests.kernel.scripted import Scripted, start_script
 from tests.kernel.test_stream_peers import NewRow, NewRows, Table
 from tests.kernel.test_streams import CLOSED, Blocks, Count, Source, words_of
@@ -15,7 +16,7 @@ from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import ActorFailed
 from zactor.kernel.caller import Caller
-from zactor.kernel.formats.wire import BULK, CONTROL
+from zactor.kernel.formats.wire import BULK, CONTROL, SHIELDED
 from zactor.kernel.streaming import streams
 from zactor.kernel.streaming.stream_parts import WINDOW_ITEMS
 from zactor.message import Opaque, Ref
@@ -30,6 +31,7 @@ def open_stream(pool: Pool, message: Count, timeout_s: float = 100) -> Any:
 def test_silent_streams_with_timeouts_in_any_order_each_fail_at_their_own() -> None:
     pool, timeouts_s = Pool(kind=Source), (4, 2, 1, 3)
     inflows = [open_stream(pool, Count(pause_s=50), seconds) for seconds in timeouts_s]
+    welcomed_client(pool.virtual, pool.kernel("caller")).letter("$part", "", "not its stream", inflows[0].wait.id)
     pool.run(0.5)
 
     for now_s in range(5):
@@ -110,6 +112,7 @@ def test_a_stream_that_runs_or_has_items_is_not_forwarded_again(is_at_once: bool
 def test_writers_wait_while_the_outbox_of_their_parts_is_full(monkeypatch, size: int, lane: int, count: int) -> None:
     monkeypatch.setattr(streams, "CAPACITY_BYTES", 1000)
     pool = Pool(kind=Source)
+    pool.kernel("caller").peers.us.protocols = (3, 4)  # the first that has streams
     open_stream(pool, Count(count=0))
     pool.run()
     kernel = pool.kernel("worker")
@@ -179,3 +182,13 @@ def test_the_end_of_a_block_closes_a_generator_that_has_begun(count: int, words:
     pool.run()
 
     assert (got, CLOSED, pool.logged("close_failed")) == (words, ["a b"] if count else [], [])
+
+
+@pytest.mark.parametrize(("place", "flags"), [("relayed near", SHIELDED), ("near", 0)])
+def test_a_stream_for_a_forwarded_request_is_shielded_too(place: str, flags: int) -> None:
+    pool = Pool(place, Scripted)
+    source = pool.kernel("worker").life.spawn(Source, "source")
+
+    start_script(pool, lambda me: anext(me.stream(source, Count(pause_s=1))))
+
+    assert [task.mail.ask.flags for task in source.cell.tasks] == [flags]

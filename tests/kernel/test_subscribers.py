@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec import Raw
 
-from tests.kernel.raw import RawClient
+from tests.kernel.raw import RawClient, welcomed_client
 from tests.kernel.test_topics import Ear, Emit, Picture, Reading, World
 from zactor import Actor, Opaque, TooLarge, Topic
 from zactor.kernel.formats.wire import MAIL, Letter
@@ -43,9 +43,7 @@ def test_a_new_session_brings_no_kept_message_twice(keep: int | None) -> None:
 
 
 def client_of(world: World, name: str) -> RawClient:
-    client = RawClient(world.virtual, world.kernels["p"], name)
-    assert client.hello(expected="p")
-    return client
+    return welcomed_client(world.virtual, world.kernels["p"], name)
 
 
 @pytest.mark.parametrize(("name", "prefix"), [("@client", ""), ("@gateway-1", "GATEWAY_")])

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Work
 from zactor.actor import Actor, on
 from zactor.debug.replay import Replay
 from zactor.errors import Failure
@@ -15,10 +16,6 @@ from zactor.message import Message, Ref
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
-
-
-class Work(Message[str]):
-    name: str
 
 
 class Both(Message[tuple[str, ...]]):

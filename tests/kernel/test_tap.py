@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.kernel.basics import Note, Postponed, Slow, Tick
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
 from zactor.debug.attributes import StopCondition
@@ -32,30 +33,10 @@ class Step(Message[int]):
     number: int
 
 
-class Tick(Message[None]):
-    number: int
-
-
-class Note(Message[None]):
-    text: str
-
-
-class Slow(Message[str]):
-    seconds: float
-
-
-class Postponed(Message[int]):
-    pass
-
-
 class Back(Message[int]):
     """Asks the one who asked it."""
 
     whom: Ref[Any]
-
-
-class Hold(Message[None]):
-    seconds: float
 
 
 class Fragile(Actor):

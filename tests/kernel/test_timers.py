@@ -7,20 +7,13 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Tick, Unknown, one_node
 from zactor.actor import Actor, on
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message
 from zactor.sim.virtual import Virtual
 
 MILLISECOND_NS = 1_000_000
-
-
-class Tick(Message[None]):
-    number: int
-
-
-class Unknown(Message[None]):
-    pass
 
 
 class Begin(Message[None]):
@@ -57,10 +50,7 @@ class Clock(Actor):
 
 
 def one() -> tuple[Virtual, Kernel, Clock, Any]:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("clock", Clock)
-    virtual.start()
+    virtual, kernel = one_node("clock", Clock)
     virtual.run()
     clock = kernel.cells["clock"].actor
     assert isinstance(clock, Clock)

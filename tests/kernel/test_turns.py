@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Item
 from zactor.actor import Actor, on
 from zactor.errors import ActorFailed
 from zactor.kernel.cell import Cell
@@ -15,10 +16,6 @@ from zactor.message import Envelope, Message, Ref
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
-
-
-class Item(Message[int]):
-    number: int
 
 
 class Batch(Message[None]):

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.kernel.test_subscribers import Anything
 from zactor.actor import Actor, on
 from zactor.errors import Unhandled
 from zactor.kernel.cell import Mail
@@ -17,6 +18,7 @@ from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.versions import read_body
 from zactor.message import Bulk, Message, Opaque, Ref, encode, field
 from zactor.sim.virtual import Virtual
+from zactor.topics import Interest
 
 
 class Money(msgspec.Struct, frozen=True, array_like=True):
@@ -104,12 +106,19 @@ def test_fields_are_found_by_their_names_in_messages_and_answers(
 
 
 @pytest.mark.parametrize("kinds_max", [0, 100])
-def test_many_that_are_told_in_one_go_are_mapped_too(monkeypatch, kinds_max: int) -> None:
+@pytest.mark.parametrize("is_published", [False, True])
+def test_many_that_are_told_in_one_go_are_mapped_too(is_published: bool, monkeypatch, kinds_max: int) -> None:
     monkeypatch.setattr("zactor.kernel.versions.KINDS_MAX", kinds_max)
     virtual, back, outside = world(NEW, Coins)
     to, cause = outside.to("bank"), Mail(None, 1, 0, 1, 0, None)  # with one ref and one root, they share a letter
+    front = virtual.processes["front"].kernel
+    publisher = front.life.add("publisher", Anything).cell
+    back.subscribing.subscribe(back.cells["bank"], "publisher", (Interest(),))
+    virtual.start()
+    virtual.run()
+    way = (publisher.actor.publish, publisher.actor.news) if is_published else (outside.tell, to)
     for number in range(100):
-        virtual.processes["front"].kernel.run_for(cause, outside.tell, to, OLD(source=number, target=-number))
+        front.run_for(cause, *way, OLD(source=number, target=-number))
     virtual.run()
 
     assert [(each.source, each.target) for each in back.cells["bank"].actor.told] == [(n, -n) for n in range(100)]

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
+from tests.kernel.basics import Break, front_and_back, one_node
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ActorFailed, ConnectionLost
 from zactor.kernel.delivery.peers import ProcessEntry
@@ -14,10 +15,6 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
-
-
-class Break(Message[None]):
-    pass
 
 
 class Look(Message[None]):
@@ -68,9 +65,7 @@ class Blind(Actor):
 
 
 def watching(placement: str, kind: type[Actor] = Target) -> tuple[Virtual, Kernel, Kernel, Watcher]:
-    virtual = Virtual()
-    front = virtual.add("front")
-    back = front if placement == "local" else virtual.add("back")
+    virtual, front, back = front_and_back(placement)
     front.life.add("watcher", Watcher)
     back.life.add("target", kind)
     virtual.start()
@@ -82,10 +77,14 @@ def watching(placement: str, kind: type[Actor] = Target) -> tuple[Virtual, Kerne
     return virtual, front, back, watcher
 
 
-def test_an_actor_without_a_handler_for_down_cannot_watch() -> None:
-    virtual = Virtual()
-    virtual.add("p").life.add("blind", Blind)
+def restart_back(virtual: Virtual) -> None:
+    virtual.restart("back").life.add("target", Target)
     virtual.start()
+    virtual.run(seconds=0.1)
+
+
+def test_an_actor_without_a_handler_for_down_cannot_watch() -> None:
+    virtual, _ = one_node("blind", Blind)
     outside = virtual.outside("p")
 
     with pytest.raises(ActorFailed, match="Blind watches x but has no handler for Down"):
@@ -96,24 +95,14 @@ both = pytest.mark.parametrize("placement", ["local", "remote"])
 
 
 @both
-def test_a_restart_is_down_and_up(placement: str) -> None:
-    virtual, _, _, watcher = watching(placement)
+@pytest.mark.parametrize(("kind", "reasons"), [(Target, ["ValueError: broken", "up"]), (Mortal, ["failed: broken"])])
+def test_a_restart_is_down_and_up_and_an_end_is_final(kind: type[Actor], reasons: list[str], placement: str) -> None:
+    virtual, _, _, watcher = watching(placement, kind)
 
     virtual.outside("front").say("target", Break())
     virtual.run(seconds=1.0)
 
-    assert watcher.heard == [("target", "ValueError: broken", False), ("target", "up", False)]
-    assert_all_balanced(virtual)
-
-
-@both
-def test_an_end_is_final(placement: str) -> None:
-    virtual, _, _, watcher = watching(placement, Mortal)
-
-    virtual.outside("front").say("target", Break())
-    virtual.run(seconds=1.0)
-
-    assert watcher.heard == [("target", "failed: broken", True)]
+    assert watcher.heard == [("target", reason, kind is Mortal) for reason in reasons]
     assert_all_balanced(virtual)
 
 
@@ -181,9 +170,10 @@ def test_watching_nobody_is_down_at_once(placement: str) -> None:
     name = "nobody" if placement == "local" else "target/nobody"
 
     virtual.outside("front").say("watcher", Look(ref=Ref(name)))
+    watcher.watch(Ref("@gone/1"))
     virtual.run(seconds=0.1)
 
-    assert watcher.heard == [(name, "there is no such actor", True)]
+    assert watcher.heard == [("@gone/1", "@gone is not running", False), (name, "there is no such actor", True)]
 
 
 def test_a_killed_process_is_down_and_its_next_incarnation_up() -> None:
@@ -192,9 +182,7 @@ def test_a_killed_process_is_down_and_its_next_incarnation_up() -> None:
     virtual.kill("back")
     virtual.run(seconds=0.1)
     assert watcher.heard == [("target", "back has ended", False)]
-    virtual.restart("back").life.add("target", Target)
-    virtual.start()
-    virtual.run(seconds=0.1)
+    restart_back(virtual)
 
     assert watcher.heard[1:] == [("target", "up", False)]
 
@@ -203,9 +191,7 @@ def test_a_process_that_is_restarted_between_two_books_is_down_and_up_too() -> N
     virtual, _, _, watcher = watching("remote")
     virtual.processes["back"].up = False
 
-    virtual.restart("back").life.add("target", Target)
-    virtual.start()
-    virtual.run(seconds=0.1)
+    restart_back(virtual)
 
     assert watcher.heard == [("target", "back was replaced", False), ("target", "up", False)]
 
@@ -214,9 +200,7 @@ def test_a_watch_goes_on_over_restarts_of_the_process() -> None:
     virtual, _, _, watcher = watching("remote")
     for _ in range(2):
         virtual.kill("back")
-        virtual.restart("back").life.add("target", Target)
-        virtual.start()
-        virtual.run(seconds=0.1)
+        restart_back(virtual)
 
     virtual.outside("front").say("target", Break())
     virtual.run(seconds=1.0)
@@ -256,9 +240,7 @@ def test_watching_an_actor_of_a_process_that_is_down_says_so_at_once_and_then_up
 
     outside.say("watcher", Look(ref=Ref("target")))
     virtual.run(seconds=0.1)
-    virtual.restart("back").life.add("target", Target)
-    virtual.start()
-    virtual.run(seconds=0.1)
+    restart_back(virtual)
 
     assert watcher.heard == [("target", "back is not running", False), ("target", "up", False)]
 

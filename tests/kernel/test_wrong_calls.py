@@ -4,9 +4,13 @@ import asyncio
 import re
 
 import pytest
+from msgspec import Raw
 
+from tests.kernel import basics
 from tests.kernel.pools import Peek, Pool, Serial
 from tests.kernel.scripted import Scripted, start_script
+from tests.kernel.test_cancelling import Kept
+from zactor import Actor, Opaque, Ref
 from zactor.errors import Refused
 
 ADVICE = r"a handler cannot await asyncio directly; it goes through self.call. In {}.py:\d+ write: [^;]*$"
@@ -30,6 +34,10 @@ async def library_with_its_own_error(_actor):
     raise OSError("lost") from ExceptionGroup("tasks", [found])
 
 
+def opaque(kind, **fields):
+    return Opaque(name=kind.wire, body=Raw(b"\x90"), **fields)
+
+
 def fail(error):
     raise error
 
@@ -47,6 +55,16 @@ def fail(error):
         (lambda me: me.iterate([], a=1), "but got a list"),
         (lambda me: me.map(me.ref, [], window=1.5), "window=1.5; expected a whole number"),
         (lambda me: me.map(me.ref, [], timeout_s=0), "expected a time above 0"),
+        (lambda me: me.map(me.ref, 5), "not iterable"),
+        (lambda me: me.spawn(Actor, "x" * 249), "256 characters"),
+        (lambda me: me.ask(me.spawn(Actor, "x" * 248), Peek()), "handles nothing, not Peek"),
+        (lambda me: me.ask(me.ref, basics.Slow(seconds=1)), r"tests.kernel.basics.* tests.kernel.pools"),
+        (lambda me: me.stream(me.ref, opaque(Peek)), "Peek is not a Stream"),
+        (lambda me: me.tell(Ref("far"), opaque(Peek, is_stream=True)), "Peek is a Stream"),
+        (lambda me: anext(me.stream(me.ref, opaque(Peek, is_stream=True))), "not Opaque"),
+        (lambda me: me.forward(None, Ref("far"), opaque(Peek, is_stream=True), print, 0), "Peek is a Stream"),
+        pytest.param(lambda me: me.spawn(Kept), "Kept is durable", marks=pytest.mark.platform),
+        (lambda me: setattr(me, "on_synced", task_after) or me.disk.commit(1) or me.sleep(0.005), "on_synced"),
         (lambda me: me.foreign, "worker awaited what outside-2 waits for"),
         (lambda me: second(me.sleep(0), me.foreign), "worker awaited what"),
         (lambda me: anext(me.map(me.ref, task_after(me.foreign))), "worker awaited what"),
@@ -77,6 +95,10 @@ def test_the_asker_reads_what_was_wrong(script, pattern: str) -> None:
         (lambda me: me.call(me.ask(me.ref, Peek())), 0),
         (lambda me: me.call(function=dict, a=1), {"a": 1}),
         (lambda me: me.call(dict, function=1), {"function": 1}),
+        (lambda me: me.take_back(me.sleep(1)), None),
+        (lambda me: me.cancel(me.sleep(1).id), False),
+        (lambda me: me.then(me.ask_soon(lambda: 1 / 0), lambda *_: None) or me.sleep(1), None),
+        (lambda me: (answers := me.map(me.ref, [Peek()])).close() or anext(answers, "ended"), "ended"),
         (lambda me: me.unwatch(me.ref), None),
     ],
 )

@@ -293,7 +293,8 @@ class Dispatcher:
             kernel._last = self._call_with_laters(handler, mails, messages)
         else:
             whole = _as_one(mails)
-            if handler.finishes_anyway and whole.ask is not None:
+            if handler.finishes_anyway:
+                assert whole.ask is not None, "a batch always has a `BatchAsk`"
                 whole.ask.flags |= FINISHING
             kernel._last = whole
             kernel.current = whole

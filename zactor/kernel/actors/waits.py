@@ -150,6 +150,10 @@ class Waits:
             self.alarm_ns = when_ns
             self._kernel.world.alarm(when_ns)
 
+    def planned_count(self, function: Callable[[], object]) -> int:
+        """Return how many calls of a function are planned. Only invariants ask, since this reads the whole heap."""
+        return [action for _, _, action in self.heap].count(function)
+
     def sleep(self, cell: Cell, span_ns: int) -> Wait:
         """Return a `Wait` that ends after `span_ns`."""
         wait = self.wait(cell)
@@ -203,9 +207,10 @@ class Waits:
                 self._deliver(timer, with_due(message, cron, last_time_ns(cron, timer.wall_ns, now_ns)))
                 timer.wall_ns = next_time_ns(cron, now_ns)
             timer.wall_ns = corrected_ns(cron, timer.wall_ns, now_ns)
-        if timer.wall_ns > now_ns:
+        is_early = timer.wall_ns > now_ns
+        if is_early:
             self.at(self._kernel.world.now_ns() + min(timer.wall_ns - now_ns + STAMP_NS, LOOK_NS), token)
-        return timer.wall_ns > now_ns
+        return is_early
 
     def _repeat(self, token: int, due_ns: int) -> None:
         """Fire the timer of an interval, and set its next time. Missed times are left out."""

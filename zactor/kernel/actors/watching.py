@@ -37,6 +37,11 @@ class Watching:
         self._leaders: dict[str, NodeWatch] = {}  # by node with copies
         self._leader_watches = 0  # the number of leader watches ever begun, for unique names
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two passes."""
+        assert all(self._far.values()), "a watch in another process ends with its last watcher"
+        assert all(watch.watchers for watch in self._leaders.values()), "a leader is watched only for somebody"
+
     def controls(self) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
         """Return the handlers of the control letters about watching."""
         return {"$watch": self._on_watch, "$unwatch": self._on_unwatch, "$down": self._on_down, "$up": self._on_up}

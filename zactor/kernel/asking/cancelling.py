@@ -144,8 +144,7 @@ def take_out(kernel: Kernel, cell: Cell, ask_id: int, process: str, withdraws: b
             return False
         kernel.direct(cell, "cancel", ask_id)  # the actor was fed this message, so its removal is an input
         return True
-    deferred = None if cell.deferred is None else cell.deferred.find(ask_id, process)
-    if deferred is not None and cell.deferred is not None:
+    if cell.deferred is not None and (deferred := cell.deferred.find(ask_id, process)) is not None:
         if not (withdraws or _is_only_for_its_asker(cell, deferred)):
             return False
         _drop(kernel, cell, cell.deferred.remove(ask_id, process))
@@ -303,7 +302,7 @@ def _acknowledge(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk) -> None:
 def _forget_later(kernel: Kernel, cell: Cell, ask_id: int) -> None:
     """Forget a `Later` whose asker no longer waits, and tell its actor."""
     ask = None if cell.laters is None or cell.actor is None else cell.laters.pop(ask_id, None)
-    if ask is None or cell.actor is None:
+    if ask is None:
         return
     if kernel.tap is not None:
         kernel.tap.input(cell, "cancel", ask_id)

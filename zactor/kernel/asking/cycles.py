@@ -47,6 +47,10 @@ class Cycles:
         self.blocked: dict[Cell, tuple[Wait, int, int]] = {}  # (awaited ask, start of the pause, pause until the probe)
         self.looking = False  # whether a call of `_probe` is planned
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two passes."""
+        assert self._kernel.waits.planned_count(self._probe) == self.looking, "one timer serves all probes"
+
     def closes(self, cell: Cell, ask: Wait | RemoteAsk) -> str | None:
         """Return the cycle that an ask to `cell` would close, as text, or None."""
         busy = cell.busy()
@@ -76,7 +80,8 @@ class Cycles:
         for cell, (wait, since_ns, span_ns) in list(self.blocked.items()):
             if not wait.is_awaited:  # it was answered; this is noticed only here, so that answers cost nothing
                 del self.blocked[cell]
-            elif since_ns + span_ns <= now_ns and wait.target is not None:
+            elif since_ns + span_ns <= now_ns:
+                assert wait.target is not None, "only asks are noted as blocked"
                 self.blocked[cell] = (wait, now_ns, Backoff(PROBE_NS, PROBE_NS_MAX).after(span_ns))
                 self._follow(wait.target, ((cell.name, wait.id),))
         if self.blocked:

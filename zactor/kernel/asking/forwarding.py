@@ -104,7 +104,8 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
     batch = lane.batch
     count = batch.count
     assert isinstance(message, Opaque)
-    if count >= lane.quota or message.blobs or message.is_stream or target is None or wait.depth > CHAIN_LENGTH_MAX:
+    assert target is not None
+    if count >= lane.quota or message.blobs or message.is_stream or wait.depth > CHAIN_LENGTH_MAX:
         return False
     kind = message.name if message.layout is None else message.name + message.layout.mark
     if kind not in lane.kinds:

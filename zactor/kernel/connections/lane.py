@@ -339,6 +339,7 @@ class Lane:
         assert self._closed_messages == sum(each.messages for each in self.frames), "the waiting messages are counted"
         assert self._closed_bytes == sum(each.size for each in self.frames), "the waiting bytes are counted"
         assert self.controls + self.repeats <= batch.count, "control letters and repeats are part of the open frame"
+        assert batch.size < FRAME_BYTES, "a frame is closed as soon as it has its bytes"
         assert batch.count <= FRAME_LETTERS, "a frame has no more letters than a receiver accepts"
         assert batch.letters or not (batch.next or batch.bodies), "messages share only a letter of the open frame"
         assert self.repeated_kinds <= self.kinds, "a repeated kind has been explained to the receiver"

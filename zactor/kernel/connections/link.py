@@ -303,7 +303,7 @@ class PeerLink:
             return [] if hello is None else [ControlFrame(hello)]
         events: list[Event] = []
         if session > self.session:
-            if self.is_welcome or self.is_open:
+            if self.is_welcome:
                 events.append(self._end("lost", f"{self.process} opened a new connection"))
             elif self.ours == GREETING:  # our HELLO named the old session, and has to be said again
                 self._transition("lost")
@@ -806,7 +806,7 @@ def objection_to_large(link: PeerLink) -> str:
     """Return why the other side takes no message above 8 MiB, or "". Before its greeting, that is not known."""
     if link.process.startswith(GATEWAY):
         return f"a gateway takes at most {MESSAGE_SIZE_MAX} bytes (8 MiB)"
-    if link.protocol < LARGE_PROTOCOL and (link.is_open or link.is_welcome):
+    if link.protocol < LARGE_PROTOCOL and link.is_welcome:
         return f"{link.process} has zactor 0.4.0 or older, and takes at most {MESSAGE_SIZE_MAX} bytes: upgrade it"
     return ""
 

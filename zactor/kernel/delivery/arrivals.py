@@ -75,6 +75,7 @@ class LargeArrivals:
             assert link.is_welcome, "an unfinished message ends with its session"
             assert not transfer.arrival.is_whole, "a whole message is delivered at once"
         assert self.waiting or self._transfers or not self.held_back, "only large messages hold a sender back"
+        assert self._kernel.waits.planned_count(self._look) == self._is_look_due, "one timer looks at all senders"
 
     def take(self, link: PeerLink, frame: Frame, blobs: Sequence[bytes]) -> None:
         """Handle a frame of a transfer. A frame that does not fit ends the session, since a message would be lost."""

@@ -131,6 +131,15 @@ class Backlogs:
         self._deferring: dict[str, dict[Cell, DeferredWork]] = {}  # by the process that they defer, or `EVERYBODY`
         self._is_judge_due = False
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two passes."""
+        readers = self.readers.values()
+        assert self._share_bytes == sum(each.share_bytes for each in readers), "the shares of all readers are counted"
+        passing_bytes = sum(each.unsent_bytes for each in readers if each.link.is_client)
+        assert self._passing_bytes == passing_bytes, "the unsent bytes for clients are counted"
+        assert self._kernel.waits.planned_count(self._check_if_full) == self._is_full, "a full process counts again"
+        assert self._kernel.waits.planned_count(self._judge) == self._is_judge_due, "one timer judges all clients"
+
     def answered(self, cell: Cell | None, link: PeerLink, large_bytes: int, asked: object) -> None:
         """Count an answer, and have the answering actor defer the reader if too many answers wait.
 

@@ -54,6 +54,11 @@ class HeldMessages:
         self._harmless: set[tuple[type, object, bool]] = set()  # sorts of messages that their senders repeat
         self._newest: dict[Cell, int] = {}  # the id up to which a mailbox has only such messages
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two passes."""
+        assert self._total == sum(self._counts.values()), "`_total` is the sum of the bounds of the actors"
+        assert self._kernel.waits.planned_count(self._settle_in_time) == self._is_planned, "one timer settles the bound"
+
     def remember(self, cell: Cell, change: int) -> None:
         """Note that an actor keeps more or fewer unfinished messages outside of its mailbox."""
         self._remembered += change

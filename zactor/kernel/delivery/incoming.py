@@ -340,7 +340,7 @@ class IncomingMail:
         try:
             value = read_answer(kind, letter.body, bulk, name.removeprefix(REPLY), layout, owns_blobs=owns_blobs)
         except Exception as problem:
-            self._kernel.settle(wait, None, Unhandled(f"the answer of {wait.target and wait.target.name}: {problem}"))
+            self._kernel.settle(wait, None, Unhandled(f"the answer of {wait.target.name}: {problem}"))
         else:
             self._kernel.settle(wait, value, None)
 

@@ -122,6 +122,7 @@ class Peers:
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two passes."""
         assert self.us.process not in self.links, "a process has no link with itself"
+        assert self._kernel.waits.planned_count(self.heartbeats._beat) <= self.has_heartbeats, "one timer beats"
         for process, link in self.links.items():
             assert link.process == process, "a link is listed under its process"
             if process in self.entries:
@@ -476,8 +477,10 @@ class Peers:
     def _further_lane(self, source: str) -> tuple[PeerLink, Lane] | None:
         """Return the link and lane of a new connection: a further lane of a welcomed process, or None."""
         route = ConnectionRoute.parse(source)
-        link = None if route is None else self.links.get(route.process)
-        if route is None or link is None or str(route._replace(lane=CONTROL)) not in link.sources:
+        if route is None:
+            return None
+        link = self.links.get(route.process)
+        if link is None or str(route._replace(lane=CONTROL)) not in link.sources:
             return None
         return self._introduce(source, link, route.lane)
 

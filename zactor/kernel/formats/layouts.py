@@ -310,11 +310,13 @@ def _plan(writer: Node, kind: Any, within: _Enclosing) -> Mapper | None:
         return within.get((writer, own))
     if sort in _STRUCTS:
         return _plan_struct(writer, own, within) if is_struct(own) else None
-    if sort == "tuple" and _sort(reader) == "many" and arguments:
-        plans = [_plan_or_positions(each, arguments[0], within) for each in _parts(writer)]
-        return _each(plans) if any(plans) else None
-    if sort == "tuple" and origin is tuple and len(_parts(writer)) == len(arguments):
-        plans = [_plan(each, type_, within) for each, type_ in zip(_parts(writer), arguments, strict=True)]
+    if sort == "tuple":
+        parts = _parts(writer)
+        plans: list[Mapper | None] = []
+        if _sort(reader) == "many":
+            plans = [_plan_or_positions(each, arguments[0], within) for each in parts]
+        elif origin is tuple and len(parts) == len(arguments):
+            plans = [_plan(each, type_, within) for each, type_ in zip(parts, arguments, strict=True)]
         return _each(plans) if any(plans) else None
     if sort == "dict" and arguments:
         return _plan_dict(writer, arguments, within)

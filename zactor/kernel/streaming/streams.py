@@ -173,7 +173,8 @@ class Streams:
     def refuse_unsent(self, link: PeerLink, asks: list[Wait]) -> None:
         """Fail the streams that have waited for the greeting of a process that cannot stream."""
         for wait in asks:
-            if wait.reader is not None and wait.target is not None:
+            if wait.reader is not None:
+                assert wait.target is not None
                 self._kernel.settle(wait, None, _too_old(wait.target, link))
 
     # --- effects
@@ -224,7 +225,8 @@ class Streams:
         Only a process of the topology needs capacity for messages on the bulk lane. For a client, `backlogs.py` limits
         the large parts.
         """
-        link = None if mail.ask is None else self._kernel.peers.links.get(mail.ask.process)
+        assert mail.ask is not None, "only asks are answered by parts"
+        link = self._kernel.peers.links.get(mail.ask.process)
         if link is None:
             return True
         control, _, bulk = link.lanes

@@ -206,6 +206,17 @@ class _PublisherState(Audience):
         self.published: dict[tuple[str, type], KeyCounts] = {}  # since this process began
         self.untold: Counter[str] = Counter()  # messages that were dropped for clients, which do not know it yet
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two passes."""
+        subscribers = self.subscribers.values()
+        assert self.of_process == Counter(each.process for each in subscribers), "subscribers are counted by process"
+        assert all(each.done <= each.sent for each in subscribers), "progress counts only for messages that were sent"
+        routes = {route for each in subscribers for route in each.routes}
+        assert routes == set(self.routes.values()), "each route is listed, so that its counts reach the ledger"
+        assert all(len(key) <= PATTERN_LENGTH_MAX for _, _, key in self.fans), "no long key is cached"
+        for counts in self.published.values():
+            assert all(len(key) <= PATTERN_LENGTH_MAX for key in filter(None, counts)), "no long key is counted apart"
+
 
 def check_topic(publisher: type[Actor], topic: str, kind: type) -> None:
     """Raise TypeError unless a kind has this topic, and the topic carries messages of this class."""
@@ -232,6 +243,10 @@ class Publishing:
         self._kernel = kernel
         self._states: dict[str, _PublisherState] = {}
         self._is_due = False
+
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two passes."""
+        assert self._kernel.waits.planned_count(self._log) == self._is_due, "one timer logs all losses"
 
     def controls(self) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
         """Return the handlers of letters from the kernels of subscribers."""
@@ -627,9 +642,9 @@ class Publishing:
         """Take a subscriber's report, cut to the messages that were really sent."""
         done, dropped = _progress(letter.body)
         state = self._states.get(publisher)
-        subscriber = None if state is None else state.subscribers.get(name)
-        if state is None or subscriber is None or not self._may_speak(link, name):
+        if state is None or name not in state.subscribers or not self._may_speak(link, name):
             return
+        subscriber = state.subscribers[name]
         self._settle(state, subscriber.routes)
         done = min(done, subscriber.sent)
         dropped = min(dropped, done - subscriber.done)

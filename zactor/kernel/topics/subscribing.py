@@ -66,6 +66,11 @@ class Subscribing:
         self._subscribers: dict[str, dict[str, SubscriptionFeed]] = {}  # by publisher
         self._is_due = False
 
+    def assert_invariants(self) -> None:
+        """Assert the rules that hold between two passes."""
+        assert all(self._publishers.values()), "a subscriber is forgotten with its last subscription"
+        assert self._kernel.waits.planned_count(self._report_all) == self._is_due, "one timer reports all progress"
+
     def subscribe(self, cell: Cell, publisher: str, interests: Interests) -> SubscriptionFeed:
         """Subscribe a local actor until the actor stops, wherever the publisher runs now or later."""
         self._kernel.ledger.has_topics = True
