@@ -284,7 +284,7 @@ REFUSED = {
     "def total(self) -> int: ...": "a setting or a link has that name",
     "def waiting(self) -> int: ...": r"line \d+ assigns self.waiting",
     "def add(self, cents: int = 1) -> int: ...": (
-        "overrides Counter.add, so it handles the same message; write `def add"
+        "overrides Counter.add, so it handles the same message and needs the same signature; write `def add"
     ),
     "def add(self, amount: int = 1) -> str: ...": "overrides Counter.add",
     "def add(self, amount: int = 2) -> int: ...": "the same defaults as those of Counter.add",

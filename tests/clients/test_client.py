@@ -419,7 +419,7 @@ def test_a_client_says_when_it_cannot_be_used(tmp_path: Path, runtime: Path) -> 
             with pytest.raises(RuntimeError, match="not connected; use it as: async with"):
                 client.ask("server", Greet(name="x"))
             async with client:
-                with pytest.raises(RuntimeError, match="in the loop in which it was entered; other threads use a Clie"):
+                with pytest.raises(RuntimeError, match=r"in the loop in which it was entered, .* thread, use a Client"):
                     await asyncio.to_thread(client.ask, "server", Greet(name="x"))
             with pytest.raises(RuntimeError, match="the client was closed; create a new client"):
                 client.names()

@@ -383,7 +383,7 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
 @pytest.mark.parametrize(
     ("words", "code", "text"),
     [
-        (["--changes", "paymets"], 2, "a never had paymets. Did you mean payments?"),
+        (["--changes", "paymets"], 2, "a never had the attribute paymets. Did you mean payments?"),
         (["--stop-when", "self.paymets"], 1, "the actor has no attribute paymets. Did you mean payments?"),
         (["--stop-when", "self.payments > 2 and self.acounts"], 1, "at times: the actor has no attribute acounts. Did"),
         (["--stop-when", "self.payments > 2 and self.accounts['eve']"], 1, "made it false at times: KeyError: 'eve'"),

@@ -292,7 +292,7 @@ def test_a_file_that_changes_during_a_deploy_is_not_half_loaded(tmp_path: Path) 
     release = wanted.of_files(SimpleNamespace(load=load), began_ns=0)
 
     assert seen == [b"first", b"saved 1"] == [b"first", release.present.code.content_of(tmp_path / "app.py")]
-    with pytest.raises(Refused, match=r"app\.py has changed again"):
+    with pytest.raises(Refused, match=r"somebody edited app\.py while"):
         release.check_unchanged()
 
 

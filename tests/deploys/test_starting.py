@@ -138,7 +138,7 @@ def test_a_return_without_kept_code_needs_a_release_that_had_none(history: Histo
     history.store.end(history.store.begin(with_code(PLAIN, ""), "up", ["a"], lacks_code=lacks_code), DONE)
     history.add("2")
 
-    with pytest.raises(Refused, match="too large in release 1") if lacks_code else contextlib.nullcontext():
+    with pytest.raises(Refused, match="large to store when release 1") if lacks_code else contextlib.nullcontext():
         assert of_store(history.home, (), goes_back=True).restores.number == 1
 
 

@@ -292,7 +292,7 @@ async def _promising(self: Any, messages: list[Peek], laters: list[Later[int]]) 
         (_several, {"batch": 8, "wait_s": -1}, "has wait_s=-1"),
         (_several, {"batch": 8, "wait_s": float("nan")}, "has wait_s=nan"),
         (_single, {"wait_s": 1}, "add batch="),
-        (_plain, {"batch": 8}, r"needs a type like list\[Embed\]"),
+        (_plain, {"batch": 8}, r"a list of messages, such as list\[MyMessage\]"),
         (_several, {}, r"write @on\(batch=32\)"),
         (_unlisted, {"batch": 8}, r"returns int, but the handler for a batch of Peek must return list\[int\]"),
         (_other, {"batch": 8}, "but the handler for a batch of Peek"),

@@ -20,14 +20,14 @@ pod kv-2 13; launcher; ready 13 1
 zactor kv get greeting
 cat kv-?/raft-kv/incarnation; echo
 zactor logs -n kv/2 | grep -om1 kv/2 | head -1
-zactor key rotate --yes 2>&1 | grep -o 'is in its Secret'
+zactor key rotate --yes 2>&1 | grep -o 'stored in a Secret'
 """
 
 
 def test_a_new_launcher_keeps_what_runs_and_starts_a_pod_that_has_moved(tmp_path: Path) -> None:
     said, logs = run_pods(tmp_path, (ROOT / "configs/raft-kv.yaml").read_text(), MOVED)
 
-    assert said == ["revision 2", "hello", "112", "kv/2", "is in its Secret"], logs
+    assert said == ["revision 2", "hello", "112", "kv/2", "stored in a Secret"], logs
 
 
 TALLY = """

@@ -212,9 +212,9 @@ def test_a_group_is_found_by_its_links():
     instances = [Instance(name, name.split("/")[0], "k", "", {}, {"peers": to}, None) for name, to in links.items()]
 
     assert group_of(instances, ["k"], "a") == group_of(instances, ["k"], "learner") == ["a/0", "a/1", "learner"]
-    with pytest.raises(UserError, match="several groups; choose one with -n: a, b, learner"):
+    with pytest.raises(UserError, match=r"several groups of peers.*; choose one with -n: a, b, learner"):
         group_of(instances, ["k"], None)
-    with pytest.raises(UserError, match=r"lerner is neither a peer.*'learner'"):
+    with pytest.raises(UserError, match=r"lerner is neither the name of a peer.*'learner'"):
         group_of(instances, ["k"], "lerner")
 
 
@@ -313,6 +313,6 @@ def test_the_command_reads_peers_that_run_are_stopped_and_are_down(verb, mark, e
     assert "the logs differ from" in live.err
     assert [line.count(mark) for line in live.out.splitlines() if "Put(" in line] == [3, 2]
     assert "because=" in votes.out
-    assert (wrong.code, "kv/7 is neither a peer" in wrong.err) == (2, True)
+    assert (wrong.code, "kv/7 is neither the name of a peer" in wrong.err) == (2, True)
     assert all(json.loads(line)[mark] for line in down.out.splitlines() if '"Put"' in line)
     assert (down.out.count('"Put"'), folder.out.count("Put(")) == (2, 1)

@@ -201,5 +201,5 @@ def test_a_topology_that_is_down_is_listed_from_its_folders_and_a_missing_one_is
     assert listed(first) == (0, [first])
     with pytest.raises(UserError, match="kv/7 is not a peer of this group"):
         listed("kv/0", "kv/7")
-    with pytest.raises(UserError, match="name either peers or folders"):
+    with pytest.raises(UserError, match="if one argument is a log folder, all of them must be"):
         listed(first, "kv/1")

@@ -121,13 +121,15 @@ def check_decorator(kind: type) -> None:
     """Raise TypeError for an actor's class that is frozen, or whose `__init__` of pydantic discards the settings."""
     if hasattr(kind, "__pydantic_validator__"):
         where = f"{place_of_class(kind)}: {kind.__name__}"
-        fix = "use dataclasses.dataclass, or give it a setting whose type is a model"
-        raise TypeError(f"{where} is a pydantic class, whose __init__ discards settings and links; {fix}")
+        fix = "use dataclasses.dataclass, or keep the pydantic model in a setting of the actor"
+        raise TypeError(
+            f"{where} is a pydantic class, whose __init__ discards settings and links, so it cannot be an actor; {fix}"
+        )
     is_frozen = getattr(vars(kind).get("__dataclass_params__"), "frozen", False)
     if is_frozen or getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs":
         fix = "write @dataclass or @define without frozen=True"
         where = f"{place_of_class(kind)}: {kind.__name__}"
-        raise TypeError(f"{where} is frozen, but an actor changes its attributes; {fix}")
+        raise TypeError(f"{where} is frozen, but an actor must be able to change its attributes; {fix}")
 
 
 # --- generic bases
@@ -166,7 +168,8 @@ def read_init(kind: type, names: Collection[str]) -> InitCall | None:
             elif each.default is each.empty and each.kind not in _VARIADIC and owner is owners[0]:
                 fix = f"give it a default, or declare the setting `{each.name.lstrip('_')}: TYPE` and take it by name"
                 raise TypeError(
-                    f"{_place_of_init(owner)} needs `{each.name}`, but that is not a setting or a link; {fix}"
+                    f"{_place_of_init(owner)} needs `{each.name}`, but that is not a setting or a link, so zactor has "
+                    f"no value to pass for this parameter; {fix}"
                 )
         if all(each.kind is not each.VAR_KEYWORD for each in parameters):
             break

@@ -43,7 +43,9 @@ COUNT_MAX = 100_000
 WAIT_NS_MAX = 86_400_000_000_000
 """The longest `wait_s`: one day."""
 
-_STREAM_FORM = "write `async def` with `yield`, and run a generator that blocks with `self.iterate`"
+_STREAM_FORM = (
+    "write `async def` with `yield`. If the items come from a blocking generator, read it through `self.iterate`"
+)
 _HOLDS_UP = "yields, so one slow reader would hold up all messages of its actor"
 _PARAMETERS = "a handler takes a message and, optionally, `envelope`; for plain parameters write @method"
 _BATCH_PARAMETERS = "a batch handler takes messages and, optionally, `laters`"
@@ -155,15 +157,15 @@ def on(
       failure. The handler may also return a numpy array with one row for each message.
     - If the handler calls `ask`, that request inherits the latest deadline among the batch's messages. It appears in
       the trace of the batch's first message.
-    - While `concurrency` batches are running, the next batch waits, and so do the messages behind it.
-    - A batch handler cannot stream. A durable actor has neither `batch` nor `concurrency`.
+    - If the limit set by `concurrency` is reached, the next batch waits, and so do the messages behind it.
+    - A batch handler cannot stream. A durable actor cannot use the options `batch` and `concurrency`.
 
     Args:
         interleave: The actor handles other messages while this async handler waits.
         concurrency: Like `interleave`, but the handler works on at most this many messages, or batches, at a time.
-        batch: The handler gets a list of at most this many messages, and returns a list with an answer for each. A
-            `Refused` in that list fails only its asker. A plain `def` may instead take a second parameter `laters`,
-            with a `Later` for each message, and return nothing.
+        batch: The handler gets a list of at most this many messages, and returns a list with an answer for each. To
+            refuse one message, return a `Refused` as its answer. To answer later, write a plain `def` that returns
+            nothing and has a second parameter `laters`. That parameter receives one `Later` object for each message.
         wait_s: How long a batch that is not full waits for more messages. By default it does not wait.
         shield: Once this async handler has begun, it is not cancelled when its asker times out, cancels or goes away.
             Its own asks do not inherit the asker's deadline. The asker still gets its `AskTimeout`, and a stop or a
@@ -349,7 +351,10 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
         check = _check_answers if inherited.batch else _check_answer
         check(where, kind, returned)
     if inherited.takes_laters and method.is_async:
-        raise TypeError(f"{where} takes `laters`, so it must be a plain def that returns None")
+        raise TypeError(
+            f"{where} takes `laters`, so it must be a plain def that returns None: such a batch handler sends its "
+            "answers through the `Later` objects in that parameter"
+        )
     function = _function_of(method, kind, mode)
     return msgspec.structs.replace(inherited, function=function, mode=mode | (WITH_ENVELOPE if has_envelope else 0))
 
@@ -392,7 +397,10 @@ def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
     mode = _mode(where, method, concurrency, interleave=method.marked.__zactor_interleave__)
     takes_laters = parameters[1:] == ["laters"]
     if takes_laters and (mode != SYNC or returned.bare is not type(None)):
-        raise TypeError(f"{where} takes `laters`, so it must be a plain def that returns None")
+        raise TypeError(
+            f"{where} takes `laters`, so it must be a plain def that returns None: such a batch handler sends its "
+            "answers through the `Later` objects in that parameter"
+        )
     envelope = WITH_ENVELOPE if parameters[1:] == ["envelope"] else 0
     handlers = []
     called = None  # the messages of a union share one function
@@ -451,7 +459,10 @@ def _check_form(where: str, method: ClassMethod, kind: type[Message[Any]]) -> No
             raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
     elif method.yields or never_runs(method.layers):
         stream = f"write class {name}(Stream[{type_name(kind.answer)}]) and `async def`"
-        raise TypeError(f"{where} yields, but {name} has one answer; {stream}, or use `return` in place of `yield`")
+        raise TypeError(
+            f"{where} yields, but {name} has one answer; use `return` in place of `yield`. To stream several answers "
+            f"instead, {stream}"
+        )
     for outer, inner in itertools.pairwise(method.layers):
         if isinstance(outer, functools._lru_cache_wrapper) and is_async(inner):
             fix = "remove the cache, and keep the answers in an attribute"
@@ -511,7 +522,10 @@ def _message_classes(where: str, parameter: str, annotation: Any, batch: int) ->
     """Return the classes of messages that a handler's parameter declares. Raises TypeError for any other type."""
     element = _element(annotation)
     if batch and element is None:
-        raise TypeError(f"{where} has batch={batch}, so `{parameter}` needs a type like list[Embed], not {annotation}")
+        raise TypeError(
+            f"{where} has batch={batch}, so `{parameter}` must be annotated as a list of messages, such as "
+            f"list[MyMessage], not {annotation}"
+        )
     kinds = arms_of(element if batch else annotation)
     for kind in kinds:
         if not (isinstance(kind, type) and issubclass(kind, Message)):
@@ -530,7 +544,10 @@ def _check_stream(
     """Raise TypeError unless the handler of a `Stream` is an interleaved async generator of the stream's items."""
     name = kind.__name__
     if batch:
-        raise TypeError(f"{where} has batch={batch}, but a batch handler cannot stream; write @on(concurrency=8)")
+        raise TypeError(
+            f"{where} has batch={batch}, but a batch handler cannot stream; to serve several streams at once, write "
+            "@on(concurrency=8)"
+        )
     if not method.yields:
         raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
     if mode != INTERLEAVED:

@@ -155,7 +155,9 @@ class _Signature:
             self._check(each.name)
         for part in (part for part, hint in self.hints.items() if names_a_member(hint)):
             fix = "write that type in quotes, or rename that method"
-            raise TypeError(f"{self.where}: the type of `{part}` is hidden by a method of the same name; {fix}")
+            raise TypeError(
+                f"{self.where}: the type of `{part}` is hidden by a method that has the same name as the type; {fix}"
+            )
 
     def _hints(self) -> dict[str, Any]:
         names = self.written.__globals__ | getattr(sys.modules.get(self.owner.__module__), "__dict__", {})
@@ -329,7 +331,7 @@ def _inherited(
     first = f"{signature.where} overrides {kind.__qualname__}, so it handles the same message"
     if signature.fields() != theirs.fields() or base != theirs.base():
         wanted = f"def {signature.name}{signature_of(theirs.written)}"
-        raise TypeError(f"{first}; write `{wanted}`, or choose another name")
+        raise TypeError(f"{first} and needs the same signature; write `{wanted}`, or choose another name")
     if not all(map(_have_one_default, signature.parameters, theirs.parameters)):
         raise TypeError(f"{first}; its parameters must have the same defaults as those of {kind.__qualname__}")
     if options not in (MessageOptions(), overridden.options):
@@ -438,7 +440,8 @@ def method(
         interleave: The actor handles other messages while this async handler waits. See `on`.
         concurrency: Like `interleave`, but for at most this many messages at a time. See `on`.
         idempotent: It is safe to handle the message twice. See `Message`.
-        repeated: Your protocol resends the message, so an undelivered one is not a dead letter. See `Message`.
+        repeated: Set this if your own code resends the message. zactor then does not report a failed delivery as a dead
+            letter. See `Message`.
         wire: The message's name between processes and on disk. The default is the name of the class and the method,
             such as `Counter.add`. Give the old name here when you rename one of them, or when the method replaces a
             message class that you wrote by hand.

@@ -66,7 +66,9 @@ def preview(topology: Topology, home: Home, lock: LockFile, timeout_s: float, co
 def too_old(home: Home, purpose: str) -> UserError:
     """Return the error for a launcher that lacks a feature."""
     hint = f"bring it down first: {command_name()} down -t {home.name}"
-    return UserError(f"nothing was changed: the launcher of {home.name} is too old for {purpose}; {hint}")
+    return UserError(
+        f"nothing was changed: {home.name} was started by a version of zactor that is too old for {purpose}; {hint}"
+    )
 
 
 def ask_launcher_of(

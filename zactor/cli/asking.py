@@ -82,7 +82,7 @@ class NodeAsker:
         own = client.names(node_of(node)) if self._is_routed else [node]
         self._own = [self._instances[name] for name in own if name in self._instances]
         if not self._own:
-            raise UserError(f"{node} is not a node of the topology; only nodes can be asked from outside")
+            raise UserError(f"{node} is not a node of the topology; this command can send messages only to nodes")
         self._classes: dict[str, type[Actor]] = {}  # the kinds that are imported here
         self._is_send = False
         self._began_s = time.monotonic()

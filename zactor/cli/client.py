@@ -83,7 +83,7 @@ async def while_answered(client: TopologyClient, timeout_s: float) -> AsyncItera
     except TimeoutError:
         if not limit.expired():
             raise
-        causes = "the processes are paused, busy or away; a change may still be made"
+        causes = "the processes are paused, busy or unreachable; if you asked for a change, it may still take effect"
         raise AskTimeout(f"no answer came for {timeout_s:g} s: {causes}") from None
 
 

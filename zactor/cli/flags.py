@@ -22,15 +22,21 @@ class TopologyFlags(NamedTuple):
 
 
 ONLY = TopologyFlags()
-"""The default for a `TopologyFlags` parameter. With no flags set, a command uses the one topology that is running."""
+"""A `TopologyFlags` with no flag set. Use it as a default in your command: `flags: TopologyFlags = ONLY`.
+
+If the user gives neither `-t` nor `--dir`, the command acts on the only topology that is running.
+"""
 
 
 class Commands(typer.Typer):
-    """A `typer.Typer` whose commands may take groups of flags.
+    """A `typer.Typer` that lets you declare a group of flags once, and use it in several commands.
 
-    A group is a parameter whose default is a `NamedTuple` of options, such as `flags: MyFlags = MyFlags()`. Each field
-    of the tuple becomes a separate flag on the command line, and your function receives their values together in
-    `flags`. To call the decorated function from Python, pass each field as a separate argument.
+    Declare the flags as the fields of a `NamedTuple`, such as `MyFlags`. Then give each command a parameter
+    `flags: MyFlags = MyFlags()`. Each field becomes a separate flag on the command line, and your function receives
+    their values together in `flags`.
+
+    The `command` decorator changes the function's signature. If you call the decorated function from Python, pass each
+    field as a separate argument.
     """
 
     def command(self, *arguments: Any, **options: Any) -> Callable[[F], F]:

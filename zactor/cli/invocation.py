@@ -209,7 +209,8 @@ class Invocation(NamedTuple):
         if not (idle and reason):
             return []
         if rule.is_refused:
-            raise UserError(f"{idle} cannot be used {reason}; leave one of them out")
+            fix = "leave one of them out" if rule.beside else "give both, or neither"
+            raise UserError(f"{idle} cannot be used {reason}; {fix}")
         return [f"{idle} {'have' if ' and ' in idle else 'has'} no effect {reason}"]
 
     def _present(self, terms: str, *, has_value: bool = False) -> list[str]:

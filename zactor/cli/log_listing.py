@@ -99,9 +99,11 @@ def group_of(instances: Sequence[Instance], kinds: Collection[str], node: str | 
         raise UserError(f"the topology has no node of kind {' or '.join(kinds)}")
     if not groups:
         hint = did_you_mean(str(node), [*nodes, *peers]) or f" There are {', '.join(peers)}."
-        raise UserError(f"{node} is neither a peer nor a folder with a log.{hint}")
+        raise UserError(f"{node} is neither the name of a peer nor the path of a peer's log folder.{hint}")
     if len(groups) > 1:
-        raise UserError(f"there are several groups; choose one with -n: {', '.join(nodes)}")
+        raise UserError(
+            f"the topology has several groups of peers, each with its own log; choose one with -n: {', '.join(nodes)}"
+        )
     return [name for name in peers if name in groups[0]]
 
 
@@ -213,7 +215,7 @@ def list_log(algorithm: LogAlgorithm, query: LogQuery) -> int:
     if not folders:
         return asyncio.run(_list_of_topology(algorithm, query))
     for other in (each for each in query.peers if each not in folders):
-        raise UserError(f"{other} is not a folder with a log; name either peers or folders")
+        raise UserError(f"{other} is not a folder with a log; if one argument is a log folder, all of them must be")
     logs = {each: log_in_folder(Path(each), algorithm.stored_reader, algorithm.name) for each in folders}
     asyncio.run(show_logs(algorithm, logs, query))
     return OK

@@ -171,7 +171,7 @@ def zactor(
     if version:
         if context.invoked_subcommand is not None:
             raise UserError(
-                f"--version cannot be used with a command; leave it out, or leave out {context.invoked_subcommand!r}"
+                f"--version cannot be used with a command; to run {context.invoked_subcommand!r}, leave out --version"
             )
         typer.echo(f"zactor {VERSION}")
         raise typer.Exit

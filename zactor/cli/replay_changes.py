@@ -115,7 +115,7 @@ class ChangeReport:
         if wanted.message and not watch.reported:
             raise UserError(f"message {format_id(wanted.message)} is not among the {seen}")
         if code == OK and watch.found is None and (unknown := watch.unknown_path()):
-            raise UserError(f"{self._node} never had {unknown}")
+            raise UserError(f"{self._node} never had the attribute {unknown}")
         if self._condition is not None and watch.found is None:
             objection = watch.objection()
             has_always_raised = objection and not self._condition.has_had_result

@@ -52,7 +52,8 @@ def _script_with(name: str, folders: list[Path]) -> Path:
                 f"{' and '.join(map(str, files))} each define a class {name}; choose the script with -t FILE"
             )
     raise UserError(
-        f"{name} was defined in a script or a notebook; name a Python file that has this class with -t FILE"
+        f"cannot import the actor's class for the replay: {name} was defined in a script or a notebook; name a Python "
+        "file that has this class with -t FILE"
     )
 
 
@@ -124,8 +125,8 @@ class Project:
             return
         if not name and registry.is_by_class(instance.kind):
             raise UserError(
-                f"no code was kept for {recording.name}: "
-                "it ran inline, in a simulation, in a pod, or under an older zactor"
+                f"no code was kept for {recording.name}: zactor keeps no copy of code that ran inline, in a "
+                "simulation, in a pod, or under an older zactor"
             )
         if name and (kept_code.imported is None or kept_code.imported.id != name):
             self._use_code(self._kept(name, folder))

@@ -149,7 +149,8 @@ def recordings_with(where: Path, node: str, *, is_group: bool = False) -> Iterat
         say(str(each))
     if not found:
         raise UserError(
-            f"no recording has {node!r}.{did_you_mean(node, known)} The recorded nodes are: {', '.join(sorted(known))}"
+            f"no recording has a node named {node!r}.{did_you_mean(node, known)} The recorded nodes are: "
+            f"{', '.join(sorted(known))}"
         )
 
 

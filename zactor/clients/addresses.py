@@ -33,7 +33,7 @@ def is_routed(book: Book, address: str) -> bool:
         return node in book.sharded and bool(parse_address(address))
     if instances_of(node, list(book.nodes)):
         hint = f"write {node} without a key, or add keyed=True to its class"
-        raise UserError(f"{node} is not keyed, so there is no {address[:80]!r}: {hint}")
+        raise UserError(f"{node} is not keyed, so there is no entity {address[:80]!r}: {hint}")
     return False
 
 

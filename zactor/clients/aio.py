@@ -246,15 +246,16 @@ class AsyncClient(AsyncRunCalls):
 
         Args:
             node: The name of a node, such as `store/0`; an entity, such as `carts:ada`; or a ref.
-            retry: Ask again within `timeout_s` while the node restarts or moves. The message must be `idempotent`.
-                A durable node or an entity is always asked again, and handles the message at most once.
+            retry: If True, ask again within `timeout_s` while the node restarts or moves. The message must be
+                `idempotent`. Durable nodes and entities do not need this option: the client always retries requests to
+                them, and they handle each request at most once.
             idempotency_key: If you repeat an ask with the same key within 24 hours, a durable node returns the first
                 answer again, even after a crash. If you use the key for a different message, the ask fails with
                 `IdempotencyKeyReused`.
 
         Raises:
-            UserError: At once, if the topology has no such node, or if the entity's key is wrong. You also get this
-                error if you pass an idempotency key to a node that is not durable, unless the message is `idempotent`.
+            UserError: At once, if the topology has no such node, or if the entity's address is wrong. Also if you pass
+                `idempotency_key` where it is not supported: it requires a durable node or an `idempotent` message.
             TypeError: At once, if `message` is not a message.
             Forbidden: At once, if the client's key does not allow the ask.
             Failure: When you await the answer, if the request has failed. `Client.ask` lists the possible failures.
@@ -313,8 +314,8 @@ class AsyncClient(AsyncRunCalls):
                 async for token in tokens:
                     print(token)
 
-        Leaving the block cancels the handler that produces the items. The stream times out if no item arrives or is
-        read for `timeout_s`. Its total duration has no limit.
+        Leaving the block cancels the handler that produces the items. The stream times out after `timeout_s` without
+        progress, which means that no item arrives and you read none. Its total duration has no limit.
 
         Raises TypeError if `message` is not a `Stream`. A stream can fail with the same errors as `ask`. The iterator
         then yields the items that arrived before the failure, and raises the error after them.
@@ -322,8 +323,8 @@ class AsyncClient(AsyncRunCalls):
         connection, target, routed = self._resolve(node, message, "ask")
         if routed:
             raise UserError(
-                f"{node_of(target.name)} is durable, so it has no streams: "
-                "use `ask` to fetch the results one page at a time"
+                f"{node_of(target.name)} is durable, and durable nodes cannot stream: use `ask` to fetch the results "
+                "one page at a time"
             )
         assert self._loop is not None, "it is entered"
         caller = connection.caller
@@ -367,8 +368,8 @@ class AsyncClient(AsyncRunCalls):
     ) -> AsyncMap[Any]:
         """Send many requests to a node, and yield the answers: `async for answer in client.map("pool", tasks)`.
 
-        The requests are sent as *tasks*. Unlike an ordinary request, a task is not dropped when it has waited too long
-        at an overloaded load balancer. Leaving the loop cancels the remaining tasks.
+        Each request that `map` sends is called a *task*. An overloaded load balancer drops ordinary requests that have
+        waited too long, but lets tasks keep waiting. Leaving the loop cancels the remaining tasks.
 
         Args:
             messages: An iterable of requests. It is read lazily, and may be endless. If it raises an exception, you
@@ -388,9 +389,11 @@ class AsyncClient(AsyncRunCalls):
     ) -> Awaitable[A]:
         """Delay a request briefly, so that several asyncio tasks can combine their work into one message.
 
-        After all tasks that are ready have run, the client calls `make()`. It must return `(target, message)`, or None
-        to send nothing. Keep the returned awaitable, so that several tasks can await the same answer. `Actor.ask_soon`
-        does the same in an actor.
+        You pass a function `make` that builds the request. The client first lets all asyncio tasks that are ready run,
+        and then calls `make()`. The function must return `(target, message)`, or None to send nothing.
+
+        `ask_soon` returns an awaitable for the answer, which several tasks can share. Inside an actor, use
+        `Actor.ask_soon`.
         """
         connection = self._fresh_connection()
         loop = self._loop
@@ -417,8 +420,8 @@ class AsyncClient(AsyncRunCalls):
 
         If the message is still queued when you close the client, `close` sends it first.
 
-        The client resends a message to an entity until the message is committed, but it takes effect only once. Call
-        `flush` to wait for the commit.
+        If the receiver is an entity, the client keeps resending the message until the entity has committed it. The
+        message still takes effect only once. Call `flush` to wait for the commit.
 
         Args:
             timeout_s: How long to wait while the node's mailbox or the connection is full.
@@ -443,8 +446,10 @@ class AsyncClient(AsyncRunCalls):
         """Report when a node goes `Down` and is `Up` again: `async for notice in client.watch("store/1")`.
 
         Watching begins with this call. It ends when the returned iterator is garbage-collected or the client is closed.
-        The first notice is always `Down`, and comes at once if the node is already down. Even if `Down.final` is true,
-        an `Up` can follow when the whole topology is started again.
+        The first notice is always `Down`, and comes at once if the node is already down.
+
+        A `Down` notice whose `final` attribute is True applies only to the current run of the topology. If the whole
+        topology is started again, an `Up` can follow.
 
         Raises UserError for an unknown node, and `Forbidden` if the client's key lacks the access right `watch`.
         """
@@ -455,8 +460,8 @@ class AsyncClient(AsyncRunCalls):
         if connection.book.sharded.get(sharded_node) and name not in connection.book.nodes:
             processes = ", ".join(self.names(sharded_node))
             raise UserError(
-                f"{name[:80]!r} cannot be watched, since it is not tied to one process; watch the processes: "
-                f"{processes}"
+                f"{name[:80]!r} cannot be watched, since a keyed node and its entities are not tied to one process; "
+                f"watch the node's processes instead: {processes}"
             )
         assert self._loop is not None, "it is entered"
         watch = self._watches.add(name, self._loop)
@@ -510,7 +515,7 @@ class AsyncClient(AsyncRunCalls):
 
         Raises:
             UserError: The node is not keyed.
-            Forbidden: The client's key lacks the access right `ask` for the node.
+            Forbidden: The client lacks the access right `ask` for the node.
             Failure: A shard did not answer.
         """
         async for batch in self._key_batches(node, prefix, after, timeout_s):
@@ -543,9 +548,12 @@ class AsyncClient(AsyncRunCalls):
     async def purge_former_values(self, *entities: str | Ref[Any], timeout_s: TimeSpan = 30.0) -> Erasure:
         """Remove overwritten data of entities or workflow runs from the disks, such as a customer's former address.
 
-        The entities keep their current state. This also deletes their stored answers to earlier requests, and all
-        recordings of their nodes. Arguments and errors are the same as for `erase(..., purge=True)`. `zactor help gdpr`
-        lists all places where data is stored.
+        When an entity changes an attribute, the old value can remain on disk. This method removes such old values, and
+        leaves the current state unchanged. It also deletes the entities' stored answers to earlier requests, and all
+        recordings of their nodes.
+
+        Arguments and errors are the same as for `erase(..., purge=True)`. `zactor help gdpr` lists all places where
+        data is stored.
         """
         return await self._platform("A purge").erase(entities, to_seconds(timeout_s), purge=True, keep=True)
 
@@ -567,7 +575,7 @@ class AsyncClient(AsyncRunCalls):
             Forbidden: The client's key lacks the access right `query`.
             AskTimeout: The query has timed out.
             TooLarge: The result would take more than 1 GiB.
-            Failure: A shard or a key cannot be read. The text names it.
+            Failure: A shard or an entity cannot be read. The error message says which.
         """
         return await self._platform("A query").query(sql, parameters, to_seconds(timeout_s))
 
@@ -603,24 +611,30 @@ class AsyncClient(AsyncRunCalls):
         return found
 
     def replicas(self, what: str, mark: str, is_one: Callable[[Instance], bool], node: str | None) -> list[Ref[Any]]:
-        """Return refs to all replicas of a node.
+        """Find the node that a command of your plugin should talk to, and return refs to all its replicas.
 
-        If `node` is None, use the node for which `is_one(instance)` returns True.
+        Use this method on the client that zactor passes to a command. It works only on a client that was created from a
+        `Home` object, which represents a topology's folder.
 
-        Raises `UserError` if no node matches, or if several do. `what` and `mark` are only used in the error message:
-        "the topology has no {what}: no node {mark}".
+        Args:
+            what: A name for the wanted node, for the error message "the topology has no {what}: no node {mark}".
+            mark: A phrase that says how the wanted node is recognized, for the same error message.
+            is_one: A function that gets the description of one replica, and returns True if it is of the wanted node.
+            node: The name of the node. Pass None to search for the node with `is_one`.
 
-        This method works only if the client was created from a `Home` object (a topology's folder). That is true of the
-        clients that `zactor` commands use.
+        Raises:
+            UserError: No node matches, or several do.
         """
         assert isinstance(self._topology, Home), "the client was made with the home of its topology"
         return [self.ref(name) for name in self._topology.replicas(self.book.run, what, mark, is_one, node)]
 
     def ref(self, node: str) -> Ref[Any]:
-        """Return a ref to a node, a child or an entity. Raises UserError if the topology has no such node.
+        """Return a `Ref` (an actor's address) for the name of a node, a child actor or an entity.
 
         For a node with one actor per key, the result is a `Keyed`, which you index by key: `client.ref("carts")["ada"]`
         equals `client.ref("carts:ada")`.
+
+        Raises UserError if the topology has no such node.
         """
         connection = self._usable_connection()
         if connection.book.sharded.get(node):
@@ -703,8 +717,9 @@ class AsyncClient(AsyncRunCalls):
         if connection is None or self._closed or not is_here:
             self._usable_connection()
             raise RuntimeError(
-                "an AsyncClient must be used in the loop in which it was entered; other threads use a Client. In a "
-                "web app, write this route or background task as `async def`"
+                "an AsyncClient must be used in the loop in which it was entered, but this call came from outside "
+                "that event loop. In another thread, use a Client. In a web app, write this route or background task "
+                "as `async def`"
             )
         if not connection.kernel.armed and (connection.is_over or time.monotonic_ns() > self._looked_ns + STALE_NS):
             self._look_safely()

@@ -266,11 +266,13 @@ class Client(RunCalls):
         get an `Unhandled` error in place of the answer if a task cannot be sent. See `AsyncClient.map` for the
         arguments that are not described here.
 
-        zactor iterates over `messages` either in your thread or in one separate thread. In your thread, it takes the
-        next request only while no answer is ready. A separate thread keeps taking requests while the body of your loop
-        runs.
+        Some iterables block while they produce the next request, and others work only in the thread that created them.
+        So zactor has two ways to read `messages`:
 
-        Unless you set `input_in_thread`, zactor chooses the thread by inspecting what `messages` refers to:
+        - In your own thread. zactor then reads the next request only when it has no answer to yield.
+        - In a separate thread, which keeps reading requests while the body of your loop runs.
+
+        You can choose with `input_in_thread`. By default, zactor guesses from the objects that `messages` refers to:
 
         - Your thread is used if `messages` refers to a database cursor or connection, a `threading.local`, Django,
           SQLAlchemy, PyTorch or asyncio.
@@ -378,9 +380,11 @@ class Client(RunCalls):
 
         For example: `for offset, item in client.follow("chats:17")`.
 
-        You get each committed item once and in order, even if the actor is killed or moves. Besides the emitted items,
-        you may get the markers `Reset` and `Missed`. If your program cannot import an item's class, you get the item as
-        a dict.
+        You get each committed item once and in order, even if the actor is killed or moves. If your program cannot
+        import an item's class, you get the item as a dict. Two markers can appear among the items:
+
+        - `Reset` tells you to discard the items that an earlier attempt of a workflow step has emitted.
+        - `Missed` tells you that some items were dropped before you read them.
 
         For a workflow run, the iteration ends when the run is done. For an entity or an actor, it never ends. If the
         entity does not exist yet, the iterator waits for it.
@@ -450,10 +454,12 @@ class Client(RunCalls):
         return self._client.names(nodes)
 
     def ref(self, node: str) -> Ref[Any]:
-        """Return a ref to a node, a child or an entity. Raises UserError if the topology has no such node.
+        """Return a `Ref` (an actor's address) for the name of a node, a child actor or an entity.
 
         For a node with one actor per key, the result is a `Keyed`, which you index by key: `client.ref("carts")["ada"]`
         equals `client.ref("carts:ada")`.
+
+        Raises UserError if the topology has no such node.
         """
         return self._client.ref(node)
 
@@ -517,7 +523,7 @@ class Watch:
 
     @property
     def missed(self) -> int:
-        """The number of notices that were dropped because the program did not read them."""
+        """The number of `Down` and `Up` notices that were dropped because the program did not read them."""
         return self._watch.missed
 
     def __iter__(self) -> Iterator[Down | Up]:

@@ -135,7 +135,7 @@ class ClientThread:
 
         if self._pid == os.getpid() and not self._is_closed and self.wait(count_on_the_way):
             logging.getLogger("zactor.client").warning(
-                "the program ends with an open Client, so the last messages of `send` may be lost: "
+                "the program ends with an open Client, so messages that were recently passed to `send` may be lost: "
                 "write `with Client(...)`, or call `close`"
             )
 

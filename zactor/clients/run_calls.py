@@ -67,25 +67,26 @@ class RunCalls:
         again: bool = False,
         idempotency_key: str | None = None,
     ) -> RunStatus:
-        """Start a workflow run, unless it already exists: `client.start("checkouts:17", Place(item="tea"))`.
+        """Start a workflow run: `client.start("checkouts:17", Place(item="tea"))`.
 
-        `run` is the run's address, written as `NODE:KEY`. The call returns when the start is committed. After any error
-        you may make the same call again. The access right `ask` is enough to call `start` or `retry`.
+        The call returns when the start is committed. By default, it starts nothing if the run already exists, so you
+        can repeat the call after any error. The client needs only the access right `ask`, as it does for `retry`.
 
-        With `again=True`, a new run replaces a run that has ended. The steps of the new run get new idempotency keys,
-        and later calls of `result` wait for the new run.
+        To reuse the address of a run that has ended, pass `again=True`. A new run then replaces the old run and its
+        result. The steps of the new run get new idempotency keys. The replacement affects `Client.result` as follows:
 
-        If you replace a run while a call of `result` is waiting for it, that call still returns the old result. If the
-        old result is already gone, the call raises `NoSuchEntity`. zactor tells the two runs apart by their start
-        times. In the rare case that these are equal, because the node's clock did not advance, the call may return the
-        new result.
+        - A call made after the replacement waits for the new run.
+        - A call that was already waiting returns the old result, or raises `NoSuchEntity` if that result is gone.
+
+        zactor tells the two runs apart by their start times. If the node's clock did not advance between the starts,
+        which is rare, a waiting call may confuse the runs and return the new result.
 
         Args:
-            again: If True, start a new run even if an earlier run at this address has ended. The old result is
-                replaced.
-            idempotency_key: If you repeat the call with the same value within 24 hours, it starts nothing and returns
-                the first answer. Whenever you use `again=True`, pass this argument too. Otherwise, repeating the call
-                starts a second run if the first has ended meanwhile.
+            run: The address of the run, written as `NODE:KEY`.
+            again: If True, replace a run that has ended with a new run.
+            idempotency_key: A string that identifies this call. A repeated call with the same string within 24 hours
+                starts nothing, and returns the first answer. Always pass it with `again=True`, so that repeating the
+                call cannot run the workflow twice.
 
         Returns:
             The status of the run. Its `is_new` attribute says whether this call has started the run.
@@ -102,8 +103,9 @@ class RunCalls:
         """Wait until a workflow run has ended, and return its result. If you stop waiting, the run is not cancelled.
 
         Raises:
-            Refused: The workflow's code has raised `Refused`. You get the subclass `RunCancelled` if the run was
-                cancelled, `RunParked` if it is suspended, and `NoSuchEntity` if it does not exist.
+            Refused: The run has no result. Either the workflow's own code has raised `Refused`, or you get one of these
+                subclasses: `RunCancelled` (the run was cancelled), `RunParked` (the run is suspended) or `NoSuchEntity`
+                (the run does not exist).
             AskTimeout: The run has not ended within `timeout_s`.
         """
         return self.ask(run, _messages().result(), timeout_s)
@@ -137,10 +139,11 @@ class RunCalls:
         return status
 
     def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
-        """Pause the steps that use a rate or concurrency limit, so that they start no new attempts.
+        """Pause the workflow steps that use a rate or concurrency limit, so that they start no new attempts.
 
-        If you pass a `key`, such as a tenant, only the steps with that key are paused:
-        `client.pause_limit("crm", "acme")`. Pass `key=""` to pause only the steps that have no key.
+        `limit` is the name of the limit's node. A limit can count steps separately by key, for example by customer. To
+        pause only the steps of one key, pass `key`: `client.pause_limit("crm", "acme")`. Pass `key=""` to pause only
+        the steps that have no key.
 
         Attempts that are already running are not interrupted. The pause lasts until you call `resume_limit`, and
         survives restarts, `zactor up` and failovers.
@@ -163,8 +166,10 @@ class RunCalls:
     def resume_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 5.0) -> None:
         """Undo `pause_limit`, so that the steps which use this rate or concurrency limit can run again.
 
-        If you pass a `key`, such as a tenant, only the steps with that key are resumed. Other paused keys stay paused.
-        If a step has delayed that key by raising `RetryAfter`, the delay ends too.
+        A limit can count steps separately by key, for example by customer. If you pass `key`, only the steps with that
+        key are resumed, and other paused keys stay paused.
+
+        A step can also make all steps with its key wait, by raising `RetryAfter`. Resuming the key ends that wait too.
         """
         self.ask(limit, _messages().resume(limit, key), timeout_s)
 

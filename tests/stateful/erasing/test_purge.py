@@ -191,7 +191,7 @@ def test_a_client_with_a_key_needs_the_right_erase(shop: Served, client: Client)
 
     assert grep(shop, "Wombat") == []
     assert shop.zactor("key revoke eraser") == "eraser: revoked"
-    assert "gateways cannot erase" in shop.place.run("zactor key new web --token --may ask,erase").err
+    assert "cannot be erased over HTTP" in shop.place.run("zactor key new web --token --may ask,erase").err
 
 
 @pytest.mark.extra

@@ -123,7 +123,7 @@ def test_a_client_key_needs_the_right_query(running):
                 call()
         with pytest.raises(UserError, match=r"The tables are: t$"):
             report.query("select 1 from jobs")
-    assert "no gateway runs SQL" in running.place.run("zactor key new web --token --may query").err
+    assert "cannot be sent over HTTP" in running.place.run("zactor key new web --token --may query").err
 
 
 def test_a_recursion_leaves_the_loop_free_and_ends_with_its_task(running):

@@ -27,7 +27,8 @@ def purges_in_later_save(source: str, head: SaveHead, scratch: Path | None) -> P
         later, files = read_save(folder)
         if later.time < head.time:
             raise UserError(
-                f"--purges names a backup from {later.time}, which is older than the restored backup from {head.time}"
+                f"--purges names a backup from {later.time}, which is older than the restored backup from {head.time}; "
+                "give --purges the newest backup, so that purged data does not come back"
             )
         if later.topology != head.topology and later.cluster != head.cluster:
             raise UserError(

@@ -163,7 +163,8 @@ def in_workers(
         raise
     except BrokenProcessPool:
         raise UserError(
-            "a worker process of -j has died, perhaps for lack of memory; try the next seeds without -j"
+            "one of the parallel simulation processes has died, perhaps for lack of memory; run the remaining seeds "
+            "without -j"
         ) from None
     finally:
         for worker in set(multiprocessing.active_children()) - others if waiting else ():

@@ -134,4 +134,7 @@ def release(timeout: StopTimeoutOption = None, flags: TopologyFlags = ONLY) -> N
 
 def _check_held(home: Home) -> None:
     if not is_held(home):
-        raise UserError(f"{home.name} is not on hold; to start it on hold, run: {command_name()} up --hold")
+        raise UserError(
+            f"{home.name} is not on hold; this command is only for a topology that was started paused, with: "
+            f"{command_name()} up --hold"
+        )

@@ -101,16 +101,21 @@ def new(
     balancers = [name for each in nodes if each.only_drains and each.listen for name in each.instances()]
     if rights.may_work and not any(map(rights.concern, balancers)):
         there = f"write --node {node_name(balancers[0])}" if balancers else f"{place.home.name} has none"
-        raise UserError(f"the permission `work` requires a balancer with the setting `listen`; {there}")
+        raise UserError(
+            f"the permission `work` is for external workers, and requires a balancer with the setting `listen`; {there}"
+        )
     if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
         hint = "for an HTTP gateway make a token, with --token"
         lacks = "no hosts, no gateway.zeromq, and no balancer with `listen`"
-        raise UserError(f"clients of {place.home.name} need no key, because the topology has {lacks}; {hint}")
+        raise UserError(
+            f"clients of {place.home.name} need no key: key files are for ZeroMQ connections from outside, and the "
+            f"topology has {lacks}; {hint}"
+        )
     at = client_keys.addresses_of(place.topology, place.book) if place.topology.hosts else ()
     if place.topology.hosts and not at:
         raise UserError(
-            f"{place.home.name} is not running, and its hosts have no fixed ports: "
-            "start it first, or give its hosts ports, such as ports: 5000..5099"
+            f"cannot tell which ports to write into the key file: {place.home.name} is not running, and its hosts have "
+            "no fixed ports; start the topology first, or give each host a range such as `ports: 5000..5099`"
         )
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     pair = KeyPair.of(new_secret())
@@ -132,14 +137,19 @@ def _new_token(place: _KeyStore, rights: Rights, file: Path | None) -> None:
     """Make a token, and print it or write it to a file. The topology stores only the token's hash."""
     if rights.may_erase:
         raise UserError(
-            "gateways cannot erase, so a token cannot have the permission `erase`; leave it out, or make a key file"
+            "a token cannot have the permission `erase`, because data cannot be erased over HTTP; leave out --token "
+            "to make a key file instead"
         )
     if rights.may_query:
         raise UserError(
-            "no gateway runs SQL, so a token cannot have the permission `query`; leave it out, or make a key file"
+            "a token cannot have the permission `query`, because SQL queries cannot be sent over HTTP; leave out "
+            "--token to make a key file instead"
         )
     if rights.may_work:
-        raise UserError("workers connect over ZeroMQ, so a token cannot have the permission `work`; make a key file")
+        raise UserError(
+            "a token cannot have the permission `work`, because workers cannot connect over HTTP; leave out --token "
+            "to make a key file instead"
+        )
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     token = new_token()
     request = Admit(hash_of_token(token.encode()), rights)
@@ -210,11 +220,13 @@ def rotate(
     home = place.home
     if place.topology.has_pods:
         raise UserError(
-            f"the key of {home.name} is in its Secret on Kubernetes; `zactor help security` says how to replace it"
+            f"this command cannot replace the key of {home.name}, which is stored in a Secret on Kubernetes; `zactor "
+            "help security` says how to replace it"
         )
     if place.book is not None:
         raise UserError(
-            f"{home.name} is still running; stop it with `{command_name()} down`, then repeat this command with -t FILE"
+            f"cannot replace the key while {home.name} is still running; stop it with `{command_name()} down`, then "
+            "repeat this command with -t FILE"
         )
     if not home.has_curve():
         raise UserError(

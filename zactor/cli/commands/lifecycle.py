@@ -281,16 +281,23 @@ def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
     """Show and return the instances whose processes run old code. Raises `UserError` and `Refused`."""
     if topology.has_pods:
         raise UserError(
-            f"to deploy new code to pods, export and apply their manifests: {command_name()} export kubernetes"
+            f"this command cannot deploy code to Kubernetes pods; export and apply their manifests: {command_name()} "
+            "export kubernetes"
         )
     if is_inline(topology):
-        raise UserError(f"{topology.name} runs inline, in one process; load new code with: {how_to_load(topology)}")
+        raise UserError(
+            f"{topology.name} runs inline, in one process, so restarting a node does not reload its code; load new "
+            f"code with: {how_to_load(topology)}"
+        )
     for process in topology.processes:
         state = survey.unknown.get(process.name)
         names = " ".join(survey.running_in(process, topology))
         if names and state in SILENT:
             hint = f"try again, or first: {command_name()} restart {names}"
-            raise Refused(f"nothing was changed: {process.name} does not answer, so its code is unknown; {hint}")
+            raise Refused(
+                f"nothing was changed: {process.name} does not answer, so zactor cannot tell which version of the code "
+                f"it runs; {hint}"
+            )
         if names and state == "away":
             say(f"the host of {process.name} does not answer, so old code may still run there; call this again later")
         elif names and state == "gone":

@@ -101,8 +101,8 @@ def _write_topology(source: Path, name: str, http_port: int | None) -> None:
     written = Path(name if name.endswith((".yaml", ".yml")) else f"{name}.yaml")
     if written.parent != Path() and written.parent.resolve() != file.parent.resolve():
         raise UserError(
-            f"{name}: the topology must be in the same folder as {file} to find the existing state; "
-            "give a file name without a folder"
+            f"{name}: the topology must be in the same folder as {file}, because the state of its actors is stored "
+            "there; give a file name without a folder"
         )
     path = file.with_name(written.name)
     if path.exists():

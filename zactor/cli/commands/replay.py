@@ -140,7 +140,8 @@ def replay(
         )
     if from_ is not None and (changes or stop_when is not None):
         raise UserError(
-            "--changes and --stop-when follow the run as it was recorded, so they cannot be used with --from"
+            "--changes and --stop-when cannot be used with --from: they examine the run as it was recorded, while "
+            "--from is for replaying it with an altered message"
         )
     if stop_when is not None and message is not None:
         raise UserError("--stop-when looks at all inputs, so it cannot be used with --message")
@@ -307,22 +308,26 @@ def _is_entity(where: Path, address: str) -> bool:
     if found is None:
         if colon and (known := sorted({each.node for each in instances if each.keyed})):
             hint = did_you_mean(node, known) or f" The keyed nodes are: {', '.join(known)}."
-            raise UserError(f"no recording has {node!r}.{hint}")
+            raise UserError(f"no recording has a node named {node!r}.{hint}")
         return False
     if "/" in node and not found.sharding:  # the name of a child may have a colon
         return False
     if colon and not found.keyed:
         raise UserError(
-            f"{found.node} has no keys, so leave out the key: write {found.node if found.sharding else found.name}"
+            f"{found.node} has no keys, so its address cannot end in `:KEY`; write "
+            f"{found.node if found.sharding else found.name}"
         )
     if not found.sharding:
         return False
     if node != found.node or (found.keyed and not colon):
         if found.keyed:
             hint = f"write {found.node}:KEY; `zactor state list {found.node}` shows the keys"
-            raise UserError(f"{found.node} is keyed, so you must choose one of its entities to replay: {hint}")
+            raise UserError(
+                f"{found.node} is keyed (it has one actor per key), so you must choose which key to replay: {hint}"
+            )
         raise UserError(
-            f"{node} is one copy of a replicated actor, and cannot be replayed separately: write {found.node}"
+            f"{node} is one copy of a replicated actor, and cannot be replayed separately; to replay the actor, write "
+            f"{found.node}"
         )
     if colon:
         check_key(node, key)

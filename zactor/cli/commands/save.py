@@ -164,15 +164,18 @@ def _check_place_of_rehearsal(wanted: Topology, home: Home, folder: Path | None)
         raise UserError(f"nothing was restored: --rehearsal needs a folder of its own; {fix}")
     if not home.is_rehearsal and (has_state(home) or (home.folder / MEMORY).exists()):
         raise UserError(
-            f"nothing was restored: {shown(home.folder)} already holds the topology {home.name}, which is not a "
-            f"rehearsal; {fix}"
+            f"nothing was restored: {shown(home.folder)} already holds the topology {home.name}, and --rehearsal (a "
+            f"test restore) must not overwrite real state; {fix}"
         )
 
 
 def _check_real_place(wanted: Topology, home: Home) -> None:
     """Raise `UserError` for the home of a rehearsal. Warn if the user may have meant a rehearsal."""
     if home.is_rehearsal:
-        raise UserError(f"nothing was restored: {shown(home.folder)} is a rehearsal; add --rehearsal, or remove it")
+        raise UserError(
+            f"nothing was restored: {shown(home.folder)} is a rehearsal (a test restore); add --rehearsal to test "
+            "again, or delete that folder before a real restore"
+        )
     usual = _usual_home(wanted).folder
     if home.folder != usual and (CURRENT.get().value("--dir") or usual.exists()):
         say(

@@ -109,19 +109,23 @@ def sim(
     if record not in (None, *RECORDS):
         raise UserError(f"--record takes {', '.join(RECORDS)}, not {record!r}")
     if changes and not story:
-        raise UserError("--changes works only with --story; add that flag, or use: replay NODE -r FOLDER --changes")
+        raise UserError(
+            "--changes works only with --story; add --story. To see the changes in a recorded run instead, use: "
+            "zactor replay NODE -r FOLDER --changes"
+        )
     given = None if is_bundle(file) else given_file(file, set_ or ())
     bundle = read_bundle(file) if given is None else None
     if given is not None and file == STANDARD and '"zactor_bundle"' in given.text:
         bundle = read_bundle(file, given.text)
     if seeds is not None and (seed is not None or bundle is not None):
         raise UserError(
-            "--seeds cannot be used with --seed or with a saved failure; leave it out, or name the topology's file "
-            "without --seed"
+            "--seeds cannot be used with --seed or with a saved failure, because those select a single seed; leave "
+            "out --seeds"
         )
     if set_ and bundle is not None:
         raise UserError(
-            "--set cannot change the settings of a saved failure; name the topology's file and --seed instead"
+            "--set cannot change the settings of a saved failure; to try different settings, simulate the topology "
+            "file, and pass the failure's seed with --seed"
         )
     if bundle is not None:
         with capture.listening(InTurns(is_simulated=True)):

@@ -181,8 +181,8 @@ def up(
     is_piped = file == STANDARD or any("=@-" in word for word in (*(set_ or ()), os.environ.get("ZACTOR_SET", "")))
     if watch and (detach or inline or dry_run):
         raise UserError(
-            "--watch cannot be used with -d, --inline or --dry-run, "
-            "because it stays in this terminal and restarts processes"
+            "--watch cannot be used with -d, --inline or --dry-run, because --watch must stay in the foreground and "
+            "restart processes when files change"
         )
     if watch and is_piped:
         raise UserError("--watch cannot reread the topology or a secret from standard input; name files instead of -")
@@ -303,7 +303,10 @@ def _begin_hold(topology: Topology, home: Home, lock: LockFile | None, *, is_dry
     if lock is not None and not is_held(home):
         raise UserError(f"--hold works only at startup, but {topology.name} is running already; bring it down first")
     if not can_be_held(topology):
-        raise UserError(f"--hold starts only durable nodes and zactor's own services; {topology.name} has neither")
+        raise UserError(
+            f"nothing would run: --hold starts only durable nodes and zactor's own services, and {topology.name} has "
+            "neither; leave out --hold"
+        )
     if lock is None and not is_dry:
         note_hold(home, is_on=True)
 

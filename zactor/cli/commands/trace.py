@@ -107,8 +107,9 @@ def trace(
     root = traces.root_of(number)
     if root is None:
         raise UserError(
-            f"there is no message {message} in the recordings of {where.name}: neither its sender nor its receiver "
-            "was recorded, or it was overwritten; `record: full` keeps all of them"
+            f"there is no message {message} in the recordings of {where.name}: neither its sender nor its receiver was "
+            "recorded, or newer messages have overwritten it. To keep every message, set `record: full` in the "
+            "topology file"
         )
     _trace(traces, root, number, as_json)
 

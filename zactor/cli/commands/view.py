@@ -60,8 +60,8 @@ def view(
     """
     if replay and html is not None:
         raise UserError(
-            "--replay needs a running web server, so it cannot be used with --html; "
-            "a saved page shows the `zactor replay` command to run instead"
+            "--replay needs a running web server, so it cannot be used with --html; leave out --replay. The HTML file "
+            "will show a `zactor replay` command that you can run yourself"
         )
     need_numpy()
     shown = _ViewedRun(*place_of(what, *flags), since, until, can_replay=replay)

@@ -120,7 +120,8 @@ class Deploy:
         name = command.home.name
         if running is not None and running.has_pods:
             raise UserError(
-                f"to deploy new code to pods, export and apply their manifests: {command_name()} export kubernetes"
+                "this command cannot deploy code to Kubernetes pods; export and apply their manifests: "
+                f"{command_name()} export kubernetes"
             )
         if running is None or not command.has_releases:
             if command.lock.is_hand or (running is not None and is_inline(running)):  # this request says why not
@@ -184,7 +185,9 @@ class Deploy:
         """Refuse to deploy over a process that hangs, whose state cannot be checked. A return may have to end that."""
         if state in SILENT and self.wanted.present is not None:
             hint = f"try again, or first: {command_name()} kill {process.instances[0].name}"
-            raise UserError(f"{process.name} does not answer, so its code is unknown; {hint}")
+            raise UserError(
+                f"{process.name} does not answer, so zactor cannot tell which version of the code it runs; {hint}"
+            )
 
     def _show(self, plan: ChangePlan) -> None:
         """Print the lines of a plan that were not printed before."""

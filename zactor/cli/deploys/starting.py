@@ -66,9 +66,14 @@ def check_flags(
     if inline and (back or accepted):
         raise UserError(f"--inline can only run the current files, not a stored release; leave out {chosen[0]}")
     if take and (back or code):
-        raise UserError(f"--take cannot change the running code; take over first, and call `up {chosen[0]}` afterwards")
+        raise UserError(
+            f"--take cannot be combined with {chosen[0]}; use two commands: first `up --take`, and then `up "
+            f"{chosen[0]}`"
+        )
     if dropped and (watch or inline or take) and not (accepted or code):
-        raise UserError("--drop-field is only for a rollback; give it without --watch, --inline and --take")
+        raise UserError(
+            "--drop-field is only for a rollback, so it cannot be combined with --watch, --inline or --take"
+        )
     check_field_names(dropped)
 
 

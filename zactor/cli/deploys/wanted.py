@@ -119,7 +119,7 @@ class WantedRelease(msgspec.Struct):
             paths = sorted({*changed, *now.code.files})
             changed = [each for each in paths if now.code.content_of(each) != before.code.content_of(each)]
         names = listing([os.path.basename(each) for each in changed]) or "a file"
-        raise Refused(f"nothing was changed: {names} has changed again during the checks; try again")
+        raise Refused(f"nothing was changed: somebody edited {names} while zactor was checking the new code; try again")
 
 
 def of_files(
@@ -160,7 +160,7 @@ def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> Wanted
     running = None if (lock := home.running()) is None else home.topology_of(lock)
     if restores is not None:
         if not codes and restores.lacks_code:
-            too_large = f"the project was too large in release {restores.number}"
+            too_large = f"the project was too large to store when release {restores.number} was deployed"
             raise Refused(f"nothing was changed: {too_large}, so its code was not kept and cannot be restored")
         _check_only_secrets(kept, overrides)
         later = [each for each in store.releases() if each.number > restores.number]

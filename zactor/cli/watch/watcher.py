@@ -38,7 +38,8 @@ class ProjectWatcher:
     def __init__(self, order: ReloadOrder, topology: Topology, since_ns: int, *, is_quiet: bool = False) -> None:
         if is_inline(topology):
             raise UserError(
-                f"--watch restarts processes, but {topology.name} runs inline; run its nodes in separate processes"
+                f"--watch restarts processes, but {topology.name} runs inline, in a single process; to "
+                "use --watch, run its nodes in separate processes"
             )
         self._order = order
         self._topology = topology
