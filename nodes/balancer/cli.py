@@ -148,7 +148,10 @@ def _outcome(worker: WorkerStatus, *, is_draining: bool) -> str:
         reason = reasons.get(worker.state, f"it is {worker.state}")
         return f"undrained, but gets no requests now: {reason}"
     if worker.state not in ("draining", "starting"):
-        raise Refused(f"{worker.name} disconnected while it was being drained; restarting the worker ends the drain")
+        raise Refused(
+            f"{worker.name} disconnected while it was being drained; the worker will get requests again once it is "
+            "restarted"
+        )
     if not has_routing_id(worker.name):
         return "drained, but only until the worker or the balancer restarts: the worker has no routing id"
     return "drained"

@@ -61,11 +61,13 @@ BUCKETS = 32
 class Request(msgspec.Struct, eq=False):
     """The balancer's record of a client's request, from its arrival to its end.
 
+    `Policy.pick` gets this object, which has these attributes:
+
     - `deadline_ns` is the time at which the client gives up, or 0 for never.
     - `key` is a 64-bit hash of the message's first field. It is set only if the policy's `has_keys` is True.
     - `is_patient` is true if the request is never dropped because of overload.
-    - `is_task` is true if a call of `map` has sent the request. Such a request is not dropped under overload, and waits
-      behind all other requests. If it fails, the client retries it, not the balancer.
+    - `is_task` is true if the client has sent the request with its method `map`. Such a request is not dropped under
+      overload, and waits behind all other requests. If it fails, the balancer leaves the retry to the client.
     - `is_job` is true if the balancer has accepted the request as a job, whose sender does not wait for the result.
     - `is_declined` is true if a custom policy has picked no worker for the request, although all workers were idle.
     - `is_late` is true if no available worker could have met the deadline. The request then waits for an idle worker.
@@ -100,10 +102,11 @@ class Request(msgspec.Struct, eq=False):
 class PoolWorker:
     """The balancer's record of a worker: its requests in flight, its speed and its health.
 
-    A policy may keep any value in `cost`, which is None at first, and may read these attributes:
+    A balancing policy may store its own data about the worker in the attribute `cost`, which is None at first. The
+    policy may also read these attributes:
 
     - `name` is the worker's name, and `weight` is its value in the balancer's setting `weights`.
-    - `held` maps the number of each unanswered request to the pair `(request, sent_ns)`, oldest first.
+    - `held` is a dict of the unanswered requests, oldest first. It maps a request's id to `(request, sent_ns)`.
     - `credit` is the maximum number of requests that the worker may have in flight. `says_credit` is true if the worker
       or a setting has fixed that number.
     - `execution_ns` is the estimated service time of a request, and is reliable once `is_measured` is true. The
@@ -245,8 +248,9 @@ class PoolWorker:
     def free(self) -> int:
         """How many more requests the worker may be given now.
 
-        A worker that handles one request at a time gets a slow start. When it is new or has recovered, it has one slot,
-        and it gains a slot with each answer.
+        The attribute `credit` limits how many unanswered requests a worker may have. A worker that handles its requests
+        one after another reaches that limit gradually. When it is new or has recovered, its limit is 1, and each answer
+        raises the limit by 1.
         """
         if self.is_parallel:
             return self.credit - self.left - len(self.held)
@@ -278,9 +282,12 @@ class PoolWorker:
     def expected_ns(self, now_ns: int) -> float:
         """Estimate how long the worker would take to finish its unanswered requests and one new request.
 
-        The estimate assumes that each request takes the usual service time, `execution_ns`, even if it is partly done.
-        If the current request has already run longer than that, the estimate uses its elapsed time instead. The
-        estimate for a slow worker therefore grows even before that worker answers.
+        The attribute `execution_ns` is the worker's usual time for one request. The estimate is the sum of:
+
+        - `execution_ns` for each request that has not started, including the new one.
+        - For the running request, `execution_ns` or the time that it has run so far, whichever is longer.
+
+        So the estimate for a slow worker grows even before the worker answers.
         """
         begun_ns = self.begun_ns()
         if not begun_ns:
@@ -290,8 +297,11 @@ class PoolWorker:
     def least_ns(self, request: Request, now_ns: int) -> float:
         """Estimate the shortest time in which the worker could answer `request`, including the wait in its queue.
 
-        The estimate is normally the wait plus the worker's usual service time. A request whose timeout is shorter than
-        that service time is assumed to be quick, so its estimate is just the wait.
+        The balancer uses this optimistic estimate to decide whether the request would miss its deadline. It adds up:
+
+        - The time that the worker needs for its earlier requests.
+        - The worker's usual time for one request. This part is left out if it exceeds the timeout of `request`, since
+          such a short timeout suggests an unusually quick request.
         """
         is_quick = request.deadline_ns - request.arrived_ns < self.execution_ns
         own_count = 0 if is_quick else 1
@@ -316,7 +326,10 @@ class PoolWorker:
         return max(self.least_ns(request, now_ns), self.wariness * ahead_ns) > self.time_for_ns(request, now_ns)
 
     def observe(self, sent_ns: int, now_ns: int) -> None:
-        """Update `execution_ns` and `latencies` with the answer to a request that was sent at `sent_ns`."""
+        """Record that the worker has answered a request that was sent at `sent_ns`.
+
+        This updates the statistics of the worker's speed: the attributes `execution_ns` and `latencies`.
+        """
         self.latencies[bucket(now_ns - sent_ns)] += 1
         begun_ns = sent_ns if self.is_parallel else max(sent_ns, self.answered_ns, self.failed_ns)
         sample: float = now_ns - begun_ns
@@ -334,7 +347,8 @@ class PoolWorker:
     def count_refusal(self, sent_ns: int, now_ns: int) -> None:
         """Record that the worker has refused a request that was sent at `sent_ns`.
 
-        This adds 1 to both `refusals` and `answered`. The estimate `execution_ns` does not change.
+        A refusal counts as an answer, so the attributes `refusals` and `answered` both grow by 1. The worker's
+        estimated time per request (`execution_ns`) does not change.
         """
         self.latencies[bucket(now_ns - sent_ns)] += 1
         self.answered += 1
@@ -367,9 +381,11 @@ class Workers:
     and has a free slot. With the built-in policies that choose by speed or load, a worker is also unavailable for a
     while after it has failed.
 
-    `all` is a dict of all workers by name, whether they are available or not. `waiting` is the number of requests in
-    the queue, including the request that was passed to `pick`. `has_parallel` says whether any healthy worker handles
-    several requests at once.
+    The object also has these attributes:
+
+    - `all` is a dict of all workers by name, whether they are available or not.
+    - `waiting` is the number of requests in the queue, including the request that was passed to `pick`.
+    - `has_parallel` says whether any healthy worker handles several requests at once.
     """
 
     def __init__(self) -> None:
@@ -429,9 +445,10 @@ class Workers:
         return [name for name, worker in self.all.items() if worker.weight]
 
     def why_all_unused(self) -> str:
-        """Return an error message if no worker may get requests, because each is drained or has the weight 0.
+        """Return an error message if all workers have been taken out of service.
 
-        Return "" in all other cases, including when there are no workers.
+        A worker is out of service if an operator has drained it, or if its weight is 0. The result is "" if some worker
+        is still in service, or if there are no workers.
         """
         if self._well or not all(each.is_draining or not each.weight for each in self.all.values()):
             return ""

@@ -443,7 +443,11 @@ class ShardCopy(CopyHost):
         await folder.mark(replace(folder.memory, state="member"))
         folder.damage = ""
         self.is_busy = False
-        self.log.warning("goes_on_alone", shard=self.shard, because="an operator abandoned the other copies")
+        self.log.warning(
+            "goes_on_alone",
+            shard=self.shard,
+            because="an operator abandoned the other copies of this shard, so only the copy in this process is used",
+        )
 
     def on_stop(self) -> None:
         """End the shard, if it runs."""
@@ -559,7 +563,10 @@ class ShardCopy(CopyHost):
         until_ns = self.now_ns() + int(TURN_S * 1e9)
         while not self.placement.intake.take_turn(self.shard, self.now_ns()):
             if self.now_ns() > until_ns:
-                raise Refused("this process is busy receiving the snapshot of another shard")
+                raise Refused(
+                    "cannot accept the leader's snapshot yet: this process is busy receiving the snapshot of another "
+                    "shard"
+                )
             await self.sleep(TURN_POLL_S)
         wanted = message.size  # after an error, `finally` then ends this shard's turn
         try:
@@ -625,7 +632,10 @@ class ShardCopy(CopyHost):
         """Give another copy the rows of a block that is damaged there. Raises `Refused`."""
         source = self.parts.roster.source_of(message.lineage, envelope.sender)
         if not source:
-            raise Refused(f"{self.ref.name} does not belong to the same replica group as the sender")
+            raise Refused(
+                f"cannot send rows to repair the requester's copy of the shard: {self.ref.name} does not belong to "
+                "the same replica group"
+            )
         return await self.repair.give(message, source)
 
     @on(interleave=True)

@@ -279,7 +279,7 @@ async def _open(folder: Path, machine: str) -> _StoredCopy | None:
     storage = ShardStorage(disk, machine)
     found = await storage.open()
     if found is None or found.hard_state.owed_index:
-        raise Corrupt("the journal of this copy is missing, or has lost entries")
+        raise Corrupt("cannot read the shard from this folder: its journal is missing, or has lost entries")
     log = RaftLog(found.head.members, found.head.index, found.head.term, found.entries)
     return _StoredCopy(folder, memory.token, memory.state == "alone", memory.lineage, log, storage.table)
 

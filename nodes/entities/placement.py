@@ -174,9 +174,9 @@ class ShardPlacement(PlacementHost):
                 memory = PlacementMemory(runtime.sharding.shards, new_token(self), is_open=True)
         if memory is not None and memory.genesis and memory.shards != runtime.sharding.shards:
             raise UserError(
-                f"{runtime.node} was stored with `shards: {memory.shards}`, "
-                f"and the topology says {runtime.sharding.shards}; "
-                "set it back, or spread the keys over the new shards with `zactor save` and `zactor restore`"
+                f"{runtime.node} was stored with `shards: {memory.shards}`, and the topology says "
+                f"{runtime.sharding.shards}; set it back to the stored number. To change the number of shards, use "
+                "`zactor save` and `zactor restore`"
             )
         return replace(memory or PlacementMemory(0), shards=runtime.sharding.shards)
 

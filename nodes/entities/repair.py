@@ -290,7 +290,10 @@ class BlockRepair:
         if not message.offset:
             kept = await self._read(span, message.index)
         elif kept is None or kept.span != span or kept.log_index != message.index:
-            raise Refused("cannot continue the transfer: the sender has discarded the prepared rows")
+            raise Refused(
+                "cannot send the remaining rows to repair another replica: this replica no longer has those rows in "
+                "memory"
+            )
         _, index, content = kept
         end = message.offset + SLICE_SIZE
         if end < len(content):
@@ -306,7 +309,10 @@ class BlockRepair:
         reader = copy.storage.reader(table.file)
         contents = {block: await reader.read(block) for block in table.blocks_of(span)}
         if table.file != file:
-            raise Refused("a merge has replaced the file while the rows were being read")
+            raise Refused(
+                "cannot send rows to repair another replica: the shard's data file was replaced by a merge during "
+                "the read"
+            )
         for block, content in contents.items():
             if not block.is_lost and not block.is_in(content):
                 copy.block_damage.on_found(block)

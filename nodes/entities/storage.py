@@ -116,12 +116,13 @@ class ShardStorage(RaftStorage):
             if sort != wanted_sort:
                 was = "with keyed=True" if sort == "keyed" else "without keyed=True"
                 raise UserError(
-                    f"{where} was written by a class {was}; change `keyed` back, or give the node a new name"
+                    f"{where} was written by a class {was}, but the class has changed since then; change `keyed` "
+                    "back, or give the node a new name to start with an empty state"
                 )
             if shards != wanted:
                 raise UserError(
-                    f"{where} was written with `shards: {shards}`, and the topology says {wanted}; set it back, or "
-                    "spread the keys over the new shards with `zactor save` and `zactor restore`"
+                    f"{where} was written with `shards: {shards}`, and the topology says {wanted}; set it back to the "
+                    "stored number. To change the number of shards, use `zactor save` and `zactor restore`"
                 )
             raise UserError(
                 f"{where} should contain shard {wanted_shard}, but contains shard {shard}; "

@@ -165,8 +165,9 @@ class TooMany(Refused):
 class BadCommit(Refused):
     """The file could not be created, because its chunks or parts are invalid.
 
-    If `put` raises this, the chunks differ from those that were allocated, or are stored on too few servers. If
-    `compose` raises it, a part is listed twice, or is itself the result of `compose`.
+    - `put` uploads a file in pieces, called chunks. It raises this error if a chunk is stored on too few servers, or
+      does not match what the metadata server has allocated for the upload.
+    - `compose` joins files. It raises this error if one of them is listed twice, or was made by an earlier `compose`.
     """
 
 

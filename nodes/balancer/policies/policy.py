@@ -18,8 +18,9 @@ class Policy:
 
     Override `pick`. To learn about events, such as a worker's answer, also override the matching `on_` methods.
 
-    The balancer creates an object of the class for each queue, without arguments. Keep state about a worker in
-    `worker.cost`. Take time and randomness only from the arguments, so that simulations and replays are reproducible.
+    The balancer creates an object of the class for each queue, without arguments. To remember something about a
+    worker, store any value in its attribute `cost`. Take time and randomness only from the methods' arguments `now_ns`
+    and `rng`, so that simulations and replays are reproducible.
 
     A *serial* worker handles one request at a time. The class attribute `credit` limits how many unanswered requests
     the balancer gives to such a worker. By default there is no limit, so requests wait at the workers. With a small
@@ -65,12 +66,16 @@ class Policy:
     def run_length(self, worker: PoolWorker, workers: Workers) -> int:
         """Return how many waiting requests to send to `worker`, which `pick` has just returned.
 
-        The balancer calls this method only if `has_runs` is True.
+        Override this method to send several requests with one call of `pick`. Also set the class attribute `has_runs`
+        to True, or the balancer will not call this method.
         """
         return 1
 
     def on_joined(self, worker: PoolWorker) -> None:
-        """Called when a worker has joined, or has returned after `on_gone`. Set up `worker.cost` here."""
+        """Called when a new worker has joined, or a removed worker has come back.
+
+        If your policy keeps data about each worker, store the initial value in `worker.cost` here.
+        """
 
     def on_sent(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
         """Called when a request was sent to a worker.

@@ -283,20 +283,24 @@ class FileServer(Actor):
         size = sum(each.size for each in message.ranges)
         if not 0 < size <= JOINED_SIZE_MAX:
             raise BadFrame(
-                f"{self._store.name(chunk)} would have {size} bytes, but a joined chunk must have 1 to "
-                f"{JOINED_SIZE_MAX} bytes"
+                f"cannot join byte ranges into a new chunk: {self._store.name(chunk)} would have {size} bytes, but "
+                f"must have 1 to {JOINED_SIZE_MAX} bytes"
             )
         sizes = {source.chunk: source.size for source in message.sources}
         if any(each.chunk != HOLE and each.offset + each.size > sizes.get(each.chunk, -1) for each in message.ranges):
             raise BadFrame(
-                f"{self._store.name(chunk)} cannot be joined: a requested range lies outside of its source chunk"
+                f"cannot build {self._store.name(chunk)} from parts of other chunks: a requested range lies outside "
+                "of its source chunk"
             )
         location = self._store.holdings.get(chunk)
         if location is not None:
             await self._store.confirm(chunk, size, location.crc)
             return location.crc
         if chunk in self._copying:
-            raise MissingChunk(f"{self._store.name(chunk)} is already being joined")
+            raise MissingChunk(
+                f"cannot build {self._store.name(chunk)} from parts of other chunks: another request is already "
+                "creating this chunk"
+            )
         self._space.check(size, may_overdraw=message.may_overdraw)
         self._copying[chunk] = None
         try:
@@ -327,8 +331,8 @@ class FileServer(Actor):
         size = sum(locations[chunk].size for chunk in message.chunks)
         if size > READ_SIZE or not all(location.segment for location in locations.values()):
             raise BadFrame(
-                "cannot read these chunks together: each must be stored in a segment, and the total may be at most "
-                f"{READ_SIZE} bytes"
+                "cannot read these chunks in one request: that works only for small chunks (those in segment files), "
+                f"and only up to {READ_SIZE} bytes in total"
             )
         contents = await self._store.segments.contents(locations)
         return Piece(b"".join([contents[chunk] for chunk in message.chunks]), ())

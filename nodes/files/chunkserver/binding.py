@@ -82,9 +82,9 @@ class BindingGuard:
                 return found
         if chunk_count:
             raise Corrupt(
-                f"{self._name} has {chunk_count} chunks, but its files {' and '.join(VOLUME_FILES)} are lost or "
-                "damaged: restore one of these files, or move the state folder away, so that the server copies its "
-                "chunks from the other servers"
+                f"{self._name} has {chunk_count} chunks, but cannot tell which file system they belong to: its files "
+                f"{' and '.join(VOLUME_FILES)} are lost or damaged. Restore one of these files. If you cannot, move "
+                "the state folder away; the server then copies its chunks from the other servers"
             )
         return Binding(0, 0, "")
 
@@ -130,7 +130,10 @@ class BindingGuard:
         """Raise `WrongVolume` for a request of another file system, and `Superseded` for that of a deposed leader."""
         self.check_volume(message.volume)
         if message.fence < self.binding.fence:
-            raise Superseded(f"{self._name} refused an outdated request: it has seen a newer metadata leader or state")
+            raise Superseded(
+                f"{self._name} refused an outdated request: the metadata server that sent the request is no longer "
+                "the leader, or has an old state"
+            )
 
     async def accept_leader(self, message: Survey) -> None:
         """Accept the sender of a survey as the leader, and take over the fence. The first survey binds the folder.

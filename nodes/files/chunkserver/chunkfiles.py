@@ -138,7 +138,7 @@ class ChunkFiles:
         if partial is not None and version < partial.version:
             raise self._stale(partial, version)
         if self._holdings.get(chunk) is not None:
-            raise MissingChunk(f"{self._name(chunk)} is sealed, so it cannot be written")
+            raise MissingChunk(f"{self._name(chunk)} is sealed (its upload has finished), so it cannot be written")
         is_new = offset == 0 and (partial is None or version > partial.version)
         if not is_new and (partial is None or partial.version != version or partial.checksums is None):
             raise MissingChunk(f"{self._name(chunk)} is not open for writing at version {version}; reopen it")
@@ -146,7 +146,8 @@ class ChunkFiles:
         if offset != there or offset % BLOCK_SIZE or not 0 < size <= FRAME_SIZE or offset + size > CHUNK_SIZE_MAX:
             raise BadFrame(
                 f"cannot write to {self._name(chunk)}: got {size} bytes for offset {offset}, and the chunk has "
-                f"{there} bytes; a frame may have at most {FRAME_SIZE} bytes, and a chunk at most {CHUNK_SIZE_MAX}"
+                f"{there} bytes. A write must start at the end of the chunk, on a block boundary. It must have 1 to "
+                f"{FRAME_SIZE} bytes, and must not grow the chunk beyond {CHUNK_SIZE_MAX} bytes"
             )
         wrong = bad_block(content, checksums)
         if wrong is not None:
@@ -188,7 +189,10 @@ class ChunkFiles:
                 f"{self._name(chunk)} cannot be sealed: it has {partial.size} bytes, but the writer expects {size}"
             )
         if seal_crc(partial.checksums) != crc:
-            raise Corrupt(f"{self._name(chunk)}: its checksum is {seal_crc(partial.checksums):08x}, not {crc:08x}")
+            raise Corrupt(
+                f"cannot finish writing {self._name(chunk)}: its checksum is {seal_crc(partial.checksums):08x}, but "
+                f"the writer expects {crc:08x}"
+            )
         return partial
 
     async def seal(self, partial: PartialChunk) -> None:
@@ -232,7 +236,9 @@ class ChunkFiles:
         if version < partial.version:
             raise self._stale(partial, version)
         if partial.size < size:
-            raise MissingChunk(f"{self._name(chunk)} has only {partial.size} bytes; expected at least {size}")
+            raise MissingChunk(
+                f"cannot resume the upload: {self._name(chunk)} has only {partial.size} bytes; expected at least {size}"
+            )
         old = partial.file
         partial.version = version  # changes `partial.file`; older versions are refused from here on
         if old != partial.file:

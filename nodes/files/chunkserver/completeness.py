@@ -37,7 +37,9 @@ class FolderCompleteness:
         if setback is not None:
             self.setback = setback.cause
             self._actor.log.warning(
-                "folder_behind", cause=setback.cause, because="missing chunks are copied from other servers"
+                "folder_behind",
+                cause=setback.cause,
+                because="the data folder was lost or is outdated; missing chunks will be copied from other servers",
             )
 
     def on_other_store(self) -> None:

@@ -108,9 +108,9 @@ class FilesClient:
         door: The actor or the `AsyncClient` that sends the requests.
         metadata: The metadata server, or all of its replicas.
         level: How fresh the metadata must be: `linearizable`, `bounded`, `session` or `eventual`. At `linearizable`,
-            the servers keep (pin) the version of a file while you read it. At the other levels they do not, so a read
-            may raise `Replaced`. The levels `session` and `eventual` work even while the metadata servers have no
-            leader. `bounded` then works for at most `bound_s`.
+            you can finish reading a file even if somebody replaces it meanwhile. At the other levels, such a read may
+            raise `Replaced`. If the metadata servers lose their leader, `session` and `eventual` keep working, and
+            `bounded` works for at most `bound_s` seconds.
         bound_s: How many seconds out of date the metadata may be at the level `bounded`.
 
     Raises:
@@ -137,9 +137,9 @@ class FilesClient:
 
     @property
     def origin(self) -> int | None:
-        """The cluster id of the file system, or None if no server has answered this client yet.
+        """A number that identifies the file system, or None if no server has answered this client yet.
 
-        The id changes if the metadata log is created anew, for example after its state was deleted.
+        The number changes if the metadata servers start over with a new log, for example after their state was deleted.
         """
         origin: int | None = vars(self).get("origin", self._metadata.origin)
         return origin
@@ -165,8 +165,9 @@ class FilesClient:
     ) -> Stat:
         """Store a file atomically, and return its `Stat` once the data has been written to disk.
 
-        If file servers fail during the call, the call continues as long as one copy of each chunk is left. If `source`
-        supports `seek`, the call can continue even after all copies of a chunk are lost.
+        The file is split into chunks, and file servers store copies of each chunk. If servers fail during the call, the
+        call continues with the remaining copies. If all copies of a chunk are lost, the call must read that data again,
+        which works only if `source` supports `seek`.
 
         Args:
             source: Bytes, a binary file, or a plain or async iterator of bytes. If an async iterator has to wait
@@ -179,7 +180,7 @@ class FilesClient:
                 the end of `source`. So your source can still add an attribute, such as a hash of the content.
             expected: If given, replace the file only if its current `Stat.inode` has this value.
             parents: If True, create missing parent folders. Such a folder is removed automatically when it becomes
-                empty. If you give the path of an existing folder instead, missing folders are made only below it.
+                empty. Instead of True, you may pass the path of an existing folder, to create folders only below it.
             mtime_ns: The modification time, in nanoseconds since 1970. The default is the current time.
             progress: A function that gets the number of bytes stored so far.
 
@@ -271,10 +272,11 @@ class FilesClient:
     ) -> Stat:
         """Copy the file `source` to `path` atomically, and return the `Stat` of the copy.
 
-        The two files share their stored content, so no data is transferred. To copy only if the source has a certain
-        version, pass `Part(source, inode)` as `source`. The copy always gets the extended attributes of the source. It
-        also gets the source's `mode` and `attributes`, unless you pass these arguments. The other arguments are those
-        of `put`.
+        The two files share their stored content, so no data is transferred. The arguments `mode` and `attributes`
+        default to the values of the original file. Its extended attributes (see `set_xattrs`) are always copied.
+
+        `source` is a path, or a `Part` with a path and an inode. With a `Part`, the file is copied only if its current
+        version (`Stat.inode`) matches. The other arguments are those of `put`.
 
         Raises:
             IsAFolder: The source or `path` is a folder.
@@ -304,7 +306,7 @@ class FilesClient:
         of `put`.
 
         Raises:
-            BadCommit: A file is named twice. Or you join several parts, and one of them was itself made by `compose`.
+            BadCommit: `parts` lists a file twice, or combines the result of an earlier `compose` with other files.
             FileTooLarge: The parts have too many chunks.
             OtherVersion: A part, or `path`, does not have the expected version.
         """
@@ -325,7 +327,8 @@ class FilesClient:
         Raises:
             IsAFolder: The path is a folder.
             Corrupt: No copy of a chunk is intact. If no server has the chunk at all, you get `MissingChunk`.
-            Replaced: The file was replaced or removed during the read, and was not pinned (see `open`).
+            Replaced: The file was replaced or removed during the read, and the servers did not keep the old version.
+                See `open` for when they keep it.
         """
         small = await self._read_small(path)
         if small is not None:
@@ -353,9 +356,9 @@ class FilesClient:
             async with await files.open("/video.mp4") as reader:
                 head = await reader.read(0, 1024)
 
-        The reader *pins* its version, so that the servers do not free it. `pin=False` saves two writes to the metadata
-        log, but a read then raises `Replaced` if the file was replaced or removed meanwhile.
-        If the client's access key is read-only, the file is never pinned.
+        By default the reader *pins* the version: the servers keep its data even if the file is replaced or removed.
+        Without a pin, reading such a file raises `Replaced`. A pin costs two writes on the metadata servers, which you
+        can avoid with `pin=False`. A client with a read-only access key cannot pin files.
         """
         if pin and self._metadata.level == "linearizable":
             with suppress(Forbidden):  # a pin is a change, which the right `read` does not allow
@@ -399,8 +402,8 @@ class FilesClient:
 
         This does not read the file's data. Raises `IsAFolder` if `path` is a folder.
 
-        A file that was modified in place through a mount may use only parts of its chunks. The attribute `ranges` of
-        the result then lists those parts.
+        Chunks are the pieces in which a file is stored. If a program has overwritten parts of the file in a mounted
+        folder, some bytes of the chunks may be obsolete. The result's attribute `ranges` then lists the bytes in use.
         """
         return await self._metadata.content(path)
 
@@ -462,8 +465,8 @@ class FilesClient:
     async def keys(self, path: str, prefix: str = "", after: str = "", delimiter: str = "", limit: int = 1_000) -> Page:
         """Return one page of the paths below a folder, sorted as S3 sorts its keys.
 
-        The page has at most `limit` keys, which begin with `prefix` and sort after `after`. If `page.more` is true,
-        call again with the last key as `after`.
+        The paths are called keys. The page has at most `limit` keys, which begin with `prefix` and sort after `after`.
+        If the page's attribute `more` is true, call again with the last key as `after`.
 
         `delimiter` groups keys into folders. For example, with `delimiter="/"`, the keys `a/x` and `a/y` are listed as
         a single folder. Only a delimiter that comes after `prefix` counts.
@@ -510,7 +513,8 @@ class FilesClient:
     async def rename(self, path: str, to: str, replace: bool = True) -> None:
         """Rename the file or folder `path` to `to`, atomically.
 
-        If both paths are hard links to the same file, `path` is removed, whereas rename(2) would do nothing.
+        If both paths are hard links to the same file, `path` is removed. This differs from `os.rename`, which keeps
+        both names in that case.
 
         Raises:
             AlreadyExists: `to` exists, and `replace` is False.
@@ -623,9 +627,10 @@ class FilesClient:
     async def shares(self, path: str) -> Shares:
         """Return how many bytes of a file belong to it alone, and how many it shares with other files, such as copies.
 
-        In the result, `own` is the number of bytes that are not shared. `shared` is a dict with one item for each piece
-        of shared content: the key is its inode, and the value is its size. If `path` is a folder, the result covers the
-        files directly in that folder.
+        If `path` is a folder, the result covers the files directly in that folder. The result has these attributes:
+
+        - `own` is the number of bytes that are not shared.
+        - `shared` maps the id (inode) of each piece of shared content to the size of that piece.
         """
         own = 0
         shared: dict[int, int] = {}
@@ -667,7 +672,7 @@ class FilesClient:
 
     # --- the session
     def follow(self, metadata: Sequence[Ref[Any]]) -> None:
-        """Use these replicas of the metadata server from now on. Open readers and running uploads continue.
+        """Tell the client that the metadata server now has different replicas. Running reads and uploads continue.
 
         If your actor declares its link to the metadata servers with `follow=True`, it gets the message `LinkChanged`
         when the replicas change. Call this method from the handler of that message.
@@ -679,7 +684,8 @@ class FilesClient:
 
         `Files` and `AsyncFiles` call this method for you every 2 s.
 
-        The call also frees the space of cancelled puts, and the space that an idle client has reserved for small files.
+        The call also frees the disk space of cancelled uploads. A client reserves space in advance for uploads of small
+        files; if the client is idle, that space is freed too.
         """
         await self._metadata.renew()
         await self._small_files.rest()

@@ -148,7 +148,10 @@ class Files:
             self._client.close()
 
     def run(self, work: Callable[[FilesClient], Coroutine[Any, Any, A]]) -> A:
-        """Run `await work(client)` in the background thread, and return the result. `client` is the `FilesClient`."""
+        """Call the async function `work`, wait until it has finished, and return its result.
+
+        `work` gets the underlying `FilesClient` as its argument, and runs in this object's background thread.
+        """
         return self._client.run(lambda _client: work(self._files))
 
     # --- content
@@ -399,8 +402,8 @@ class Files:
         """Download the file or folder `path` to the local path `local`, preserving links and permissions.
 
         Return a report, as `copy_tree` does. With `resume=True`, skip the files that already exist locally with the
-        same size and checksum. A partly downloaded file is then continued, provided that the earlier call also had
-        `resume=True`.
+        same size and checksum. To continue an interrupted download in the middle of a file, pass `resume=True` in both
+        the first attempt and the retry.
         """
         return self.run(lambda files: trees.get_tree(files, path, local, resume=resume, progress=progress))
 

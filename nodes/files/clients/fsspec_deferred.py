@@ -97,7 +97,11 @@ class DeferredCalls:
         exists = bool(fs.glob(source)) if is_pattern(fs, source) else fs.lexists(source)
         if exists and files:
             text = f"this transaction writes {files[0]}, so the call could mean the old file or the new one"
-            raise OSError(errno.EBUSY, f"{text}; make the call before the write, or after the transaction", source)
+            raise OSError(
+                errno.EBUSY,
+                f"cannot use this path as a source: {text}; make the call before the write, or after the transaction",
+                source,
+            )
         if not will_exist and (not exists or self.removes(source)):
             raise missing(source)
 

@@ -344,7 +344,8 @@ class ZactorFileSystem(AbstractFileSystem):
     def touch(self, path: str, truncate: bool = True, **_options: Any) -> None:
         if not truncate and self.exists(path):
             raise NotImplementedError(
-                "touch cannot update a file's time and keep its content; truncate=True empties it"
+                "touch(truncate=False) is not supported for an existing file; truncate=True works, but erases the "
+                "file's content"
             )
         if self._intrans:
             self.open(path, "wb").close()

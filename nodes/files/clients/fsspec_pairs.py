@@ -153,7 +153,7 @@ class PairFinder:
         if isinstance(sources, str):
             sources = [each.path for each in self._without_skipped_folders(self._expand(sources))]
         if len(sources) != len(targets):
-            raise ValueError(f"{len(sources)} sources and {len(targets)} targets; give one target for each source")
+            raise ValueError(f"got {len(sources)} sources and {len(targets)} targets; give one target for each source")
         named = [
             (found, self._targets._strip_protocol(target))
             for source, target in zip(sources, targets, strict=True)

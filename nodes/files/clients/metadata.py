@@ -306,7 +306,10 @@ class MetadataClient:
         """Renew the present session if that is due. Raise `LeaseExpired` unless it still has the number `session`."""
         await self.keep_alive()
         if self.session != session:
-            raise LeaseExpired("the session was lost: this client was silent for too long, or the session was ended")
+            raise LeaseExpired(
+                "the session was lost: this client did not contact the metadata server for too long, or the session "
+                "was closed"
+            )
 
     async def close(self) -> None:
         """End the session. The metadata server then frees the client's puts and pins."""

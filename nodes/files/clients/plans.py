@@ -225,7 +225,8 @@ class TransferPlanner:
             earlier = self._written_by.get(folder)
             if earlier is not None and earlier.found.kind != "folder":
                 raise NotAFolder(
-                    f"cannot create {pair.target}: its parent {folder} is also the target of the file {earlier.source}"
+                    f"cannot create {pair.target}: its parent {folder} must be a folder, but the same operation puts "
+                    f"the file {earlier.source} at that path"
                 )
             self._parent_folders.add(folder)
             folder = folder.rpartition("/")[0]
@@ -276,9 +277,15 @@ class TransferPlanner:
             text = f"{step.source} and {earlier.source} have the same target, {step.target}"
             raise AlreadyExists(f"{text}; give {step.source} another target")
         if step.found.kind != "folder" and step.target in self._parent_folders:
-            raise IsAFolder(f"{step.source} cannot be written to {step.target}: another target needs a folder there")
+            raise IsAFolder(
+                f"{step.source} cannot be written to {step.target}: that path must be a folder, since the same "
+                "operation puts other files inside it"
+            )
         if self._verb != "copy" and read_by != NEVER and not self._merges(step.found):
-            raise BadPath(f"{step.source} is moved twice; copy it to {step.target} first")
+            raise BadPath(
+                f"{step.source} is moved twice in one operation, but can have only one target; to get it at "
+                f"{step.target} too, copy it there before the move"
+            )
 
     async def _check_existing(self, step: TransferStep, existing: Stat | LocalStat | None) -> None:
         """Refuse a step whose target exists with a kind that the source must not replace."""
@@ -297,7 +304,10 @@ class TransferPlanner:
         if self._verb == "copy" and "link" in (kind, existing.kind):
             link = source if kind == "link" else target
             file = target if kind == "link" else source
-            raise AlreadyExists(f"{link} is a link, but {file} is not; remove {target}, or give another target")
+            raise AlreadyExists(
+                f"cannot copy over the existing target: {link} is a link, but {file} is not; remove {target}, or give "
+                "another target"
+            )
         leads_somewhere = kind == "link" and await behind_link(self._sources, source) is not None
         if leads_somewhere and await self._sources.place(source, True) == target:
             raise AlreadyExists(f"{source} is a link to {target}, and would replace the file that it points to")

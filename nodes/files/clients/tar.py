@@ -362,11 +362,13 @@ class _ArchiveRestorer:
         for part in parts[:-1]:
             path = f"{path}/{part}"
             if path in self._links:
-                raise Refused(f"was skipped, since its path leads through the link {path} of this archive")
+                raise Refused(
+                    f"was skipped, since its path leads through the link {path}, which comes from the same archive"
+                )
         if path != self._path and path not in self._folders:
             path = (await StoredSide(self._files).place(path, True)).rstrip("/")
             if not f"{path}/".startswith(f"{self._path}/"):
-                fix = "remove the link, or restore that part into its target"
+                fix = "remove the link, or restore these files directly into the folder that it points to"
                 raise Refused(
                     "was skipped, since its path leads through a link that points outside of the target folder, "
                     f"to {path or '/'}; {fix}"

@@ -131,7 +131,7 @@ async def _copy_bytes(files: FilesClient, source: str, to: str, progress: Progre
 async def copy_tree(files: FilesClient, source: str, to: str, *, progress: TreeProgress | None = None) -> TreeReport:
     """Copy a file, or a folder with its whole content, to the name `to`. Links are copied as links.
 
-    Raises `BadPath` for a copy into the source itself.
+    Raises `BadPath` if you try to copy a folder into itself.
     """
     side = StoredSide(files)
     return await copy_planned(files, await _plan(side, side, plain_path(source), plain_path(to)), progress=progress)

@@ -96,7 +96,10 @@ class RequestsById:
     def check(self, guard: op.Guard, session: int) -> None:
         """Raise `LockLost` or `OtherEra` unless the state is what the sender of a change counts on."""
         if guard.lock_session and (guard.lock_session, guard.lock_era) != (session, self._superblock.era):
-            raise LockLost("the mount has lost its locks: it was silent for too long, or the files were restored")
+            raise LockLost(
+                "the mount has lost its locks: it did not contact the metadata server for too long, or the file "
+                "system was restored"
+            )
         self._check_era(guard.era)
 
     def _check_era(self, era: int) -> None:
@@ -220,7 +223,7 @@ class RequestsById:
     def _prepare_store(self, change: op.StoreFile, time_ns: int) -> tuple[ResolvedPath, Facts]:
         """Check where a `StoreFile` goes, and return that name and the facts of the new version."""
         if change.is_append and (change.written is None or change.place is not None):
-            raise BadCommit("an append requires uploaded data and an existing file")
+            raise BadCommit("invalid request to append: it must name an existing file, and the uploaded data to add")
         if change.place is not None:
             resolved = self._free_place(change.place)
             if not ROOT < change.id < self._superblock.next_inode or change.id in self._tables.keys_by_id:
@@ -237,7 +240,9 @@ class RequestsById:
     def _lock(self, change: op.SetLock, entry: Entry) -> op.LockState:
         lock = msgspec.structs.replace(change.lock, session=entry.session)
         if lock.start > lock.end:
-            raise Refused(f"a lock cannot begin at {lock.start} and end at {lock.end}")
+            raise Refused(
+                f"a lock cannot begin at {lock.start} and end at {lock.end}: the start must not be after the end"
+            )
         state = self._lock_state(change.id, lock, entry.index)
         if state.conflict is None:
             self._locks.set(change.id, lock)

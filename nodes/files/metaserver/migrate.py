@@ -105,8 +105,8 @@ async def _restore(disk: Disk, snapshots: list[int], journals: list[int], sessio
             batch = _decode_batch(payload)
             if batch.index != index + 1:
                 raise Corrupt(
-                    f"changes are missing: {JOURNAL}{number} continues with change {batch.index} after change "
-                    f"{index}; restore this folder from an undamaged backup"
+                    f"changes are missing from the journal {JOURNAL}{number}: change {batch.index} comes directly "
+                    f"after change {index}; restore this folder from an undamaged backup"
                 )
             sessions.apply(batch.index, batch.time_ns, batch.records)
             index += batch.count

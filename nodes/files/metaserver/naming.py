@@ -59,7 +59,10 @@ class NameChanges:
         self._tree.check_writable(resolved, change.path)
         is_folder = inode in self._tree.tables.folders
         if inode == ROOT or is_folder != change.is_folder:
-            raise NotFound(f"the key {change.path} does not refer to a {'folder' if change.is_folder else 'file'}")
+            raise NotFound(
+                f"cannot delete the S3 key {change.path}: it does not refer to a "
+                f"{'folder' if change.is_folder else 'file'}"
+            )
         if is_folder:
             self._tree.imply(inode, entry.time_ns)
         else:

@@ -4,7 +4,9 @@ OLD_REFUSALS = {
     "the file system was restored or replaced after this file was looked up; open the file again": (
         "the file system was restored or replaced since the file was found; open it again"
     ),
-    "an append requires uploaded data and an existing file": "an append needs a put, and a file that exists",
+    "invalid request to append: it must name an existing file, and the uploaded data to add": (
+        "an append needs a put, and a file that exists"
+    ),
     "the file id {} was not reserved, or is already in use": "{} is no reserved id",
     "{} is not a regular file": "{} is no regular file",
     "the requested version of file {} no longer exists": "the file {} has no such version any more",
@@ -37,7 +39,7 @@ OLD_REFUSALS = {
     "the requested files have more than {} chunks in total; open fewer files at once": (
         "the answer to one body shows at most {} chunks; pin fewer files at once"
     ),
-    "the key {} does not refer to a {}": "{} is not the key of a {}",
+    "cannot delete the S3 key {}: it does not refer to a {}": "{} is not the key of a {}",
     "this session has no upload in progress for inode {}; start the upload again": (
         "inode {} is not a put in flight of this session; begin again"
     ),
@@ -46,12 +48,17 @@ OLD_REFUSALS = {
     ),
     "{} bytes exceed a file's limit of {} chunks of {} bytes": "{} bytes are more than {} chunks of {}",
     "the file is too large: the limit is {} chunks of {} bytes": "a file has at most {} chunks of {} bytes",
-    "chunk {} of inode {} {}; expected version {}": "chunk {} of inode {} {}, not at {}",
-    "`keep` may only list servers of this chunk: {}": "the chain is {}; keep some of these",
-    "chunk {} has {} bytes; expected {} (the last chunk may be smaller, but not empty)": (
+    "cannot assign new file servers to a chunk: chunk {} of inode {} {}, but the request is for version {}": (
+        "chunk {} of inode {} {}, not at {}"
+    ),
+    "cannot assign new file servers to a chunk: the request's `keep` may only list the chunk's current servers, "
+    "which are {}": "the chain is {}; keep some of these",
+    "cannot finish the upload: chunk {} has {} bytes; expected {} (the last chunk may be smaller, but not empty)": (
         "chunk {} has {} bytes; all but the last have {}, none has 0"
     ),
-    "chunk {} is on {}, but was assigned to {}": "chunk {} is on {}, but its chain is {}",
+    "cannot finish the upload: chunk {} was written to the servers {}, but was assigned to {}": (
+        "chunk {} is on {}, but its chain is {}"
+    ),
     "too many open files: a session can read at most {} at once; close some": (
         "a session reads at most {} files at once; end some"
     ),
@@ -71,11 +78,12 @@ OLD_REFUSALS = {
     "{} would have {} bytes, but the limit is {}": "{} would have {} bytes; a file has at most {}",
     "the file was modified while its chunks were being merged": "the file has been written since the join began",
     "the file was removed or replaced": "the file has gone, or was replaced",
-    "invalid in-place write: it must not be an append, and `kept_size` ({}) must not exceed the old size "
-    "({}) or the new size ({})": ("a file of {2} bytes cannot keep {0} of {1}, or be an append"),
-    "the range at offset {} overlaps the previous range, or ends past the file size {}": (
-        "the span at {} overlaps the one before, or ends behind {}"
+    "cannot modify the file in place: the request sets `is_append`, or keeps too many bytes. It keeps {} bytes, "
+    "which must fit in both the old size ({}) and the new size ({})": (
+        "a file of {2} bytes cannot keep {0} of {1}, or be an append"
     ),
+    "cannot modify the file in place: the range at offset {} overlaps the previous range, or ends past the file "
+    "size {}": "the span at {} overlaps the one before, or ends behind {}",
     "the written ranges do not add up to the {} bytes that were uploaded": (
         "the spans do not add up to the {} bytes of the put"
     ),
@@ -85,9 +93,8 @@ OLD_REFUSALS = {
     "invalid chunk size {}: it must be a multiple of {} up to {}": (
         "a chunk size of {}; it must be a multiple of {} up to {}"
     ),
-    "cannot enable format {}: only format {} is supported, and file ids must be enabled first": (
-        "format {} cannot be allowed; format {} can, once ids are allowed"
-    ),
+    "cannot upgrade the metadata to format {}: this server can upgrade only to format {}, and only after the "
+    "earlier upgrade that gives each file an id": "format {} cannot be allowed; format {} can, once ids are allowed",
     "the folder {} in the path {} does not exist": "there is no {} in the path {}",
     "{} goes through more than {} symbolic links": "{} leads over more than {} symbolic links",
     "{} is read-only, like everything in {}; copy files out with zactor fs cp, or remove a snapshot "
@@ -122,5 +129,26 @@ OLD_REFUSALS = {
     "the path {} must not have {} as a component": "the path {} has a {} in it",
     "the metadata server cannot decode these changes: {}": "these are no changes of a namespace: {}",
     "the request has {} changes, but the limit is {}": "{} changes; one body has {}",
+    "a lock cannot begin at {} and end at {}: the start must not be after the end": (
+        "a lock cannot begin at {} and end at {}"
+    ),
+    "cannot finish the upload: chunk {} is on {}; it must be on at least {} servers, and no server may be listed "
+    "twice": "chunk {} is on {}; it must be on {} different servers",
+    "cannot finish the upload: chunk {} is at version {}, but the client reports version {}": (
+        "chunk {} is at version {}, not {}"
+    ),
+    "cannot finish the upload: chunk {} was not allocated by the metadata server": "chunk {} was not allocated",
+    "cannot finish the upload: the chunks do not add up to {} bytes, the declared size of the file": (
+        "the chunks do not add up to {} bytes"
+    ),
+    "{} was written in place (modified through a mount), and this client is too old for such files; upgrade this "
+    "client to zactor 0.6 or later to read it": (
+        "{} was written in place; upgrade this client to zactor 0.6 or later to read it"
+    ),
+    "the mount has lost its locks: it did not contact the metadata server for too long, or the file system was "
+    "restored": "the mount has lost its locks: it was silent for too long, or the files were restored",
+    "cannot write to {}: the file would consist of more than {} chunks or separately written byte ranges, which "
+    "is the limit; write to another file": "{} would have more than {} chunks or ranges; write to another file",
+    "cannot move chunk {} of inode {}: the chunk is not on {} any more": "chunk {} of inode {} is not on {} any more",
 }
 """Maps each present text to its old text; see `zactor.replication.old_wording`."""

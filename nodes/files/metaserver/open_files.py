@@ -136,12 +136,16 @@ class Writes:
         place = self.put(session, change.inode).places.get(change.index)
         if place is None or place.version != change.version:
             at = "was not allocated" if place is None else f"is at version {place.version}"
-            raise StaleVersion(f"chunk {change.index} of inode {change.inode} {at}; expected version {change.version}")
+            raise StaleVersion(
+                f"cannot assign new file servers to a chunk: chunk {change.index} of inode {change.inode} {at}, but "
+                f"the request is for version {change.version}"
+            )
         wanted = {self._servers.number(name) for name in change.keep}
         keep = tuple([number for number in place.servers if number in wanted])
         if len(keep) != len(wanted):
             raise StaleVersion(
-                f"`keep` may only list servers of this chunk: {', '.join(self._servers.names(place.servers))}"
+                "cannot assign new file servers to a chunk: the request's `keep` may only list the chunk's current "
+                f"servers, which are {', '.join(self._servers.names(place.servers))}"
             )
         avoid = [self._servers.numbers[name] for name in change.avoid if name in self._servers.numbers]
         room = place.reserved
@@ -158,7 +162,10 @@ class Writes:
         """Check a commit against its put, and return the chunks to store. Raises `LeaseExpired`, `BadCommit`."""
         put = self.put(session, commit.inode)
         if sum(chunk.size for chunk in commit.chunks) != commit.size:
-            raise BadCommit(f"the chunks do not add up to {commit.size} bytes")
+            raise BadCommit(
+                f"cannot finish the upload: the chunks do not add up to {commit.size} bytes, the declared size of the "
+                "file"
+            )
         last = len(commit.chunks) - 1
         return tuple(
             [self._check_chunk(put, index, chunk, is_last=index == last) for index, chunk in enumerate(commit.chunks)]
@@ -168,20 +175,27 @@ class Writes:
         """Check that a chunk has the right size, and is sealed on `copies` servers of the chunk's latest chain."""
         place = put.places.get(index)
         if place is None:
-            raise BadCommit(f"chunk {index} was not allocated")
+            raise BadCommit(f"cannot finish the upload: chunk {index} was not allocated by the metadata server")
         if chunk.version != place.version:
-            raise BadCommit(f"chunk {index} is at version {place.version}, not {chunk.version}")
+            raise BadCommit(
+                f"cannot finish the upload: chunk {index} is at version {place.version}, but the client reports "
+                f"version {chunk.version}"
+            )
         if chunk.size != put.chunk_size and not (is_last and 0 < chunk.size < put.chunk_size):
             raise BadCommit(
-                f"chunk {index} has {chunk.size} bytes; "
-                f"expected {put.chunk_size} (the last chunk may be smaller, but not empty)"
+                f"cannot finish the upload: chunk {index} has {chunk.size} bytes; expected {put.chunk_size} (the last "
+                "chunk may be smaller, but not empty)"
             )
         servers = tuple([self._servers.number(name) for name in chunk.servers])
         if len(set(servers)) != len(servers) or len(servers) < put.copies:
-            raise BadCommit(f"chunk {index} is on {chunk.servers}; it must be on {put.copies} different servers")
+            raise BadCommit(
+                f"cannot finish the upload: chunk {index} is on {chunk.servers}; it must be on at least {put.copies} "
+                "servers, and no server may be listed twice"
+            )
         if any(number not in place.servers for number in servers):
             raise BadCommit(
-                f"chunk {index} is on {chunk.servers}, but was assigned to {self._servers.names(place.servers)}"
+                f"cannot finish the upload: chunk {index} was written to the servers {chunk.servers}, but was "
+                f"assigned to {self._servers.names(place.servers)}"
             )
         return StoredChunk(chunk.size, chunk.crc, servers)
 

@@ -30,7 +30,9 @@ def relocate(namespace: Namespace, change: op.Relocate) -> None:
     file = namespace.inodes.file(change.inode)
     chunks = list(chunks_of(file)) if file is not None else []
     if file is None or change.index >= len(chunks) or chunks[change.index].servers != old_servers:
-        raise StaleVersion(f"chunk {change.index} of inode {change.inode} is not on {change.was} any more")
+        raise StaleVersion(
+            f"cannot move chunk {change.index} of inode {change.inode}: the chunk is not on {change.was} any more"
+        )
 
     old = chunks[change.index]
     new = msgspec.structs.replace(old, servers=new_servers)

@@ -205,13 +205,15 @@ def load(namespace: Namespace, head: NamespaceHead, parts: Iterable[bytes]) -> N
         namespace.writes.reserve_all()
         namespace.lifetimes.count_restored_files()
     except (*UNDECODABLE, LookupError) as error:
-        raise Corrupt(f"a snapshot is damaged: its files do not match its servers: {error!r}") from error
+        raise Corrupt(
+            f"a snapshot is damaged: its records of files and of file servers are inconsistent: {error!r}"
+        ) from error
     found = (*_counts(namespace), len(namespace.locks.all()))
     expected = (head.entry_count, head.put_count, head.pin_count, head.orphan_count, head.lock_count)
     if found != expected:
         raise Corrupt(
-            f"a snapshot is damaged: its counts of entries, puts, pins, orphans and locks are {found}, but its header "
-            f"says {expected}"
+            f"a snapshot is damaged: it has {found} records of each kind, but its header says {expected} (the kinds "
+            "are entries, puts, pins, orphans and locks)"
         )
 
 

@@ -95,7 +95,10 @@ class SpliceChanges:
         ranges = RangeList() if resolved.inode is None else self._inodes.ranges(resolved.inode, old)
         edit = ranges.patched(patches, kept_size, size)
         if len(edit.ranges) > RANGES_MAX:
-            raise FileTooLarge(f"{name} would have more than {RANGES_MAX} chunks or ranges; write to another file")
+            raise FileTooLarge(
+                f"cannot write to {name}: the file would consist of more than {RANGES_MAX} chunks or separately "
+                "written byte ranges, which is the limit; write to another file"
+            )
         return edit
 
     def _link(
@@ -174,15 +177,16 @@ def _check_splice(change: op.SpliceFile, old_size: int) -> None:
     """Raise `BadCommit` unless the sizes and the spans of a change describe a file."""
     if change.is_append or change.kept_size > min(old_size, change.size):
         raise BadCommit(
-            f"invalid in-place write: it must not be an append, and `kept_size` ({change.kept_size}) must not exceed "
-            f"the old size ({old_size}) or the new size ({change.size})"
+            "cannot modify the file in place: the request sets `is_append`, or keeps too many bytes. It keeps "
+            f"{change.kept_size} bytes, which must fit in both the old size ({old_size}) and the new size "
+            f"({change.size})"
         )
     end = 0
     for span in change.spans:
         if span.start < end or span.start + span.size > change.size:
             raise BadCommit(
-                f"the range at offset {span.start} overlaps the previous range, "
-                f"or ends past the file size {change.size}"
+                f"cannot modify the file in place: the range at offset {span.start} overlaps the previous range, or "
+                f"ends past the file size {change.size}"
             )
         end = span.start + span.size
     put_size = 0 if change.written is None else change.written.size

@@ -86,8 +86,8 @@ class Superblock(msgspec.Struct):
         """Accept the changes of the latest format from now on. Raises `Refused` for another one, or without ids."""
         if change.number != FORMAT or not self.era:
             raise Refused(
-                f"cannot enable format {change.number}: "
-                f"only format {FORMAT} is supported, and file ids must be enabled first"
+                f"cannot upgrade the metadata to format {change.number}: this server can upgrade only to format "
+                f"{FORMAT}, and only after the earlier upgrade that gives each file an id"
             )
         self.allowed_format = change.number
 

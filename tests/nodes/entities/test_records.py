@@ -120,7 +120,7 @@ def test_rows_for_a_repair_are_of_one_moment_and_not_older_than_was_asked() -> N
         give(6)
     for other in ({"index": 4}, {"index": 5, "last": b"ed"}):
         give(4)
-        with pytest.raises(Refused, match="has discarded"):
+        with pytest.raises(Refused, match="no longer has those rows"):
             give(offset=10, **other)
     first = give(5)
     copy.table.apply({b"eb": b"changed meanwhile"})

@@ -129,7 +129,7 @@ def test_a_join_is_refused_beyond_its_limits_and_while_it_runs(monkeypatch) -> N
             stage.ask(A, message)
 
     first = stage.begin(A, JoinChunks(chunk=CHUNK, sources=(ten,)))
-    with pytest.raises(MissingChunk, match="being joined"):
+    with pytest.raises(MissingChunk, match="already creating this chunk"):
         stage.ask(A, JoinChunks(chunk=CHUNK, sources=(ten,)))
     assert stage.virtual.result(first) == ten.crc
     with pytest.raises(NoRoom):

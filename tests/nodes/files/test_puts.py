@@ -207,8 +207,8 @@ def test_what_is_committed_must_be_what_was_given(machine: Machine) -> None:
         "version": ((op.SealedChunk(MIB, 7, 2, first.servers), seal(second, 5)), MIB + 5),
         "the last chunk may be smaller": ((seal(first, MIB - 1), seal(second, 6)), MIB + 5),
         "but not empty": ((seal(first, MIB), seal(second, 0)), MIB),
-        "2 different servers": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] * 2), seal(second, 5)), MIB + 5),
-        "must be on 2": ((op.SealedChunk(MIB, 7, 1, first.servers[:1]), seal(second, 5)), MIB + 5),
+        "listed twice": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] * 2), seal(second, 5)), MIB + 5),
+        "must be on at least 2": ((op.SealedChunk(MIB, 7, 1, first.servers[:1]), seal(second, 5)), MIB + 5),
         "was assigned to": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] + elsewhere), seal(second, 5)), MIB + 5),
     }
     for reason, (chunks, size) in bad.items():
@@ -589,7 +589,7 @@ def test_a_seal_from_before_a_change_of_the_chain_commits_nothing(machine: Machi
     inode, before = begun.inodes[0], begun.places[0]
     after = machine.do(op.Rechain(inode, 0, before.version, before.servers, add=1))
 
-    with pytest.raises(BadCommit, match="is at version 2, not 1"):
+    with pytest.raises(BadCommit, match="is at version 2, but the client reports version 1"):
         machine.do(op.Commit(inode, "/a", 5, 0, (seal(before, 5),)))
 
     assert machine.names() == []

@@ -131,7 +131,12 @@ def test_chunks_are_foreign_from_just_below_the_origin_and_from_the_next_inode_o
 
 
 @pytest.mark.parametrize(
-    ("gap", "text"), [("journal", "journal.2 is missing"), (1, "6 after change 4"), (-1, "4 after change 4")]
+    ("gap", "text"),
+    [
+        ("journal", "journal.2 is missing"),
+        (1, "6 comes directly after change 4"),
+        (-1, "4 comes directly after change 4"),
+    ],
 )
 def test_a_former_folder_with_a_gap_is_not_converted(gap, text) -> None:
     former = Former()
@@ -161,10 +166,10 @@ def test_a_snapshot_keeps_the_owner_of_the_root_and_is_refused_with_a_short_colu
 @pytest.mark.parametrize(
     ("change", "error", "text"),
     [
-        (op.RemoveKey("/", is_folder=True), NotFound, "/ does not refer to a folder"),
-        (op.RemoveKey("/f", is_folder=True), NotFound, "/f does not refer to a folder"),
+        (op.RemoveKey("/", is_folder=True), NotFound, "/: it does not refer to a folder"),
+        (op.RemoveKey("/f", is_folder=True), NotFound, "/f: it does not refer to a folder"),
         (op.TakeSnapshot("/", ".."), BadPath, "cannot be the name of a snapshot"),
-        (op.RemoveKey("/d"), NotFound, "/d does not refer to a file"),
+        (op.RemoveKey("/d"), NotFound, "/d: it does not refer to a file"),
         (op.RemoveEntry(ANY, op.Place(ROOT, "none")), NotFound, "there is no file or folder none"),
         (op.Create("/dangling", replace=True, below="/"), NotFound, "'x' in the path /dangling does not exist"),
     ],
@@ -228,7 +233,7 @@ def test_a_new_file_cannot_be_an_append(machine) -> None:
     put = machine.written(10, "")
     written = op.Written(put.inode, put.size, put.checksum, put.chunks)
 
-    with pytest.raises(BadCommit, match="an append requires uploaded data and an existing file"):
+    with pytest.raises(BadCommit, match="must name an existing file, and the uploaded data"):
         machine.do(op.StoreFile(ANY, new_id, written, PLAIN, place=op.Place(ROOT, "a"), is_append=True))
 
 
@@ -255,7 +260,7 @@ def test_a_new_chain_needs_the_present_version_and_may_avoid_an_unknown_server(m
     (inode,) = machine.do(op.Begin((10,))).inodes
 
     assert machine.do(op.Rechain(inode, 0, 1, ("s0",), 1, ("unknown",))) == op.Placed(2, ("s0", "s1"))
-    for index, text in ((0, "is at version 2; expected version 1"), (1, "was not allocated")):
+    for index, text in ((0, "is at version 2, but the request is for version 1"), (1, "was not allocated")):
         with pytest.raises(StaleVersion, match=text):
             machine.do(op.Rechain(inode, index, 1, ()))
 
