@@ -48,7 +48,10 @@ class Later(Generic[A]):
 
     @property
     def id(self) -> int:
-        """The id of the message to be answered. `on_given_up` gets the same id."""
+        """The id of the message to be answered.
+
+        If the sender cancels its request, zactor passes this id to `Actor.on_given_up`.
+        """
         number: int = self.mail.id
         return number
 
@@ -71,9 +74,10 @@ class Later(Generic[A]):
 
     @property
     def is_patient(self) -> bool:
-        """Whether the message was sent with `Actor.map` or a client's `map`.
+        """Whether the sender prefers waiting to being refused when your actor is overloaded.
 
-        If your actor is overloaded, it should let such a message wait instead of dropping it.
+        This is true for messages that were sent with `Actor.map` or a client's `map`. Your actor should let such a
+        message wait instead of dropping it.
         """
         ask = self.mail.ask
         return ask is not None and bool(ask.flags & 1)  # `zactor.kernel.formats.wire.PATIENT`
@@ -90,9 +94,12 @@ class Later(Generic[A]):
     def accept(self) -> bool:
         """Confirm that this actor will finish a job, that is, a message whose sender does not wait for the result.
 
-        If the job came through a gateway, the gateway now answers HTTP 202. From here on the job has no deadline, and a
-        graceful stop waits for it. Call `reply` when the job is done. The job becomes a dead letter if you call `fail`,
-        or if this actor restarts or stops first.
+        Call `reply` when the job is done. Accepting a job has these effects:
+
+        - If the job came through an HTTP gateway, the gateway now answers with 202 (Accepted).
+        - The job no longer has a deadline.
+        - A graceful stop of this actor waits for the job.
+        - The job is reported as lost (a dead letter) if you call `fail`, or if this actor restarts or stops first.
 
         Returns:
             True if this actor is now responsible for the job. False if the job came from a balancer, which remains
@@ -107,9 +114,10 @@ class Later(Generic[A]):
 
     @property
     def has_parts(self) -> bool:
-        """Whether `Actor.forward` has already passed some items of the requested stream back to the sender.
+        """Whether the sender has already received some items of the stream that it requested.
 
-        If so, do not retry the stream at another actor.
+        This matters if you have passed the request to another actor with `Actor.forward`, and that actor fails. If the
+        value is True, do not retry the request at a different actor.
         """
         relay = getattr(self, "relay", None)  # only a stream has one
         return relay is not None and bool(relay.reading())
@@ -141,7 +149,9 @@ class Later(Generic[A]):
 
     def _take(self) -> Cell:
         if self._cell is None:
-            raise ReplyDropped("this Later was already answered")
+            raise ReplyDropped(
+                "a message can be answered only once, and this Later was already answered with `reply` or `fail`"
+            )
         return self._cell
 
     def __del__(self) -> None:
@@ -150,9 +160,10 @@ class Later(Generic[A]):
 
 
 class ZeroMQPort:
-    """`self.zeromq`: a socket of an actor, for programs on this machine that speak plain ZeroMQ.
+    """An actor's socket, `self.zeromq`, for talking to plain ZeroMQ programs on this machine.
 
-    Received messages are inputs like any other, so they are recorded and replayed. In a simulation nobody connects.
+    zactor records the messages that the socket receives, so a replay of the actor receives them again. In a simulation,
+    no program ever connects to the socket.
     """
 
     __slots__ = ("_cell",)
@@ -180,7 +191,10 @@ class ZeroMQPort:
         return self._cell.kernel.waits.operate(self._cell, operation, None)
 
     def open(self, address: str, *, has_stamps: bool = True) -> Awaitable[str]:
-        """Bind the socket to an address of any transport. The result is the bound address."""
+        """Bind the socket to `address`, which may use any transport, such as `tcp://`, `ipc://` or `udp://`.
+
+        Await the result to get the bound address.
+        """
         operation = Listen(self._cell.folder, address, has_stamps)
         return self._cell.kernel.waits.operate(self._cell, operation, None)
 
@@ -224,12 +238,13 @@ class Udp:
         self._port = ZeroMQPort(cell)
 
     def listen(self, address: str, *, has_stamps: bool = True) -> Awaitable[str]:
-        """Bind the socket to `udp://127.0.0.1:PORT`; the port `*` picks a free one. Await this for the bound address.
+        """Bind the socket to an address such as `udp://127.0.0.1:PORT`. Await the result to get the bound address.
 
-        With a multicast address such as `udp://224.0.1.129%eth0:319,320`, the socket receives the datagrams for that
-        group on that interface, at each of the ports. The result then has this machine's address on that interface. If
-        that interface is removed and made again, the socket stays silent until you call `listen` again. Calling
-        `listen` again replaces the socket, so you must then call `recv` again, too.
+        The port `*` picks a free port. Calling `listen` again replaces the socket, so you must then call `recv` again.
+
+        To receive multicast datagrams, give a group, a network interface and ports, as in
+        `udp://224.0.1.129%eth0:319,320`. The result then contains this machine's address on the interface. If the
+        interface is removed and created again, the socket receives nothing until you call `listen` again.
 
         Args:
             has_stamps: With False, a datagram's timestamp is taken when this process reads it, and not by the operating
@@ -250,8 +265,9 @@ class Udp:
     def send(self, datagrams: Sequence[tuple[str, bytes]], *, is_urgent: bool = False) -> None:
         """Send datagrams, given as pairs such as `("127.0.0.1:123", content)`. They may be lost.
 
-        `recv` reports the time at which each datagram left. By default, `recv` returns that report only when the next
-        datagram arrives. If `is_urgent` is true, it returns the report at once.
+        To learn exactly when a datagram was sent, call `recv`: its result also lists the sent datagrams, with
+        timestamps. By default, `recv` still waits until a datagram arrives. If you send with `is_urgent=True`, `recv`
+        returns the timestamps at once.
         """
         urgent = [b"urgent"] if is_urgent else []
         self._port.send([[address.encode(), content, *urgent] for address, content in datagrams])
@@ -339,10 +355,10 @@ class ClusterClock(msgspec.Struct):
         return raw_ns, wall_ns
 
     def lease(self, ttl_s: TimeSpan) -> Lease:
-        """Start timing a lease. Call this before you send the request for the lease.
+        """Start timing a lease, that is, a right that another node grants for `ttl_s` seconds.
 
-        The returned `Lease` tells how long the lease is certainly still valid. It uses only this machine's unadjusted
-        clock, `raw_ns`.
+        Call this before you request the lease from that node. The returned `Lease` tells how much longer you can rely
+        on the lease. It measures time only with this machine's unadjusted clock, `raw_ns`.
         """
         return Lease(self.raw_ns(), to_ns(ttl_s))
 

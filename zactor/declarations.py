@@ -71,7 +71,7 @@ class Setting(msgspec.Struct, frozen=True):
 HOST_ZONE = "the zone of the host"
 
 Zone: TypeAlias = Annotated[str, HOST_ZONE]
-"""The type of a setting for an availability zone.
+"""The type for an actor's setting that holds the name of an availability zone.
 
 If the topology has hosts, the default is the zone of the host on which the actor runs.
 
@@ -116,8 +116,10 @@ class Description(msgspec.Struct, frozen=True):
 class NodeConfig(msgspec.Struct):
     """The configuration of one node of a topology. zactor passes it to `Actor.check_config`.
 
-    `links` maps the name of each link to the names of its target actors. If the node has replicas, these are the
-    targets of the first replica. `linked` maps the name of each link to the `NodeConfig` of each target node.
+    Two attributes describe where the node's links lead. Both are dicts, keyed by the name of the link:
+
+    - `links` holds the names of the target actors. If the node has replicas, these are the first replica's targets.
+    - `linked` holds the `NodeConfig` of each target node.
     """
 
     name: str
@@ -132,11 +134,15 @@ class NodeConfig(msgspec.Struct):
 
 
 class Need(msgspec.Struct, frozen=True):
-    """A quorum that a node needs: a group of `actors`, and the minimum number of them that must run (`least`).
+    """A quorum: declares that a node works only while enough actors of a group are running.
 
-    `zactor check` warns if the loss of one host would leave too few. `who` and `otherwise` are phrases for that
-    warning. `who` says what the actors are, such as "peers". `otherwise` describes the consequence of the loss, such as
-    "stops the store".
+    Return it from `Actor.needs`. `zactor check` then warns if the loss of one host would leave too few of these actors.
+    The fields are:
+
+    - `actors`: the names of the actors in the group.
+    - `least`: how many of them must be running.
+    - `who`: what the warning calls the actors, such as "peers".
+    - `otherwise`: how the warning describes the effect of the loss, such as "stops the store".
     """
 
     actors: tuple[str, ...]
@@ -377,6 +383,9 @@ def read_topic(where: str, annotation: Any) -> tuple[type[Message[Any]], ...]:
     messages = tuple(each for each in _messages_of(annotation) if each is not Any)
     for message in messages:
         if not issubclass(message, Message):
-            raise TypeError(f"{where} is a topic of {type_name(message)}, which is not a Message")
+            raise TypeError(
+                f"a topic can publish only subclasses of Message, but {where} is declared with {type_name(message)}, "
+                "which is not a Message"
+            )
         check_sendable(message)
     return messages

@@ -125,9 +125,10 @@ class Failure(ZactorError):
 
     @classmethod
     def from_wire(cls, wire: str, text: str, detail: str) -> Failure:
-        """Rebuild a failure that another process has sent. `wire` is the name under which its class is sent.
+        """Rebuild a failure that another process has sent.
 
-        If this process does not know the name, the result is a `Refused` whose text begins with the name.
+        The argument `wire` is the name that identifies the failure's class between processes. If this process has no
+        class of that name, the result is a `Refused` whose text begins with the name.
         """
         known = cls._class_of(wire)
         if known is Refused:  # a process on the way, such as a balancer, may not have known the real class

@@ -266,7 +266,7 @@ def test_a_replay_has_the_context_variables_of_on_start(tmp_path: Path, kind: ty
 def test_a_kind_without_a_checkpoint_says_what_to_do(tmp_path: Path) -> None:
     recorded = Recorded(tmp_path / "p.rec", Closed, budget_bytes=4 * SEGMENT).add(1500)
 
-    with pytest.raises(UserError, match="the start of adder was overwritten, and it has no checkpoint; give its class"):
+    with pytest.raises(UserError, match="cannot replay adder: the start of its recording was overwritten, and there"):
         replay(recorded.read())
 
 

@@ -340,7 +340,7 @@ def test_a_launch_whose_code_cannot_be_kept_changes_nothing(history: History) ->
     history.home.folder.mkdir(parents=True)
     (history.home.folder / "releases").touch()
 
-    with pytest.raises(UserError, match="nothing was changed: the release cannot be kept"):
+    with pytest.raises(UserError, match="nothing was changed: the new release cannot be saved"):
         LaunchRelease(files_with("1").present, "up").keep(history.home, print)
 
 

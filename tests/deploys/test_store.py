@@ -341,5 +341,5 @@ def test_a_written_secret_comes_from_set_then_from_what_runs_then_from_the_file(
     for name in ("API_TOKEN", "DB"):
         monkeypatch.setenv(name, "exported")
     assert secrets(None, "vault.keys.a=one", "vault.keys.ab=two") == ["one", "two", "exported"]
-    with pytest.raises(UserError, match=r"vault\.keys\.ab is a secret"):
+    with pytest.raises(UserError, match=r"the value of the secret vault\.keys\.ab:"):
         secrets(None, "vault.keys.a=one")

@@ -126,7 +126,7 @@ def test_two_topologies_of_one_name_do_not_share_a_folder(two: Launched) -> None
 
     refused = zactor("up", "-d", "two.yaml", folder=other, code=2).stderr
 
-    assert f"host a: another topology 'two' keeps its state in {two.folder}/a" in refused
+    assert f"host a: another topology, also named 'two', keeps its state in {two.folder}/a" in refused
     zactor("up", "-d", str(two.file), folder=two.folder)
 
 

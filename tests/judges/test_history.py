@@ -96,7 +96,7 @@ def test_a_foreign_file_is_refused(first: bytes) -> None:
 
 
 def test_a_newer_format_is_refused() -> None:
-    with pytest.raises(UserError, match="h:1: format 2 is newer than 1: judge it with a newer zactor"):
+    with pytest.raises(UserError, match="h:1: this history has format 2, but this zactor reads only formats up to 1"):
         read([b'{"zactor_history":2}\n'], "h")
 
 
@@ -145,7 +145,7 @@ def test_every_judge_judges_an_empty_history(name: str) -> None:
 
 def test_an_order_without_a_model_cannot_be_judged() -> None:
     with pytest.raises(
-        UserError, match="'linearizable' needs a model, but the history names none; choose one with --model"
+        UserError, match="'linearizable' needs a model of the correct behavior, but the history does not name a model"
     ):
         judge_named("linearizable")([], None)
 
@@ -157,7 +157,7 @@ def test_an_invariant_is_found_by_its_name(tmp_path: Path) -> None:
     assert broken({"warm": invariant_named("./kitchen_rules.py:warm", tmp_path)}, {}) is None
     with pytest.raises(UserError, match=r"there is no invariant 'kitchen.warm'"):
         invariant_named("kitchen.warm", tmp_path)
-    with pytest.raises(UserError, match="is not an invariant: expected a function of all actors"):
+    with pytest.raises(UserError, match="is not an invariant: expected a function that takes all running actors"):
         invariant_named("./kitchen_rules.py:COLD", tmp_path)
 
 

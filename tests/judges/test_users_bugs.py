@@ -154,7 +154,7 @@ def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> No
         ("def f(x) -> Verdict: sys.exit(0)", "failed: .*SystemExit"),
         ("def f(x) -> Verdict: Verdict('violation', 'no return')", "returned None; expected a Verdict"),
         ("def f(operations): return True", "returned True; expected a Verdict"),
-        ("def f(operations): return Verdict('bad', 'many')", "the word 'bad'"),
+        ("def f(operations): return Verdict('bad', 'many')", "`word` is 'bad'"),
         ("def f(operations): return Verdict('violation', 'many', operations[0])", "expected a tuple of operations"),
         ("async def f(actors): pass", "is async"),
         ("class f:\n def __call__(self, actors): yield", "is a generator"),

@@ -162,7 +162,7 @@ def test_only_the_holder_of_the_lock_finishes_a_restore(homes: Homes, monkeypatc
 def test_a_state_that_only_some_hosts_have_restored_is_not_used(homes: Homes) -> None:
     (homes().state / UNFINISHED).touch()
 
-    with pytest.raises(UserError, match="; repeat it"):
+    with pytest.raises(UserError, match="; run `restore` again"):
         homes()
 
 

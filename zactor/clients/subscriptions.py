@@ -49,7 +49,7 @@ class AsyncSubscription(Generic[M]):
         if len(key) > PATTERN_LENGTH_MAX:
             raise UserError(f"a key pattern may have at most {PATTERN_LENGTH_MAX} characters, not {len(key)}")
         if key != "*" and not hasattr(kind, "key"):
-            raise UserError(f"{kind.__name__} has no field `key`, so nothing matches {key!r}")
+            raise UserError(f"cannot filter the subscription by the key {key!r}: {kind.__name__} has no field `key`")
         self._publishers = publishers
         self._holder = _holder_of(given)
         self._node = node  # the name that the program gave: the subscription follows its replicas
@@ -75,7 +75,10 @@ class AsyncSubscription(Generic[M]):
 
     @property
     def is_missed_exact(self) -> bool:
-        """Whether `missed` is exact. If not, it is a lower bound, for example after a publisher was killed."""
+        """Whether the property `missed` is the exact number of lost messages.
+
+        If this is False, more messages may have been lost. That can happen when a publisher is killed, for example.
+        """
         return not self._gaps_earlier and all(feed.missed.is_exact for feed in self._feeds.values())
 
     def _losses(self) -> SubscriptionLosses:

@@ -49,12 +49,14 @@ class TopologyClient(AsyncClient):
         await asyncio.gather(*map(self.reach_process, {homes[node] for node in nodes if node in homes}))
 
     async def reach_process(self, process: str) -> str:
-        """Wait until the client has connected to a process on one of the computers in the topology's `hosts`.
+        """Wait until the client has connected to a process that runs on a remote host.
 
-        Return "" on success, or an error message if the client could not connect.
+        Remote hosts are the computers that the topology file lists under `hosts`. The result is:
 
-        If the process is not running, or does not belong to one of the `hosts`, return "" without checking the
-        connection. Any problem then shows up when you send a request to the process.
+        - An error message, if the client could not connect.
+        - "", if the client has connected.
+        - "" without any check, if the process is not running or is not on such a host. Any problem then shows up when
+          you send a request to the process.
         """
         entry = self.book.processes.get(process)
         if entry is None or not entry.host or entry.endpoint is None or entry.host in self.book.away:
@@ -80,10 +82,11 @@ class TopologyClient(AsyncClient):
         return ""
 
     def answer_s(self, near_s: float) -> float:
-        """Return a timeout in seconds that allows for a slow network.
+        """Return how many seconds to wait for the answer to a request, allowing for a slow network.
 
-        `near_s` is the timeout that you would use on a fast network. This method adds the duration of the slowest
-        `reach` call so far, in whole seconds.
+        Pass the timeout that you would use on a fast network as `near_s`. This method adds the longest time that the
+        client has needed to connect to a host, rounded down to whole seconds. The client measures that time whenever
+        you call its method `reach`.
         """
         return near_s + int(self._slowest_s)
 
@@ -105,9 +108,10 @@ class TopologyClient(AsyncClient):
     async def blocked_hosts(self, *, has_failed: bool) -> list[str]:
         """Return an error message for each host that this client has tried to connect to, but cannot reach.
 
-        With `has_failed=False`, this reports only the hosts that are already known to be unreachable. Pass True after a
-        request has failed. The client then also looks for processes that have not answered its attempt to connect, and
-        tests whether their hosts can be reached. It tries one port on each such host.
+        Pass `has_failed=True` to find out why a request has failed. The client then first tests each host that has left
+        an attempt to connect unanswered, by trying one of the host's ports.
+
+        With `has_failed=False`, the client tests nothing, and reports only the hosts that it knows to be unreachable.
         """
         book = self.book
         links = self._usable_connection().kernel.peers.links if has_failed else {}

@@ -16,10 +16,13 @@ NOTICES_MAX = 100
 
 
 class AsyncWatch:
-    """An async iterator over the `Down` and `Up` notices about a node. It ends when its client is closed.
+    """An async iterator that tells you when a node goes down (`Down`) and when it is up again (`Up`).
 
-    `Down` and `Up` normally alternate. However, a `Down` may be followed by a second `Down` whose `final` is true. If
-    too many notices are unread, the oldest are dropped. The attribute `missed` is the number of dropped notices.
+    These notices normally alternate. A second `Down` can follow the first to say that the node will not restart; its
+    field `final` is then true.
+
+    If too many notices are unread, the oldest are dropped, and counted in the attribute `missed`. The iteration ends
+    when the client is closed.
     """
 
     def __init__(self) -> None:

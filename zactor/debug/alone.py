@@ -132,9 +132,14 @@ def check_given(name: str, kind: type[Actor], given: dict[str, Any]) -> None:
     needed |= {key for key, link in about.links.items() if not (link.many or link.optional)}
     fix = f"replay {name} with the recorded code"
     if gone := ", ".join(sorted(given.keys() - about.settings.keys() - about.links.keys())):
-        raise UserError(f"{kind.__name__} has no setting or link {gone} any more; {fix}")
+        raise UserError(
+            f"the class has changed since the recording: {kind.__name__} has no setting or link {gone} any more; {fix}"
+        )
     if missing := ", ".join(sorted(needed - given.keys())):
-        raise UserError(f"{kind.__name__} needs {missing}, which the recording does not have; {fix}")
+        raise UserError(
+            f"the class has a new setting or link: {kind.__name__} needs {missing}, which the recording does not have; "
+            f"{fix}"
+        )
 
 
 def place_below(cell: Cell, nodes: list[str]) -> None:

@@ -57,7 +57,7 @@ class OutputComparison:
         known = self._story.sent.get(mail.id)
         if known is None:
             if turn is not None and turn.ends is not None and mail.id > turn.ends:
-                raise Differs(f"{message.wire} to {target.name}", "nothing more in this turn", text_of(message))
+                raise Differs(f"{message.wire} to {target.name}", "no further message is sent here", text_of(message))
             self.unknown += 1
             return
         while self._due and self._due[0] < mail.id:

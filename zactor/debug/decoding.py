@@ -92,7 +92,7 @@ class InputDecoder:
                 raise Differs(
                     f"the answer to {format_id(wait.id)}",
                     "an answer",
-                    "the answer is missing, since its frame was not recorded",
+                    "the answer is missing, since its content was not recorded",
                 )
             letter, mark, blobs = self._story.replies[wait.id]
             body = bytes(letter.body)

@@ -103,8 +103,11 @@ class Replay(IdleTap):
         self._unread = "" if story.given or story.start else "its start"
         """The part without which no turn can run, or "". It is set only for a damaged recording; others are refused."""
         if story.overwritten or (self._unread and not story.damaged):
-            hint = "give its class a `checkpoint` that returns plain values, or record it with `record: full`"
-            raise UserError(f"{recording.name}: the start of {name} was overwritten, and it has no checkpoint; {hint}")
+            hint = "give its class a `checkpoint` method that returns plain values, or set `record: full`"
+            raise UserError(
+                f"{recording.name}: cannot replay {name}: the start of its recording was overwritten, and there is no "
+                f"checkpoint to start from; {hint}"
+            )
         self._stop_at = stop_at
         """The id of the message at whose handler the replay stops. With 0, a debugger stops at the first message."""
         self._debugger = debugger
@@ -167,7 +170,8 @@ class Replay(IdleTap):
         if isinstance(given, LostValue):
             name = self._story.name
             raise UserError(
-                f"{name} was spawned with a value that cannot be recorded ({given.because}); replay its parent instead"
+                f"cannot replay {name} alone: it was spawned with a value that cannot be recorded ({given.because}); "
+                "replay its parent instead"
             )
         try:
             values: dict[str, Any] = thaw(given)

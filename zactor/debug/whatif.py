@@ -155,7 +155,10 @@ class WhatIf(Replay):
 
     def _replaced(self, message: Any) -> Any:
         if message.__class__ is Opaque:
-            raise UserError(f"{self._story.name} only passes this message on: replay the node that handles it")
+            raise UserError(
+                f"cannot change this message in the replay: {self._story.name} only forwards it, without decoding it; "
+                "replay the node that handles it"
+            )
         message = self._change(message)
         self.changed = text_of(message)
         self._comparison.is_listing = True  # from the beginning of the message's turn

@@ -207,7 +207,10 @@ class Home:
         if self.folder.parent.name != ".zactor":  # a folder that the user has named may hold other things
             hide_from_git(self.folder)
         if (self.state / UNFINISHED).exists():
-            raise UserError(f"{self.folder}: the last restore has reached only some hosts of {self.name}; repeat it")
+            raise UserError(
+                f"{self.folder}: the state is incomplete, because the last restore has reached only some hosts of "
+                f"{self.name}; run `restore` again"
+            )
 
     def has_free_space(self) -> bool:
         """Return whether the home's disk has `FREE_BYTES_MIN` free, by allocating a temporary file."""

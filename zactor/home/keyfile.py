@@ -65,8 +65,8 @@ class KeyHome(Home):
             raise UserError(f"{path}: this is not a key file: {problem}") from None
         if not self._key.addresses:
             raise UserError(
-                f"{path}: {self._key.topology} has no hosts, so this key works only with plain ZeroMQ sockets, "
-                "not with zactor's clients"
+                f"{path}: zactor's clients cannot connect with this key file, because the topology "
+                f"{self._key.topology} has no hosts; the key works only with plain ZeroMQ sockets"
             )
         self.name = self._key.topology
         self._book: Book | None = None

@@ -145,8 +145,8 @@ def check_due_field(message: Message[Any], cron: Cron) -> None:
         hint = next(each.type for each in msgspec.structs.fields(kind) if each.name == DUE)
         if not any(getattr(each, "__name__", "") == "datetime" for each in (hint, *typing.get_args(hint))):
             raise TypeError(
-                f"{kind.__name__}.{DUE} has the wrong type; Cron stores the scheduled time in it: "
-                f"write `{DUE}: datetime | None = None`"
+                f"{kind.__name__}.{DUE} has the wrong type: Cron puts the scheduled time into this field, so declare "
+                f"it as `{DUE}: datetime | None = None`"
             )
         if getattr(message, DUE) is not None:
             fix = f"give it {DUE}=None, and keep your own time in a field with another name"

@@ -63,11 +63,14 @@ class Call(msgspec.Struct, frozen=True):
 
 
 class Operation(msgspec.Struct, frozen=True):
-    """One call by one client, with its start, its end and its outcome.
+    """One call by one client in a test, with its start, its end and its outcome.
 
-    A history numbers its events in order. `invoked` is the number of the event that started this operation. `completed`
-    is the number of the event that answered it, or None if there was no answer. `ended_ns` is the time at which the
-    outcome was recorded, or None while the outcome is `"pending"`.
+    The start and the answer of each call are events, which the test's `History` numbers in order. These fields say when
+    the operation ran:
+
+    - `invoked` is the event number of its start.
+    - `completed` is the event number of its answer, or None if there was no answer.
+    - `ended_ns` is the time at which its outcome was recorded, or None while the outcome is `"pending"`.
     """
 
     id: int
@@ -273,7 +276,8 @@ def _header(line: bytes, name: str) -> _Header:
         raise UserError(f"{name}:1: this is not a history; expected a first line such as {expected}") from None
     if header.zactor_history > FORMAT:
         raise UserError(
-            f"{name}:1: format {header.zactor_history} is newer than {FORMAT}: judge it with a newer zactor"
+            f"{name}:1: this history has format {header.zactor_history}, but this zactor reads only formats up to "
+            f"{FORMAT}; use a newer zactor"
         )
     return header
 

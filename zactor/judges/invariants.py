@@ -86,7 +86,8 @@ def checked_invariant(found: Any, name: str) -> Invariant:
     invariant: Invariant = roles.made(found, f"the invariant {name}")
     if not callable(invariant):
         raise UserError(
-            f"{name!r} is not an invariant: expected a function of all actors (see zactor/judges/invariants.py)"
+            f"{name!r} is not an invariant: expected a function that takes all running actors and checks their state "
+            "(see zactor/judges/invariants.py)"
         )
     roles.check_plain(invariant, f"the invariant {name}")
     for method in roles.INVARIANT_METHODS:

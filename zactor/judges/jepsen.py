@@ -91,8 +91,8 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
     word = _word(entry["type"])
     if word == "invoke" and process in running:
         raise UserError(
-            f'process {process} has an open transaction; end that transaction first, with "info" if its outcome is '
-            "unknown"
+            f"process {process} has an open transaction, so it cannot begin another; the history must first end the "
+            "open one (with an 'info' event, if the outcome is unknown)"
         )
     if process not in running:
         number = index if isinstance(index := entry.get("index"), int) else position

@@ -151,10 +151,15 @@ def _verdict_of(judge: Any, name: str, operations: Sequence[Operation]) -> Verdi
         raise UserError(f"the judge {name} returned {roles.discard(verdict)}; expected a Verdict{hint}")
     if verdict.word not in get_args(Word):
         expected = ", ".join(map(repr, get_args(Word)))
-        raise UserError(f"the judge {name} returned a Verdict with the word {verdict.word!r}; expected {expected}")
+        raise UserError(
+            f"the judge {name} returned a Verdict whose field `word` is {verdict.word!r}; expected {expected}"
+        )
     evidence: object = verdict.evidence or ()
     if not isinstance(evidence, tuple | list) or not all(isinstance(each, Operation) for each in evidence):
-        raise UserError(f"the judge {name} gave the evidence {roles.discard(evidence)}; expected a tuple of operations")
+        raise UserError(
+            f"the judge {name} returned a Verdict whose field `evidence` is {roles.discard(evidence)}; expected a "
+            "tuple of operations"
+        )
     return Verdict(verdict.word, str(verdict.because), tuple(evidence))
 
 
@@ -168,7 +173,8 @@ def _criterion(name: str) -> Criterion | None:
 def _required_model(model: Model | None, name: str) -> Model:
     if model is None:
         raise UserError(
-            f"{name!r} needs a model, but the history names none; choose one with --model: {', '.join(BUILT_IN)}, ..."
+            f"the judge {name!r} needs a model of the correct behavior, but the history does not name a model; choose "
+            f"one with --model: {', '.join(BUILT_IN)}, ..."
         )
     return model
 

@@ -20,11 +20,13 @@ from zactor.judges.search import NEVER, NOTHING_SHOWN, CallFacts, SearchItem
 class Model(Protocol):
     """Describes how a correct system behaves if it runs one operation at a time.
 
-    A checker compares the answers that clients have recorded with this model.
+    A checker uses the model to decide whether the answers in a test were correct. A model has these attributes:
 
-    `reads` holds the names of the operations that never change the state, and `writes` the names of all others.
-    `initial` is the state before the first operation. The checker groups the calls by `partition(call)`, and checks
-    each group separately with a state of its own.
+    - `reads`: the names of the operations that never change the state.
+    - `writes`: the names of all other operations.
+    - `initial`: the state before the first operation.
+
+    The method `partition` divides the calls into groups. Each group is checked separately, with a state of its own.
     """
 
     reads: frozenset[str]
@@ -106,9 +108,10 @@ class Register(Keyed):
         return (call.result if call.function == "read" else call.arguments[-1],)
 
     def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
-        """Find the writes that the checker can skip, and return their ids in `CallFacts.absent`.
+        """Return hints that speed up the check of the recorded calls in `items`.
 
-        A write can be skipped if its outcome is unknown and no read has returned its value.
+        The result's field `absent` has the ids of the writes that the checker can skip. A write can be skipped if its
+        outcome is unknown and no read has returned its value.
         """
         writes = {item.id: item.call.arguments[0] for item in items if item.call.function == "write"}
         values = [item.call.result for item in items if item.call.function == "read"]

@@ -59,7 +59,8 @@ def check_plain(function: Any, what: str) -> None:
     for each in (function, _body_of(function)):
         if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
             raise UserError(
-                f"{what} is async, but would never be awaited: {_place(each)}write `def` instead of `async def`"
+                f"{what} is async, but zactor calls it without `await`: {_place(each)}write `def` instead of `async "
+                "def`"
             )
         if inspect.isgeneratorfunction(each):
             raise UserError(f"{what} is a generator, so its body would never run: {_place(each)}remove `yield`")

@@ -86,12 +86,14 @@ NOTHING_SHOWN = CallFacts()
 class SearchItem(NamedTuple):
     """A recorded call, together with the interval in which it can have taken effect.
 
-    The checker searches for a valid order of these items. `id` is the id of the call's `Operation`. `start` and `end`
-    are the earliest and the latest time at which the call can have taken effect.
+    The checker searches for a valid order of these items. Besides `call`, an item has these fields:
 
-    If `end` is `NEVER`, the call may not have happened at all. If `only_reads` is true, the call never changes the
-    state. All `start` and `end` values in a history are distinct, except for the special values -1 (for `start`) and
-    `NEVER` (for `end`).
+    - `id` is the id of the call's `Operation`.
+    - `start` is the earliest time at which the call can have taken effect.
+    - `end` is the latest such time, or `NEVER` if the call may not have happened at all.
+    - `only_reads` is true if the call never changes the state.
+
+    No two times in a history are equal. Only the special values `start=-1` and `end=NEVER` may occur more than once.
     """
 
     id: int

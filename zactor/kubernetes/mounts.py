@@ -162,7 +162,8 @@ def _layers(
             found = [{each: process.environment[each] for each in names} for process in own] or [{}]
             if any(each != found[0] for each in found):
                 raise UserError(
-                    f"nodes.{name}.env_file gives its replicas different values; set env_file for each process instead"
+                    f"cannot export to Kubernetes: nodes.{name}.env_file gives the node's replicas different values; "
+                    "set env_file for each process instead"
                 )
             yield (group, name), entries, found[0]
 

@@ -76,8 +76,11 @@ class Pod:
     def __init__(self, given: Inside, home: AgentHome, prepared: ForkServer) -> None:
         process = next((each for each in given.topology.processes if each.host == given.pod), None)
         if process is None:
-            hint = "set replicas in the file; export it"
-            raise UserError(f"{given.topology.name} has no process for {given.pod}: {hint}")
+            hint = "to add pods, set `replicas` in the topology file, and run `zactor export kubernetes` again"
+            raise UserError(
+                f"this pod has nothing to run: the topology {given.topology.name} has no process for {given.pod}; "
+                f"{hint}"
+            )
         self._given = given
         self._home = home
         self._process = process

@@ -181,7 +181,10 @@ def renumbered(topology: Topology, numbers: Mapping[str, int]) -> Topology:
     for process in topology.processes:
         number = numbers.get(process.name) or next(free, None)
         if number is None:
-            raise UserError(f"this run has reached its limit of {len(used)} processes; bring the topology down and up")
+            raise UserError(
+                f"cannot add a process: this run has reached its limit of {len(used)} processes, including those that "
+                "were removed; bring the topology down and up"
+            )
         processes.append(msgspec.structs.replace(process, number=number))
     return topology.with_processes(processes)
 

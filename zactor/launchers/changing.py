@@ -122,7 +122,10 @@ class Changing:
         helped = {node_name(change.node) for change in step.changes if change.node not in held}
         asked = [name for name in sharded(held, self._run.topology) if node_name(name) not in helped]
         for name, because in (await self._asking.step_aside(asked, only_asks=True)).failed.items():
-            raise UserError(f"nothing was changed: {name} has to be restarted\n  {because.partition(': ')[2]}")
+            raise UserError(
+                f"nothing was changed: {name} has to be restarted for this change, but cannot safely be stopped now\n  "
+                f"{because.partition(': ')[2]}"
+            )
 
     async def _take_in_turns(self, step: ChangeStep) -> RequestOutcome:
         """Apply the last `ChangeStep`: at once to most processes, then by a rolling restart to those of `_turns`."""

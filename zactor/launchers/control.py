@@ -319,7 +319,10 @@ class Control:
         wanted = request.topology
         consent = request.consent or NO_CONSENT
         if wanted.name != run.topology.name:
-            raise UserError(f"this launcher runs {run.topology.name}, not {wanted.name}")
+            raise UserError(
+                f"cannot apply the change to a different topology: this launcher runs {run.topology.name}, not "
+                f"{wanted.name}"
+            )
         if keeps_code(run.topology) and not keeps_code(wanted):  # from an older command
             wanted = with_code(wanted, "")
 
@@ -350,7 +353,9 @@ class Control:
         self, request: TakeImage, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> ControlDone:
         if self._run.is_moving_state:
-            raise UserError("the state of a node is being moved; try again when `up` has ended")
+            raise UserError(
+                "cannot take a backup while the state of a node is being moved; try again when `zactor up` has finished"
+            )
         images = self._run.images
         number = await images.take(self._run.topology if request.may_leave_out else None)
         waits: list[asyncio.Task[Any]] = []

@@ -142,5 +142,7 @@ def between(fault: ProcessFault, processes: Iterable[str], others: Iterable[str]
         return msgspec.structs.replace(fault, others=tuple(own), all_but=True)
     names = tuple(name for name in far if name not in own)
     if not names:
-        raise UserError(f"there is no network between these nodes: all of them run in {', '.join(own)}")
+        raise UserError(
+            f"cannot inject a network fault between nodes that share a process: all of them run in {', '.join(own)}"
+        )
     return msgspec.structs.replace(fault, others=names)

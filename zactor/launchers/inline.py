@@ -118,7 +118,10 @@ class InlineProcess:
             self._host.use_image(step)
 
     def pause(self) -> None:
-        raise UserError("the node runs inline, so pausing it would also pause its launcher and all other nodes")
+        raise UserError(
+            "cannot pause the node: it runs inline (in the launcher's process), so the launcher and all other nodes "
+            "would be paused too"
+        )
 
     def resume(self) -> None:
         """Do nothing: an inline process is never paused."""

@@ -290,6 +290,6 @@ def _check_no_loop() -> None:
     except RuntimeError:
         return
     raise RuntimeError(
-        "`with` blocks, and would stall the asyncio loop of this thread (a notebook has such a loop); use: async "
-        "with zactor.launch(...) as run"
+        "cannot use a plain `with` while an asyncio loop is running (as in a notebook), because it would block the "
+        "loop; use: async with zactor.launch(...) as run"
     )

@@ -86,7 +86,8 @@ class Launcher:
         if topology.hosts and not is_inline(topology):
             if home.is_rehearsal:
                 raise UserError(
-                    f"a rehearsal cannot use the hosts of {home.name}; start the rehearsal from its topology file"
+                    "this state comes from `restore --rehearsal`, and a rehearsal cannot use the hosts of "
+                    f"{home.name}; start the rehearsal from its topology file"
                 )
             engine = self._hosts = Hosts(topology, home.folder.parent, self._on_hosts, self._warn)
         self._custodian = StateCustodian(home)

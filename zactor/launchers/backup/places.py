@@ -180,7 +180,7 @@ def _uploading(url: str, expected_size: Callable[[], int], warn: Warn) -> Iterat
     with reaching(), suppress(PermissionError):
         system.invalidate_cache()
         if (found := system.size(path)) not in (None, size):
-            raise OSError(f"the file has {found:,} bytes, but {size:,} were sent")
+            raise OSError(f"the uploaded file has {found:,} bytes, but {size:,} were sent")
 
 
 def _commit_new(file: Any, check_free: Callable[[], None]) -> None:
@@ -315,7 +315,10 @@ def check_packages(url: str) -> None:
     if local_path(url) is not None:
         return
     if url.rpartition("::")[2].startswith("memory://"):
-        raise UserError(f"{masked(url)} is only in memory, and is lost when this command ends; name a permanent place")
+        raise UserError(
+            f"a backup at {masked(url)} is only in memory, and is lost when this command ends; name a folder, or the "
+            "URL of permanent storage"
+        )
     require_libraries(masked(url), "fsspec")
     import fsspec
 
@@ -367,7 +370,8 @@ def _reaching(what: str, url: str) -> Iterator[None]:
         raise Refused(f"{what}: {masked(str(problem), url)}") from None
     except NotImplementedError:
         raise Refused(
-            f"{what}: its file system does not support streaming; give `-` as the path, and use a pipe"
+            f"{what}: this kind of storage does not support streaming; give `-` instead of the URL, and pipe the "
+            "backup to or from another program"
         ) from None
     except Exception as problem:
         reason = getattr(problem, "strerror", None) or f"{type(problem).__name__}: {problem}"

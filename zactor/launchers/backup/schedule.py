@@ -67,8 +67,10 @@ def schedule_of(target: str | None, every: str) -> SaveSchedule | None:
     if target in ("", "-") or is_misspelled_url(target) or not target.isprintable():
         raise UserError(f"--save-to: expected a folder, or a URL such as s3://backups/shop/, found {target!r}")
     if masked(target) != target:
-        fix = "give it by variables, such as AWS_SECRET_ACCESS_KEY or FSSPEC_SFTP_PASSWORD"
-        raise UserError(f"--save-to: {masked(target)} contains a secret, which others could read in the export; {fix}")
+        fix = "pass the secret in an environment variable, such as AWS_SECRET_ACCESS_KEY or FSSPEC_SFTP_PASSWORD"
+        raise UserError(
+            f"--save-to: {masked(target)} contains a secret, which others could read in the exported files; {fix}"
+        )
     minutes, rest_ns = divmod(parse_duration(every), _MINUTE_NS)
     is_regular = minutes > 0 and (60 % minutes == 0 or (minutes % 60 == 0 and _DAY_MINUTES % minutes == 0))
     if rest_ns or not is_regular:

@@ -46,15 +46,16 @@ class CheckedSftp(SFTPFileSystem):  # type: ignore[misc]
         except paramiko.BadHostKeyException as problem:  # paramiko compares one key, and a server may have several
             if problem.key not in known:
                 raise Refused(
-                    f"the host key of {name} is not the one in known_hosts, so this may be another server, and nothing "
-                    f"was sent; if its new key is {problem.key.fingerprint}, remove the old one: ssh-keygen -R '{name}'"
+                    f"the host key of {name} is not the one in known_hosts, so the server may be an impostor, and "
+                    f"nothing was sent. The server presented the key {problem.key.fingerprint}. If that key is "
+                    f"correct, remove the old one: ssh-keygen -R '{name}'"
                 ) from None
             self._connect_to(name, [problem.key])
         if not known:
             key = self.client.get_transport().get_remote_server_key()
             self.warn(
-                f"known_hosts has no host key of {name}, so the server cannot be verified; if its key is "
-                f"{key.fingerprint}, connect once with ssh to store it"
+                f"cannot verify the server: known_hosts has no host key of {name}. The server sent the key "
+                f"{key.fingerprint}. If that key is correct, connect once with ssh to add it to known_hosts"
             )
         self.ftp = self.client.open_sftp()
 

@@ -173,9 +173,10 @@ class _PresentSecrets:
                     return _value_at(self._running.nodes[each].settings, steps)
             for tree, reader in self._written(("nodes", each, "settings", *steps)):
                 return reader.value_of(tree, steps, environment)
-        hint = f"give it: --set {name}=@FILE"
+        hint = f"pass it with --set {name}=@FILE"
         raise UserError(
-            f"{name} is a secret, so the release did not store it, and the topology file no longer has it; {hint}"
+            f"cannot find the value of the secret {name}: releases do not store secrets, and the topology file no "
+            f"longer has this one; {hint}"
         )
 
     def _variable(self, process: Process, name: str) -> str:
@@ -189,8 +190,8 @@ class _PresentSecrets:
                 return str(tree.plain())
         if (value := self.environments.take(name)) is None:
             raise UserError(
-                f"the topology file no longer has env.{name}, which this release needs. The release did not store it, "
-                f"since it may be a secret; export {name}"
+                f"the topology file no longer has env.{name}, which this release needs. The release did not store the "
+                f"value, since it may be a secret. Set the variable in your shell: export {name}=VALUE"
             )
         return value
 

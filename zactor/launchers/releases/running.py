@@ -153,5 +153,5 @@ def writing(home: Home) -> Iterator[None]:
         yield
     except OSError as problem:
         raise UserError(
-            f"nothing was changed: the release cannot be kept in {home.folder}: {problem.strerror}"
+            f"nothing was changed: the new release cannot be saved in {home.folder}: {problem.strerror}"
         ) from None

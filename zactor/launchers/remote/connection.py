@@ -231,7 +231,7 @@ class Stream:
         while not (size := unread.find(b"\n", searched) + 1):
             searched = len(unread)
             if searched > LINE_BYTES_MAX:
-                raise UserError(f"received a line of more than {LINE_BYTES_MAX >> 20} MiB")
+                raise UserError(f"cannot read the host's answer: it has a line of more than {LINE_BYTES_MAX >> 20} MiB")
             if searched:
                 now_ns = int(loop.time() * 1e9)
                 progress = progress or ReaderProgress(now_ns)

@@ -139,8 +139,8 @@ def check_same(topology: Topology, found: HostSurvey, cluster: str) -> None:
         if met.cluster not in ("", cluster):
             folder = topology.hosts[name].folder or "~/.zactor"
             raise UserError(
-                f"host {name}: another topology {topology.name!r} keeps its state in {folder}; name another folder "
-                f"for this host, such as folder: {folder}-2, or rename the topology"
+                f"host {name}: another topology, also named {topology.name!r}, keeps its state in {folder}; rename "
+                f"your topology, or give this host another folder, such as `folder: {folder}-2`"
             )
 
 
@@ -547,7 +547,8 @@ class Hosts(Engine):
             port = next(free, None)
             if port is None:
                 raise OSError(
-                    f"host {host} has no more ports: {ports[0]}..{ports[1]} are enough for only {len(taken)} processes"
+                    f"host {host} has no more ports: each process needs two, so the range {ports[0]}..{ports[1]} is "
+                    f"enough for only {len(taken)} processes"
                 )
             self._ports[process] = port
         return self._ports[process]
