@@ -332,15 +332,18 @@ class Load(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Opaque(Message["Opaque"], wire="zactor.Opaque"):
-    """A message that is passed on without being decoded.
+    """A message that is still encoded, so that an actor can forward it without knowing its class.
 
-    A handler for `Opaque` gets all messages for which the actor has no other handler.
+    A handler for `Opaque` gets all messages for which the actor has no other handler. The fields describe the message
+    inside:
 
-    `body` is the encoded message, and `blobs` holds the bytes that are sent separately from the body. `name` is the
-    name under which the message's class is sent, and `is_idempotent` says whether that class is idempotent.
+    - `body` is the encoded message.
+    - `blobs` holds the bytes that are sent separately from the body.
+    - `name` is the name that identifies the message's class on the wire.
+    - `is_idempotent` says whether the message may safely be handled twice.
 
-    If you send an `Opaque` with `ask`, the answer is an `Opaque`, too. The answer's `load` says how busy the answering
-    actor is. If a handler returns an `Opaque`, the asker gets the value inside it.
+    If you forward an `Opaque` with `ask`, the answer is an `Opaque`, too. The answer's field `load` says how busy the
+    answering actor is. Your handler can return this answer, and the original asker then gets the value inside it.
     """
 
     name: str
@@ -473,8 +476,8 @@ def check_sendable(kind: type[Message[Any]]) -> None:
     """Raise TypeError if a field or the answer of a message's class has a type that can never be sent."""
     if bulk_fields(kind) and hasattr(kind, "__post_init__"):
         raise TypeError(
-            f"{kind.__name__} has Bulk and __post_init__, which runs before the Bulk data is filled in; check "
-            "that field in the handler"
+            f"{kind.__name__} cannot have both a Bulk field and __post_init__, because __post_init__ would run before "
+            "the field has its data; move your checks to the message's handler"
         )
     for name, part in types_of(kind).items():
         _check_type(f"{kind.__name__}.{name}", part, (kind,))

@@ -224,7 +224,7 @@ def test_only_large_answers_travel_on_the_bulk_lane(message: Read, lane: int) ->
 
 
 def test_a_message_that_checks_its_own_bulk_is_refused_since_it_would_see_none() -> None:
-    with pytest.raises(TypeError, match="Full has Bulk and __post_init__"):
+    with pytest.raises(TypeError, match="Full cannot have both a Bulk field and __post_init__"):
 
         class Store(Actor):
             @on

@@ -143,7 +143,7 @@ async def test_a_state_stays_released_until_its_node_returns(tmp_path: Path) -> 
     assert after(3) == [(True, False)] * 3
 
 
-@pytest.mark.parametrize(("text", "says"), [(f'{{"format": {FORMAT + 1}}}', "use that version"), ("{", "is damaged")])
+@pytest.mark.parametrize(("text", "says"), [(f'{{"format": {FORMAT + 1}}}', "use the version"), ("{", "is damaged")])
 def test_a_memory_that_cannot_be_read_is_not_taken_for_none(tmp_path: Path, text: str, says: str) -> None:
     home = home_in(tmp_path)
     (home.folder / MEMORY).write_text(text)

@@ -440,7 +440,7 @@ def test_a_class_that_is_lent_is_found_here_and_nowhere_else() -> None:
         pass
 
     name = f"{__name__}:{Local.__qualname__}"
-    with pytest.raises(UserError, match=r"'.*' exists only in the program that defined it; .*\./greeter\.py:Gr"):
+    with pytest.raises(UserError, match=r"'.*' exists only in the program that defined it, .*\./greeter\.py:Gr"):
         registry.find(name, None)
 
     assert registry.lend(Local) == name

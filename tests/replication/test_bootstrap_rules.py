@@ -319,8 +319,8 @@ def test_a_member_without_peers_says_that_its_folder_is_older_and_goes_on_when_i
 @pytest.mark.parametrize(
     ("changes", "refusal"),
     [
-        ({"progress": (1, 3)}, "kv/1 also has a copy of the log; recover the one that has more"),
-        ({}, "kv/1 also has a copy of the log; stop kv/1 to give it up"),
+        ({"progress": (1, 3)}, "kv/1 also has a copy of the log, which is newer; recover kv/1 instead"),
+        ({}, "kv/1 also has a copy of the log; to recover without that copy, stop kv/1"),
         ({"lineage": (9,)}, "kv/1 also has a copy of the log"),
         ({"lineage": ()}, ""),
         ({"genesis": {"kv/1": 99}}, ""),

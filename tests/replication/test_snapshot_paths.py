@@ -153,7 +153,7 @@ def test_a_member_hears_nobody_while_it_installs_a_snapshot(show_of, monkeypatch
     show.stage.run(0.01)
 
     show.hears(show.second, raft.Heartbeat(term=5, commit_index=0, round=1))
-    with pytest.raises(Refused, match="installing another snapshot"):
+    with pytest.raises(Refused, match="busy with another snapshot"):
         show.asked_by(show.first, chunk).result()
 
     assert (installed.result(), show.second.heard, show.peer.core.term) == (chunk.size, [], 1)

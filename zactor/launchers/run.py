@@ -401,7 +401,9 @@ class Run(Processes):
         for warning in shipping.check_hosts(self._topology, set(names)):
             self.say("hosts", LAUNCHER, "warning", warning)
         for name in self._held_back.intersection(names):
-            raise UserError(f"the state of {name} is being moved; finish that with: {command_name()} up")
+            raise UserError(
+                f"cannot start {name} while its state is being moved; to finish the move, run: {command_name()} up"
+            )
 
     def _renumbered(self, wanted: Topology) -> Topology:
         return renumbered(wanted, {name: member.process.number for name, member in self._members.items()})

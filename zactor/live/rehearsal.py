@@ -29,7 +29,10 @@ def free_address(address: str) -> str:
     """Return the address that a port of ZeroMQ or UDP gets in a rehearsal. Raises `UserError` for multicast."""
     is_udp = address.startswith("udp://")
     if is_udp and split_udp_address(address).interface:
-        raise UserError("a rehearsal must not join a real multicast group; remove the node's `interface` setting")
+        raise UserError(
+            "cannot join a real multicast group in a rehearsal (a trial run on a restored backup); remove the node's "
+            "`interface` setting"
+        )
     if address.endswith(":*"):
         return address
     return f"{'udp' if is_udp else 'tcp'}://{LOOPBACK}:*"

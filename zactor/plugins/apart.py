@@ -252,7 +252,10 @@ def _in_a_child(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
     if not line.endswith(b"\n"):
         how = f"was killed by signal {-code}" if code < 0 else f"ended with exit {code}"
         said = f"; it printed:\n{last_words.decode(errors='replace').strip()}" if last_words.strip() else ""
-        raise UserError(f"the process that imported the actor classes {how}; try importing them by hand{said}")
+        raise UserError(
+            f"cannot load the actor classes: the process that imported them {how}; to find the cause, import their "
+            f"files in Python yourself{said}"
+        )
     return msgspec.json.decode(line, type=_Outcome)
 
 

@@ -243,7 +243,10 @@ def python_files(folder: AnyPath, entries_max: int = sys.maxsize) -> list[str]:
         entries = None if real in above else _entries_of(path, is_named=not above)
         count += len(entries or ())
         if count > entries_max:
-            raise UserError(f"{folder} has more than {entries_max:,} files and folders")
+            raise UserError(
+                f"cannot collect the Python files: {folder} has more than {entries_max:,} files and folders, which is "
+                "the limit"
+            )
         for entry in entries or ():
             if entry.is_dir():
                 waiting.append((entry.path, (*above, real)))

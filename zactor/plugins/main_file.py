@@ -114,7 +114,10 @@ def importing() -> Iterator[None]:
 def check_not_importing() -> None:
     """Raise `UserError` while a kind's file is being imported, since each process would launch further processes."""
     if _is_importing.get():
-        raise UserError(f"zactor.launch is called whenever this file is imported; {_GUARD}")
+        raise UserError(
+            "zactor.launch is called whenever this file is imported, so each actor's process would launch more "
+            f"processes; {_GUARD}"
+        )
 
 
 def check_guard() -> None:

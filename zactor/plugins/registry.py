@@ -352,10 +352,16 @@ def _kinds_of(plugin: str) -> dict[str, type[Actor]]:
     found: dict[str, type[Actor]] = {}
     for origin, table in _tables(plugin):
         if not isinstance(table, dict):
-            raise UserError(f"KINDS of {origin} is a {type(table).__name__}, not a dict of kind names to classes")
+            raise UserError(
+                f"the variable KINDS of {origin} must be a dict that maps names to Actor classes, but it is a "
+                f"{type(table).__name__}"
+            )
         for name, kind in table.items():
             if not (isinstance(name, str) and name.startswith(f"{plugin}.") and _is_kind(kind)):
-                raise UserError(f"KINDS of {origin}: {name!r} must begin with '{plugin}.' and map to an Actor class")
+                raise UserError(
+                    f"the dict KINDS of {origin} has an invalid entry {name!r}: each key must begin with '{plugin}.', "
+                    "and each value must be an Actor class"
+                )
             if found.setdefault(name, kind) is not kind:
                 raise UserError(f"two packages define the kind {name!r}; uninstall {origin} or the other package")
     return found
@@ -407,7 +413,10 @@ def _from_module(kind: str, base: Path | None) -> type[Actor]:
     shown = kind[:WORD_LENGTH_MAX]
     if module == "__main__" or "<locals>" in name:  # see `lend`
         hint = "name a class by its file, as in ./greeter.py:Greeter"
-        raise UserError(f"the kind {shown!r} exists only in the program that defined it; {hint}")
+        raise UserError(
+            f"the actor class {shown!r} exists only in the program that defined it, so other processes cannot import "
+            f"it; {hint}"
+        )
     if not all(part.isidentifier() for part in (*module.split("."), name)):
         raise UserError(f"{shown!r} names no class; expected the form orders.order:Order, or ./greeter.py:Greeter")
     before_import()
@@ -488,7 +497,10 @@ def _in_file(reference: str, base: Path | None, what: str, wanted: Callable[[Any
     if not colon or not file.endswith(".py") or not name:
         raise UserError(f"{reference!r} names no class in a file; expected the form ./greeter.py:Greeter")
     if base is None and not os.path.isabs(file):
-        raise UserError(f"{reference!r} is relative to a topology's folder, but there is no topology file here")
+        raise UserError(
+            f"cannot find {reference!r}: the path is relative to a topology's folder, but no topology file is in use; "
+            "give an absolute path"
+        )
     path, project = file_and_project(file, base or Path())
     module = _load(path, project)
     found = getattr(module, name, None)

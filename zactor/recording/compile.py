@@ -68,7 +68,7 @@ def _run(*words: str) -> None:
     except subprocess.TimeoutExpired as problem:
         raise OSError(f"{words[0]} took more than {COMPILE_S} s") from problem
     if done.returncode:
-        raise OSError(f"{words[0]} ended with {done.returncode}: {done.stderr.strip()[:1000]}")
+        raise OSError(f"{words[0]} ended with exit code {done.returncode}: {done.stderr.strip()[:1000]}")
 
 
 if __name__ == "__main__":

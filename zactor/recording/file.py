@@ -217,7 +217,9 @@ class Mapped:
         if end <= self._end_max and self._map is not None:
             self._prepare(end)
         elif size > self._end_max - _START.size - HEADER.size:
-            raise DiskFull(f"a record of {size} bytes does not fit into a segment")
+            raise DiskFull(
+                f"cannot write a record of {size} bytes: it is larger than one segment of the recording's file"
+            )
         else:
             self._begin_segment()
 
@@ -339,7 +341,7 @@ def _populate(place: mmap.mmap, start: int, end: int) -> None:
     try:
         populate(place, start, end)
     except OSError as error:
-        raise DiskFull("the file system has no free space to overwrite a page of the recording") from error
+        raise DiskFull("cannot write to the recording: the file system has no free space") from error
 
 
 class NothingRecorded(UserError):

@@ -94,7 +94,7 @@ def load(path: Path) -> Any:
     """Import the compiled module at `path`. Raises ImportError."""
     spec = importlib.util.spec_from_file_location(f"zactor.recording.{path.name.partition('-')[0]}", path)
     if spec is None or spec.loader is None or not path.exists():
-        raise ImportError(f"there is no {path.name}")
+        raise ImportError(f"cannot import the compiled module: there is no {path.name}")
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
     return module

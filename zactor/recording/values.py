@@ -397,7 +397,10 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
     if tag == "struct" and is_struct(kind):
         fields = dict(zip([name for name, _ in names_of(kind)], items, strict=True))
         return classes.with_attributes(kind(**fields), fields)  # undo any change by `__post_init__`
-    raise NotRecordable(f"{kind.__qualname__} has changed since the recording: it is now a different kind of class")
+    raise NotRecordable(
+        f"cannot rebuild a recorded value: its class {kind.__qualname__} has changed since the recording to a "
+        "different kind of class (for example, from a dataclass to a plain class)"
+    )
 
 
 def _zoned(text: str, zone: str, fold: int) -> datetime.datetime:

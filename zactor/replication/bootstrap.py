@@ -350,7 +350,10 @@ class Founding(Generic[A, R]):
             ours = [peer for peer in heard.values() if peer and peer.lineage == self._known.lineage]
             leaders = [peer for peer in ours if peer.leads]
             if not leaders or self.here.leads:
-                raise Unavailable(f"{self._actor.ref.name} cannot discard its log, since no other peer is the leader")
+                raise Unavailable(
+                    f"{self._actor.ref.name} cannot discard its log now: it would need a new copy from the leader, "
+                    "and no other peer is the leader"
+                )
             await self._set_aside(leaders[0], because)
         finally:
             self._is_inquiring = False
@@ -425,8 +428,11 @@ class Founding(Generic[A, R]):
             raise Refused(f"{cannot}: it is the leader, so its group needs no recovery")
         for name, peer in heard.items():
             if peer is not None and is_related(me, peer) and peer.lineage >= me.lineage and not peer.has_empty_log:
-                fix = "recover the one that has more" if peer.progress > me.progress else f"stop {name} to give it up"
-                raise Refused(f"{cannot}: {name} also has a copy of the log; {fix}")
+                if peer.progress > me.progress:
+                    raise Refused(
+                        f"{cannot}: {name} also has a copy of the log, which is newer; recover {name} instead"
+                    )
+                raise Refused(f"{cannot}: {name} also has a copy of the log; to recover without that copy, stop {name}")
         if self._parts.group_health.hears_leader and not me.leads:
             raise Refused(f"{cannot}: {actor.not_leader()}")
 

@@ -213,17 +213,20 @@ class _Session:
 class SessionClient:
     """A client for a replicated state machine. It finds the leader, and ensures that each change is applied once.
 
-    `door` is the actor or the `AsyncClient` that sends the requests. `targets` is one replica, or a list of all
-    replicas. The client opens a session with its first change, and opens a new one if that session expires.
+    The argument `door` is the actor or the `AsyncClient` that sends the requests. The argument `targets` is one
+    replica, or a list of all replicas. The client opens a session with its first change, and opens a new one if that
+    session expires.
 
     If the leader refuses a request, the client raises that error at once. If no answer comes, the client retries for
-    `give_up_s` seconds. It then raises `OutcomeUnknown` for a change that may have arrived, and `Unavailable` for any
-    other request. With a single target, it raises the error of the last attempt, such as `ConnectionLost`, instead of
-    `Unavailable`.
+    `give_up_s` seconds, and then raises an error:
 
-    The attribute `origin` is the cluster id of the group that answered last, or None before the first answer. The id
-    changes when the group's state is deleted, for example by `zactor down --delete-state`. All indices and ids from the
-    old group are invalid after that.
+    - For a change that may have arrived, it raises `OutcomeUnknown`.
+    - For any other request, a client with several targets raises `Unavailable`. A client with one target raises the
+      error of its last attempt, such as `ConnectionLost`.
+
+    The attribute `origin` is the id of the group of replicas (its cluster id), or None before the first answer. The
+    group gets a new id when its state is deleted, for example by `zactor down --delete-state`. All indices and ids that
+    you got from the old group are then invalid.
     """
 
     origin: int | None = None
@@ -280,9 +283,12 @@ class SessionClient:
     async def watch(self, body: bytes, *, at_least: int = 0, wait_s: TimeSpan = 10.0) -> bytes:
         """Wait for a change, and return the state machine's answer. Return b"" if nothing changes within `wait_s`.
 
-        Any replica can answer, once it has applied the commands up to the index `at_least`. If the request fails, the
-        client tries each other replica, and then keeps trying for `give_up_s`. Raises `OtherGroup` if the group's state
-        was deleted, since the watch cannot continue in the new group.
+        `body` tells the state machine which change to wait for. Any replica can answer, once it has applied the
+        commands up to the index `at_least`.
+
+        If a replica fails to answer, the client asks the next one. When all have failed, it keeps retrying for the
+        `give_up_s` seconds that you passed to the constructor. Raises `OtherGroup` if the replicas' state was deleted
+        meanwhile.
         """
         wait_s = to_seconds(wait_s)
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9), origin=self.origin or 0)
@@ -351,13 +357,15 @@ class SessionClient:
         first: Awaitable[A] | None = None,
         budget: RetryBudget | None = None,
     ) -> A:
-        """Ask the leader, and repeat the request until an answer comes. Use this only for idempotent requests.
+        """Send `message` to the leader, and retry until an answer comes. Use this only for idempotent requests.
 
-        The first attempt goes to the replica `target`, if you pass one. `attempt_s` overrides the timeout of each
-        attempt.
+        The other arguments are optional:
 
-        `first` and `budget` let you continue a request that you have already sent yourself. `first` is the awaitable of
-        your attempt, and `budget` is the `RetryBudget` with the time that is left for retries.
+        - `target` is the replica to begin with.
+        - `attempt_s` overrides the timeout of each attempt.
+        - `first` is for a message that you have already sent yourself. Pass the awaitable of its answer, and the client
+          sends the message again only if your attempt fails.
+        - `budget` is a `RetryBudget`, which limits the time for retries. By default, the client makes a new one.
         """
         backoff = budget or self._new_backoff()
         number = 0
@@ -632,7 +640,10 @@ class _Change:
                 except SessionExpired as error:
                     client._forget(submit.session)
                     if submit.may_be_done:
-                        raise OutcomeUnknown(f"the session was lost before the answer came: {error}") from error
+                        raise OutcomeUnknown(
+                            "the change may or may not have been applied, because the session was lost before the "
+                            f"answer came: {error}"
+                        ) from error
                     self._let_go()  # the change was surely not made, so it may go into a new session
                 except RETRIED as error:
                     outcome = submit.failed(error)
@@ -679,8 +690,8 @@ class _Change:
                 backoff.progress()
             elif not backoff.left_s:
                 raise Overloaded(
-                    f"too many pending changes (the limit is {WINDOW}), and the oldest got no answer "
-                    f"in {client._give_up_s:g} s: await each change that you begin"
+                    f"cannot send another change: this client has reached its limit of {WINDOW} pending changes, and "
+                    f"the oldest got no answer in {client._give_up_s:g} s; await each change that you begin"
                 )
             await client._door.sleep(TURN_S)
         return session
@@ -818,7 +829,8 @@ class Mark:
         while self._is_asking and self._is_open:
             if not budget.left_s:
                 raise Unavailable(
-                    "the change was not sent: it must wait until an earlier watch has started, but no leader answers"
+                    "the change was not sent, because no leader answers: this client holds back its changes until an "
+                    "earlier watch has started, and starting a watch needs the leader"
                 )
             await self._client._door.sleep(TURN_S)
         if not self._is_open:

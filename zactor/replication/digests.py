@@ -229,7 +229,10 @@ class Digests:
         else:
             self.comparison.give_up()
             because = "the digest differs after a restore: `snapshot` leaves something out, or `digest` is unstable"
-            self._member.log.warning("snapshot_unchecked", because=f"{because}; states are not compared")
+            self._member.log.warning(
+                "snapshot_unchecked",
+                because=f"this peer no longer compares its state with the other peers, because {because}",
+            )
 
     def _gives_again(self, read: ByteSum, *, roughly: bool) -> bool:
         """Return whether a snapshot of the restored state has the bytes that were read, in any order.

@@ -63,7 +63,9 @@ class LineageGuard:
         """Raise `NotLeader` for a request from another lineage."""
         if lineage != self.current:
             self.meet_other(lineage, sender)
-            raise NotLeader(f"{self._member.own_name} is not in the same group", "")
+            raise NotLeader(
+                f"{self._member.own_name} refused the request: it is not in the same group as the sender", ""
+            )
 
     def meet_other(self, lineage: Lineage, sender: Ref[Any] | None) -> None:
         """Handle a message from another lineage: the peer with the earlier lineage has to learn of the later."""

@@ -158,7 +158,11 @@ class LogFiles(Generic[H]):
 
     @property
     def written_format(self) -> int:
-        """The format version of new files: `format`, or `format + 1` if the group has a cluster id."""
+        """The version of the file format in which this member writes new files.
+
+        It is the class attribute `format`, plus 1 if the group has a cluster id. Only groups that were created by
+        zactor 0.4.0 or earlier have no such id.
+        """
         return self.format + 1 if self.has_origin else self.format
 
     def first_record(self, number: int) -> object:
@@ -168,11 +172,11 @@ class LogFiles(Generic[H]):
     # --- after a start
     @contextmanager
     def advising(self) -> Iterator[None]:
-        """Return a context manager that adapts errors about damaged log files to a group with only one member.
+        """Return a context manager that corrects the advice in errors about damaged log files.
 
-        Such an error normally tells the operator to remove the member's folder. But a member without peers has the only
-        copy of the data. For such a member, an error in the `with` block tells the operator to restore a backup
-        instead.
+        Such an error normally advises the operator to remove the member's folder. If the member has no peers, this
+        would destroy the only copy of the data. In that case, the context manager changes the error to advise restoring
+        a backup.
         """
         try:
             yield
@@ -215,11 +219,15 @@ class LogFiles(Generic[H]):
 
     @property
     def doubt(self) -> EndDoubt:
-        """Whether acknowledged records may be missing from the end of the journal.
+        """An `EndDoubt` that says whether acknowledged records may be missing from the end of the journal.
 
-        The value is `EndDoubt.TORN` if the member found a partly written last record when it started, `EndDoubt.LOST`
-        if the journal was shorter than expected, and otherwise `EndDoubt.NONE`. A member without peers does not set
-        `TORN`. The value is stored on disk, and stays until you call `end_doubt`.
+        The member checks its journal when it starts:
+
+        - `LOST`: The journal was shorter than expected.
+        - `TORN`: The last record was only partly written. Only a member that has peers reports this.
+        - `NONE`: Neither problem was found.
+
+        The value is stored on disk, and stays until you call `end_doubt`.
         """
         return self._length.doubt
 
@@ -337,7 +345,10 @@ class LogFiles(Generic[H]):
 
     # --- the member's own snapshot
     async def prepare(self) -> None:
-        """Create and sync the file of the next journal. If this raises `DiskFull`, nothing has changed."""
+        """Prepare for a snapshot: create and sync the journal file that will hold the entries after the snapshot.
+
+        If this method raises `DiskFull`, nothing has changed.
+        """
         if self._next is not None:
             return  # an earlier attempt has prepared the journal, and a snapshot may refer to it by now
         number = self.number + 1
@@ -369,8 +380,9 @@ class LogFiles(Generic[H]):
     async def write_snapshot(self, head: H, parts: Iterator[bytes]) -> None:
         """Write a snapshot to disk, and then remove the older files that it replaces.
 
-        `head` and `parts` must describe the state as it was when the current journal began. The member can keep
-        appending entries during the call. Raises `DiskFull` if there is no space for the snapshot.
+        `head` is the snapshot's header, and `parts` are the bytes of the state. Both must describe the state as it was
+        when the member switched to the current journal file. The member can keep appending entries during the call.
+        Raises `DiskFull` if there is no space for the snapshot.
         """
         number = self.number
         self.snapshot_size = await write_snapshot(self._disk, number, encode(_without_unset_kept_out(head)), parts)
@@ -416,10 +428,11 @@ class LogFiles(Generic[H]):
         return head, snapshot.hand_over()
 
     async def adopt(self) -> None:
-        """Accept the snapshot that `check_taken` has verified, so that this member loads it after a restart.
+        """Make a snapshot that was received from the leader the one that this member loads after a restart.
 
-        Afterwards, install the snapshot in the consensus core, and then call `switch`. If this method raises
-        `DiskFull`, nothing has changed.
+        Verify the snapshot with `check_taken` before this call. After the call, install the snapshot in the consensus
+        algorithm, and then call `switch` to continue in a new journal file. If `adopt` raises `DiskFull`, nothing has
+        changed.
         """
         await self.prepare()
         number = self.number + 1

@@ -75,10 +75,12 @@ R = TypeVar("R")
 class Member(Actor, Generic[C]):
     """The base class for an actor that is one member of a group with a replicated log, such as a Raft peer.
 
-    The `on_start` of a subclass must call `set_up`, and then await `find_group`.
+    The `on_start` of a subclass must call `self.set_up`, and then await `self.find_group`. A subclass can use these
+    attributes:
 
-    `hosted` is the state machine, which you may read but must not change. `sessions` wraps that machine, and keeps the
-    sessions of its clients. `own_name` is the name of this member, such as `kv/0`.
+    - `hosted` is the state machine. You may read it, but must not change it.
+    - `sessions` wraps the state machine, and keeps the sessions of its clients.
+    - `own_name` is the name of this member, such as `kv/0`.
     """
 
     turn_messages: ClassVar[int] = 1_024
@@ -150,7 +152,10 @@ class Member(Actor, Generic[C]):
 
     @property
     def lineage(self) -> Lineage:
-        """The epoch of the group: a tuple of numbers that changes with each recovery, and each restore of a backup."""
+        """A tuple of numbers that identifies the current version of the group's history.
+
+        It changes whenever an operator recovers the group, or restores it from a backup.
+        """
         return self._member_parts.founding.known.lineage
 
     @property
@@ -190,13 +195,20 @@ class Member(Actor, Generic[C]):
             self._member_parts.core_driver.carry_out(self._core)
 
     def on_synced(self, write_id: int) -> None:
-        """Send the messages that waited for this sync, and tell the consensus core which writes are durable."""
+        """Handle the notice that the writes up to `write_id` are safely on disk.
+
+        The member sends the messages that had to wait for these writes, and notifies the consensus algorithm.
+        """
         number = self.saving.on_synced(write_id, is_electing=self._core is None or not self._core.leader)
         if number and self._core is not None:
             self._core.persisted(number)
 
     def on_disk_failed(self, error: Exception) -> None:
-        """Keep running if a write to the log finds the disk full. Raise any other error, which restarts the member."""
+        """Handle a failed disk operation.
+
+        If a write to the log failed because the disk is full, the member keeps running. Any other error is raised
+        again, which restarts the member.
+        """
         if not isinstance(error, DiskFull) or not (self.saving.is_writing or self.saving.is_full):
             raise error
         self._member_parts.disk_space.on_own_disk_full(error)
@@ -351,7 +363,10 @@ class Member(Actor, Generic[C]):
         return self._member_parts.actions.apply(ready)
 
     def look_around(self) -> None:
-        """A hook that runs after each batch of messages, when the consensus core has nothing left to do."""
+        """Override this method to do work of your own after each batch of messages. The default does nothing.
+
+        zactor calls it when the consensus algorithm has finished its work for the batch.
+        """
 
     def look_at_the_group(self, now_ns: int) -> None:
         """Check the health of the group. zactor calls this method twice a second.
@@ -402,9 +417,10 @@ class Member(Actor, Generic[C]):
         self._member_parts.log_service.begin()
 
     def has_stopped_serving(self) -> bool:
-        """Stop serving clients if this member is no longer the leader.
+        """Handle a possible loss of leadership, and return whether this call made the member stop serving clients.
 
-        Return True if the member was serving until this call, and has now stopped. Otherwise return False.
+        Despite its name, this method has a side effect. If the member still serves clients but has lost its leadership,
+        the method stops the service and returns True. To check without changing anything, read `is_serving`.
         """
         service = self._member_parts.log_service
         if not service.is_serving or (self._core is not None and self._core.leadership is service.leadership):
@@ -420,18 +436,19 @@ class Member(Actor, Generic[C]):
 
     @property
     def is_outdated(self) -> bool:
-        """Whether this leader is known to have lost data.
+        """Whether this leader is known to have lost data. The default is False.
 
-        The default is False. Override this to return True when a node outside the group, such as a file server, has
-        seen a newer state than the leader has. An operator may then run the command `recover` even though the group has
-        a leader.
+        The command `recover` normally refuses a member that is the leader. It accepts the leader if this property is
+        True. Override the property if you can detect lost data, for example because a file server has seen a newer
+        state than the leader has.
         """
         return False
 
     def on_events(self, events: list[Any]) -> None:
-        """Override this to receive the result of the state machine's `events()` after entries were applied.
+        """Override this method to react to the state machine's events. zactor calls it after applying entries.
 
-        The list also contains the `WatchAnswer` events. zactor has already sent those to their clients.
+        The argument is the list that the machine's method `events` has returned. You need not handle the `WatchAnswer`
+        items in this list, because zactor has already sent them to the waiting clients.
         """
 
 
@@ -485,11 +502,11 @@ class ServingMember(Member[C]):
 
     @on
     def rewind(self, message: Rewind) -> Later[None]:
-        """Advance the command index, so that all later commands get an index greater than `message.given`.
+        """Prepare the group for loading exported data, as the command `kv restore` does.
 
-        A client sends this message before it loads an export into the state machine, as `kv restore` does. `given` is
-        the last index of the exported state. Skipping past it ensures that no index in the export is used again. Raises
-        `NotLeader` or `NoSpace`.
+        Each command gets a number, its index, and the indices in the exported data must not be used again.
+        `message.given` is the last index of that data. This handler makes all later commands get a greater index.
+        Raises `NotLeader` or `NoSpace`.
         """
         self._member_parts.log_service.check_writable()
         later: Later[None] = self.later()
@@ -537,12 +554,12 @@ class ServingMember(Member[C]):
             raise Refused(f"{node} cannot be repaired now: {because}; start or add peers first")
         if node == self.own_name:
             self.let_another_lead()
-            raise Unavailable(f"{node} is still the leader, since no other peer has taken over")
+            raise Unavailable(f"{node} cannot be repaired while it is the leader, and no other peer has taken over yet")
         difference = parts.digests.comparison.difference
         if difference is not None and not difference.is_tie:
             raise Refused(
-                f"the leader {self.own_name} has also diverged from the majority; make a peer of that "
-                "majority the leader first"
+                f"cannot repair a peer by copying the leader's state: the leader {self.own_name} has also diverged "
+                "from the majority; first transfer the leadership to a peer that has not diverged"
             )
         prepared = RepairPrepared(self.own_name, self.applied, node in self.regrouping.voters)
         await parts.snapshotter.take_now(keeps_entries=False)
@@ -555,6 +572,9 @@ class ServingMember(Member[C]):
             return
         if not self._member_parts.machine_health.state:
             meanwhile = "it has restarted, or was repaired meanwhile"
-            raise Refused(f"{self.own_name} no longer reports a diverged state: {meanwhile}; check the status again")
+            raise Refused(
+                f"the repair was not started, because {self.own_name} no longer reports a diverged state "
+                f"({meanwhile}); check the status again"
+            )
         finish_anyway(self._cell.kernel)  # a log must not be left half given up
         await self._member_parts.founding.start_over("an operator repairs its state")

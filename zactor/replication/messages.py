@@ -51,18 +51,20 @@ class OutOfWindow(Refused):
 
 
 class OtherGroup(Refused):
-    """A group of replicas has refused a request, because the cluster id in the request is not the id of this group.
+    """The request was meant for a different group of replicas, usually one whose state has since been deleted.
 
-    A group gets a new id when its state is deleted. A `SessionClient` normally handles this error itself, and continues
-    with the new id. It raises the error only for a watch that you began before the state was deleted.
+    Each group has an id, called its origin. Deleting the state gives the group a new origin, and the group then refuses
+    requests that carry the old one.
 
-    `origin` is the group's current id, and `index` is the index of the last command that the replica has applied. Both
-    properties are read from the text in `detail`.
+    A `SessionClient` handles this error for changes and queries, by switching to the new origin. A watch cannot
+    continue in the new group, so `SessionClient.watch` passes the error on to you.
+
+    The properties `origin` and `index` describe the group that refused. Both are parsed from the attribute `detail`.
     """
 
     @property
     def origin(self) -> int:
-        """The cluster id of the running group."""
+        """The id of the group that refused the request."""
         origin, _ = self.detail.split()
         return int(origin)
 
@@ -76,8 +78,10 @@ class OtherGroup(Refused):
 class OpenSession(Message[int], repeated=True):
     """Opens a session for a client. The answer is the id of the session.
 
-    No id is used twice, not even after the group's state was deleted. If you set `origin` to a cluster id, a group with
-    a different id raises `OtherGroup`.
+    No session id is used twice, not even after the group's state was deleted.
+
+    To make sure that you reach the right group of replicas, set the field `origin` to its cluster id. Any other group
+    then raises `OtherGroup`.
     """
 
     origin: Number | None = None
@@ -100,10 +104,13 @@ class EndSession(Message[None]):
 class Submit(Message[tuple[bytes, ...]], repeated=True):
     """Applies the commands in `bodies` to the state machine, in order and exactly once.
 
-    `sequence` is the number of this message within its session, by which the group recognizes a retry.
-    The client confirms that it has received the answers to all messages with `sequence < acknowledged_below`.
+    A client numbers the `Submit` messages of its session, so that the group can recognize a retry:
 
-    The answer comes when the commands are committed and applied, and has the machine's answer to each of them. Raises
+    - `sequence` is the number of this message.
+    - `acknowledged_below` tells the group which answers have arrived. For example, 5 means that the client has the
+      answers to all messages before number 5.
+
+    The group answers when the commands are committed and applied, with one result for each command. Raises
     `SessionExpired`, `OutOfWindow` or `NoSpace`.
     """
 
@@ -179,12 +186,18 @@ class Deposed(NotLeader):
 class Query(Message[bytes], repeated=True):
     """Reads from the state machine. The answer is the result of the machine's `query(body)`.
 
-    `level` says how fresh the state must be. With `linearizable`, the query sees all changes that were completed before
-    it was sent. With `session`, it includes all commands up to the index `at_least`. With `bounded`, it is at most
-    `bound_ns` old.
+    The field `level` says how fresh the state must be:
 
-    Raises the machine's own `Refused` errors, `NotLeader`, or `Unavailable` if the replica cannot catch up in time. If
-    you set `origin` to a cluster id, a group with a different id raises `OtherGroup`.
+    - `linearizable`: The state has all changes that were completed before the query was sent.
+    - `session`: The state has all commands up to the index in the field `at_least`.
+    - `bounded`: The state is no older than the field `bound_ns` allows.
+    - `eventual`: The state may be of any age.
+
+    Raises `Refused` if the machine rejects the query, and `Unavailable` if the replica cannot catch up in time. It may
+    also raise `NotLeader`.
+
+    To make sure that you reach the right group of replicas, set the field `origin` to its cluster id. Any other group
+    then raises `OtherGroup`.
     """
 
     body: Body
@@ -199,8 +212,10 @@ class Query(Message[bytes], repeated=True):
 class Watch(Message[bytes], repeated=True):
     """Waits for changes of the state. The answer comes as soon as there is a change, or is b"" after `wait_ns`.
 
-    Any replica can answer once it has applied the commands up to the index `at_least`. If you set `origin` to a cluster
-    id, a group with a different id raises `OtherGroup`.
+    Any replica can answer once it has applied the commands up to the index `at_least`.
+
+    To make sure that you reach the right group of replicas, set the field `origin` to its cluster id. Any other group
+    then raises `OtherGroup`.
     """
 
     body: Body

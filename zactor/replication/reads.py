@@ -141,7 +141,10 @@ class Reads:
         if self._guard.halt is not None:
             raise self._guard.unavailable()
         if self._parts.log_service.is_before_jump and message.level != "eventual":
-            raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and no leader has been elected since")
+            raise Unavailable(
+                f"cannot answer the query yet: {self._actor.ref.name} was restored or recovered, and its group still "
+                "has to elect a leader"
+            )
         later: Later[bytes] = self._actor.later()
         if message.level == "session" and self._actor.applied < message.at_least:
             self._parts.log_service.check_origin(message.origin)

@@ -44,9 +44,9 @@ class ResizeVerdict(msgspec.Struct, frozen=True):
 
 
 class MayGo(Message[ResizeVerdict], wire="zactor.MayGo", idempotent=True):
-    """Asks a group or pool whether the actors in `going` could be removed, without changing anything.
+    """Asks a group or pool whether the actors in the field `going` could be removed. This changes nothing.
 
-    The answer assumes that the actors in `coming` have joined first.
+    If you plan to add actors before the removal, list them in the field `coming`. They then count as members.
     """
 
     going: tuple[str, ...]

@@ -336,7 +336,7 @@ class Snapshots(Generic[H]):
     async def _send_chunk(self, target: Ref[Any], chunk: Message[int] | None, size: int) -> int:
         """Send a chunk that may wait for `size` bytes on its way. Return the offset that the receiver wants next."""
         if chunk is None:
-            raise Refused("this peer is no longer the leader, or has a newer snapshot")
+            raise Refused("cannot send the snapshot: this peer is no longer the leader, or has a newer snapshot")
         timeout_s = CHUNK_S + slowest_ns(size) / 1e9
         return await self._actor.ask(target, self._parts.roster.stamped(chunk), timeout_s=timeout_s)
 
@@ -346,7 +346,10 @@ class Snapshots(Generic[H]):
         if self._actor.sessions.guard.halt is not None:
             raise self._actor.sessions.guard.unavailable()
         if not self._actor.has_group or self._is_taking or self.is_installing:
-            raise Refused(f"{self._actor.ref.name} has no group yet, or is busy writing or installing another snapshot")
+            raise Refused(
+                f"cannot receive a snapshot now: {self._actor.ref.name} has no group yet, or is busy with another "
+                "snapshot"
+            )
 
     async def take_chunk(self, chunk: SnapshotPart, source: str) -> int:
         """Store a chunk from a leader that this peer follows. Return the offset of the next one.

@@ -101,10 +101,11 @@ class StateMachine(Protocol):
 def frozen_snapshot(snapshot: F) -> F:
     """Decorate a state machine's `snapshot` method, so that the machine keeps applying commands during a snapshot.
 
-    Use this for a large state: commands need not wait, and the parts of the snapshot need not all be in memory. In
-    return, your method must copy or freeze the state before it returns its iterator, so that later commands do not
-    change the parts. A generator function cannot do that, so the decorator has no effect on a method that contains
-    `yield`.
+    Use this for a large state: commands need not wait, and the parts of the snapshot need not all be in memory.
+
+    Your method must first copy or freeze the state, so that later commands cannot change the snapshot. It must then
+    return an iterator over the parts. Do not use `yield` in the method itself: a generator would make its copy too
+    late, so the decorator has no effect on one.
     """
     snapshot.is_frozen_snapshot = True  # type: ignore[attr-defined]
     return snapshot
@@ -114,17 +115,22 @@ def frozen_snapshot(snapshot: F) -> F:
 class Timed(Protocol):
     """A state machine that has deadlines, such as the expiry of a lease.
 
-    The machine learns the time only from its entries. So it reports its next deadline in `due_ns`, and the leader adds
-    an entry when that time has come.
+    A state machine has no clock: it learns the time from the log entries that it applies. So it reports its next
+    deadline in the property `due_ns`, and the leader adds an entry when the deadline is reached.
 
-    After a restart, a replica's time continues from the time of its last entry. If that entry is old, deadlines are
-    noticed late. To avoid that, set `takes_early_entries = True` in your class. The machine then gets an empty entry
-    every second while `due_ns` is not 0, and must compare each entry's time with its deadlines.
+    Deadlines can be noticed late after a restart, because a replica resumes counting from the time of its last entry,
+    which may be old. To keep the last entry recent, set `takes_early_entries = True` in your class. The leader then
+    adds an empty entry every second while a deadline is pending. Your `apply` must check each entry's time to see
+    whether a deadline has really passed.
     """
 
     @property
     def due_ns(self) -> int:
-        """The time of the next deadline, or 0 if there is none. At that time the leader adds an entry to the log."""
+        """The state machine's next deadline, in nanoseconds since 1970, or 0 if it has none.
+
+        When the deadline is reached, zactor calls the machine's `apply` with an empty entry that carries the current
+        time. The machine can then act on the deadline, for example by ending a lease.
+        """
         ...
 
 
@@ -153,17 +159,20 @@ class Watched(Protocol):
 class Numbering(Protocol):
     """A state machine that gives out ids, such as the ids of leases, which must never be used twice.
 
-    An entry's index is not unique enough. After `zactor down --delete-state`, indices start at 1 again, while a client
-    may still hold an old id. So use `origin + index` as an id. The *origin* is a random number that differs for each
-    new group.
+    Do not use `entry.index` alone as an id. After `zactor down --delete-state`, indices start at 1 again, while a
+    client may still hold an old id.
+
+    Each new group of replicas gets a random number, called its origin. zactor passes this number to your method
+    `take_origin`. Use `origin + entry.index` as an id.
     """
 
     def take_origin(self, origin: int) -> None:
-        """Receive the group's cluster id, which is a random number below 2^47.
+        """Receive `origin`, a random number below 2^47 that identifies this group of replicas.
 
-        zactor calls this method at every replica before the first entry, and again after each `restore`. So `snapshot`
-        and `digest` need not include the id. The method is never called in a group that was created by zactor 0.4.0 or
-        earlier, because such a group has no id.
+        zactor calls this method at every replica before the first entry, and again after each `restore`. So your
+        methods `snapshot` and `digest` need not include the origin.
+
+        A group that was created by zactor 0.4.0 or earlier has no origin, and never calls this method.
         """
         ...
 
@@ -173,9 +182,11 @@ class Rewindable(Protocol):
     """A state machine that is notified when its state is rolled back, by a recovery or by restoring a backup."""
 
     def rewound(self, index: int) -> None:
-        """Called after the state was rolled back. Clients may have seen changes that are now lost.
+        """Called after a recovery or the restore of a backup has rolled the state back.
 
-        The indices of the lost changes are not reused. All of them are below `index`, and all future entries get
-        indices above `index`. zactor calls this method at every replica, at the same position in the log.
+        Clients may have seen changes that are now lost. To avoid reusing the numbers of those changes, zactor skips
+        ahead to the number `index`: all lost changes have lower numbers, and all future entries get higher ones.
+
+        zactor calls this method at every replica, at the same position in the log.
         """
         ...

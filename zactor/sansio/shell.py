@@ -52,14 +52,15 @@ class _HeldEffect(msgspec.Struct):
 
 
 class Shell:
-    """Carries out the effects that protocol code returns: sends, saves, timers and log events.
+    """Does the I/O for protocol code that has no I/O of its own (a sans-I/O core).
 
-    The protocol code (a sans-I/O core) thus needs no I/O of its own. Call `shell.on_synced(write_id)` from your actor's
-    `on_synced` method.
+    Such code returns effects, such as `Send`, `Save` and `SetTimer`. Your actor passes them to `shell.do`, which
+    carries them out. The actor must also call `shell.on_synced(write_id)` from its own `on_synced` method.
 
-    `links` are the actors that a `Send` can name as its target. `explain` is an optional function that turns a sent
-    message into a log event. The attribute `saved` holds the state that would survive a crash at this moment, for use
-    in invariants.
+    The argument `links` lists the actors that a `Send` can name as its target. The optional argument `explain` is a
+    function that turns a sent message into a log event.
+
+    The attribute `saved` holds the state that would survive a crash at this moment, so that invariants can check it.
     """
 
     saved: Any = None

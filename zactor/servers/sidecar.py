@@ -238,7 +238,10 @@ class GatewayClient(_SidecarClient):
 def _caller() -> tuple[LiveWorld, str]:
     found = stdout.speaker()
     if found is None:
-        raise RuntimeError("this call works only in a coroutine that an actor runs with self.call")
+        raise RuntimeError(
+            "cannot tell which actor is calling: use this function only in a coroutine that an actor runs with "
+            "self.call(...)"
+        )
     return found
 
 

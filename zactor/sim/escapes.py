@@ -219,7 +219,8 @@ class _Guard:
             return self._original(*values, **named)
         if step_owner.get():
             raise escape(
-                f"{name}: a step cannot use it in a simulation; give the step a stand-in: stand_ins[function] = fake"
+                f"a workflow's step cannot use {name} in a simulation; replace the step's function with a fake one: "
+                "stand_ins[function] = fake"
             )
         raise escape(f"{name}: an actor cannot use it in a simulation; use {self._instead}")
 

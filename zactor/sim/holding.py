@@ -174,7 +174,10 @@ class Holding:
         lane.letters += letters
         if len(lane.letters) > WAITING_MAX:
             path = f"from {link.process} to {world.process}"
-            raise AssertionError(f"more than {WAITING_MAX} messages are held {path}: call release() or lose()")
+            raise AssertionError(
+                f"the test holds back too many messages: more than {WAITING_MAX} messages are held {path}; call "
+                "release() to deliver them, or lose() to drop them"
+            )
         self._drain(lane)
         return True
 

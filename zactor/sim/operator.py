@@ -144,7 +144,7 @@ class SimOperator:
 
     def _check_patience(self, begun_ns: int, text: str) -> None:
         if self.sim.now_ns > begun_ns + SHAKEN_NS + self._patience_ns:
-            raise Stuck(f"after {self._patience_ns // SECOND_NS} s without faults: {text}")
+            raise Stuck(f"still waiting after {self._patience_ns // SECOND_NS} s without faults: {text}")
         if self.sim.now_ns > begun_ns + SHAKEN_NS:
             self.nemesis.calm()
 

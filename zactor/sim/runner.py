@@ -792,7 +792,10 @@ def settles_of(topology: Topology) -> dict[str, Invariant]:
     folder = Path(topology.folder)
     for name in names:
         if name in registry.judges() or (registry.is_file(name) and _is_judge(name, topology)):
-            raise UserError(f"{name!r} is a judge of operations, not an invariant: name it under `judges`")
+            raise UserError(
+                f"{name!r} is a judge of operations (a history checker), but `settles` accepts only invariants; move "
+                "it to `judges`"
+            )
     return {name: invariant_named(name, folder) for name in names}
 
 

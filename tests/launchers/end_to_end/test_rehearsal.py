@@ -107,7 +107,7 @@ def test_each_fixed_address_becomes_a_free_port(written: str, given: str) -> Non
 
 
 def test_a_rehearsal_joins_no_multicast_group() -> None:
-    with pytest.raises(UserError, match="must not join"):
+    with pytest.raises(UserError, match="cannot join"):
         free_address("udp://224.0.1.129%eth0:319,320")
 
 

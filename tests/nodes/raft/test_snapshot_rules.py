@@ -86,7 +86,7 @@ def test_a_leader_probes_behind_a_stored_snapshot_repeats_a_refused_one_and_stop
     reasons = {
         "stored": [],
         "refused": [("no",)],
-        "deposed": [("this peer is no longer the leader, or has a newer snapshot",)],
+        "deposed": [("cannot send the snapshot: this peer is no longer the leader, or has a newer snapshot",)],
     }
     assert group.logged("snapshot_not_sent", "because") == reasons[end]
     assert (virtual.actor(A) is group.peer, group.logged("handler_failed")) == (True, [])

@@ -135,7 +135,10 @@ def _keep(path: Path, part: FilePart, block: bytes) -> None:
     A local file that is longer than the host's is begun again.
     """
     if path.suffix not in SUFFIXES or len(block) != part.length:
-        raise ValueError(f"a host sent {part.name!r}, which is not a file of a run")
+        raise ValueError(
+            f"cannot fetch the run's files: a host sent {part.name!r}, which is not a file of a run, or has the wrong "
+            "length"
+        )
     if path.exists() and path.stat().st_size > part.size:
         path.unlink()  # a new file: readers of the old file must not find other content there
     with os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600), "r+b") as file:

@@ -39,8 +39,8 @@ def check_export(
             return [nothing]
         if discard:
             raise UserError(
-                f"an export for systemd cannot discard state; do that first, in this folder, with: {command_name()} "
-                "up --discard-state"
+                "cannot discard state during an export for systemd; before you export, run this command in the "
+                f"current folder: {command_name()} up --discard-state"
             )
         return StateCustodian(home).plan_launch(topology, NO_CONSENT, {}).state.notes
     last = read_memory(home, _file(target))

@@ -369,7 +369,8 @@ def _move(entries: list[Path], folder: Path) -> None:
     for entry in entries:
         if (folder / entry.name).exists():
             raise UserError(
-                f"{entry} cannot be moved to {folder}: an entry of that name already exists there; move it away"
+                f"{entry} cannot be moved to {folder}, because {folder / entry.name} already exists; move the "
+                "existing file or folder elsewhere"
             )
     notes = [entry for entry in entries if entry.name == STATE_NOTE]
     for group in ([entry for entry in entries if entry.name != STATE_NOTE], notes):

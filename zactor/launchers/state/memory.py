@@ -121,7 +121,10 @@ def read_memory(home: Home, file: str = MEMORY) -> StateMemory | None:
         about: Any = msgspec.json.decode(path.read_bytes())
         if isinstance(about, dict) and isinstance(about.get("format"), int) and about["format"] > FORMAT:
             wrote = f"zactor {about.get('zactor')} wrote it in format {about['format']}"
-            raise UserError(f"{path}: this zactor only reads formats up to {FORMAT}, but {wrote}; use that version")
+            raise UserError(
+                f"cannot read {path}: {wrote}, and this zactor only reads formats up to {FORMAT}; use the version "
+                "that wrote the file"
+            )
         memory = msgspec.convert(about, StateMemory)
         # Up to 0.3.0, the clocks of processes got records.
         records = {name: record for name, record in memory.records.items() if not is_process_clock(name)}

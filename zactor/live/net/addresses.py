@@ -52,7 +52,10 @@ def to_listen(address: str, *, has_keys: bool) -> str:
     if host.version == 6 and host.is_link_local:
         raise UserError(f"{shown} is a link-local address, valid on one interface only: give another address")
     if not host.is_loopback and not has_keys:
-        raise UserError(f"{shown} can be reached from other computers, but the topology has no encryption key")
+        raise UserError(
+            f"cannot listen on {shown}: other computers can reach this address, and the topology has no encryption "
+            "key to protect it"
+        )
     if host.is_loopback and has_keys and not is_loopback(name):
         raise UserError(f"{shown} resolves to a loopback address: give the computer's IP address instead of its name")
     return join(str(host), port)

@@ -43,7 +43,10 @@ class KeyPair(NamedTuple):
         try:
             return cls(zmq.curve_public(secret.encode("ascii")), secret.encode("ascii"))
         except (ValueError, zmq.ZMQError):
-            raise UserError(f"the secret key is not valid: expected 40 characters of Z85, got {len(secret)}") from None
+            raise UserError(
+                f"the secret key is not valid: expected 40 characters in ZeroMQ's Z85 encoding, got {len(secret)} "
+                "characters"
+            ) from None
 
 
 def new_secret() -> str:

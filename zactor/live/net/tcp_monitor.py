@@ -272,7 +272,7 @@ class TcpMonitor:
         connection = socket.socket(self._family, socket.SOCK_STREAM, 0, os.dup(descriptor))
         if _address(connection.getsockname()) not in self._addresses:
             connection.close()
-            raise OSError(f"{descriptor} is not a connection of {self._addresses[0]}")
+            raise OSError(f"file descriptor {descriptor} is not a connection to {self._addresses[0]}")
         return connection
 
     def _shut(self, descriptor: int, rejection: Rejection | None, end: Callable[[socket.socket], None] = _end) -> None:

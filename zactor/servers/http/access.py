@@ -59,7 +59,7 @@ def domains_in(setting: str | Iterable[str], example: str) -> list[str]:
     found = []
     for each in listed(setting):
         if (name := domain_of(each)) is None:
-            raise UserError(f"expected names such as {example}, found {each!r}")
+            raise UserError(f"expected host names such as {example}, found {each!r}")
         found.append(name)
     return found
 

@@ -119,7 +119,11 @@ def in_origin_form(target: bytes, headers: HeaderPairs) -> tuple[bytes, HeaderPa
         return target, headers
     matched = _ABSOLUTE.fullmatch(target)
     if matched is None or not _HOST.fullmatch(matched[1]):
-        raise HttpFault("not_http", "expected a path, or a URL without a user name, such as http://localhost/path")
+        raise HttpFault(
+            "not_http",
+            "the request's target is invalid: expected a path such as /path, or a URL such as http://localhost/path "
+            "(without a user name)",
+        )
     host, rest = matched.groups()
     others = [line for line in headers if line[0] != b"host"]
     return b"/" + rest.removeprefix(b"/"), [(b"host", host), *others]
