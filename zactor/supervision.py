@@ -36,8 +36,9 @@ class Supervision(msgspec.Struct, frozen=True, kw_only=True):
         supervision = Supervision(directives=((ZeroDivisionError, "resume"),))
 
     Args:
-        when: When the actor is restarted: after a "failure", "always", or "never". "always" also restarts a node
-            that has stopped itself, but only if you set it under `restart` in the topology, and not on the class.
+        when: When to restart the actor: "failure" (after a failure), "always" or "never". To also restart a node that
+            has stopped itself, set "always" under `restart` in the topology file. Setting "always" on the class is not
+            enough for such a node.
         backoff_min_ns: The pause before the first restart. The pause doubles up to `backoff_max_ns`.
         limit_count: The maximum number of restarts within `limit_window_ns`. Beyond that, the failure is passed up
             (escalated): first to the parent actor, then to the process, and then to the launcher.

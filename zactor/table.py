@@ -37,8 +37,8 @@ class Table(MutableMapping[K, V]):
     Use a table for each attribute with more than some hundred items. Keys and values may have any type that can be
     stored. A row (a key with its value) may have at most 1 MiB, and cannot contain another table.
 
-    You may change a value in place, as the example does. But get the value from the table each time that your handler
-    runs. If you keep a reference to the value and change it in a later handler call, the change is not stored.
+    You may change a value in place, as the example does. But look the value up in the table again in each handler call.
+    If you change a value through a reference from an earlier handler call, the change is not stored.
 
     Example:
         class Shop(Actor, durable=True):
@@ -48,9 +48,9 @@ class Table(MutableMapping[K, V]):
             def add(self, message: Add) -> None:
                 self.orders.setdefault(message.customer, []).append(message.item)
 
-    zactor logs the warning `large_attribute` if an ordinary attribute takes 200 µs or more to encode. That is the time
-    for about 4,000 numbers, 200 small dicts or 100 objects. Turn such an attribute into a table. Each process of the
-    node logs the warning once, after a handler has changed the state.
+    To tell you that an ordinary attribute should become a table, zactor logs the warning `large_attribute`. The warning
+    appears after a handler has changed the state, if the attribute takes 200 µs or more to encode. About 4,000 numbers,
+    200 small dicts or 100 objects take that long. Each process of the node warns only once.
     """
 
     __slots__ = ("_before", "_last", "_open", "_rows")

@@ -25,5 +25,5 @@ def test_a_node_of_an_abstract_class_is_refused(tmp_path: Path, monkeypatch: pyt
     (tmp_path / "abstract_cart.py").write_text(SOURCE)
     (tmp_path / "shop.yaml").write_text("name: shop\nnodes: {carts: {kind: ./abstract_cart.py:Cart}}\n")
 
-    with pytest.raises(UserError, match="Cart is abstract; implement its total"):
+    with pytest.raises(UserError, match="Cart is abstract; implement total"):
         load(tmp_path / "shop.yaml")

@@ -194,7 +194,7 @@ def test_the_timers_of_a_node_with_copies_are_not_held(simulated: Simulated) -> 
     simulated.run(2.0)
 
     assert simulated.actor(reminder).fired == 1
-    with pytest.raises(ValueError, match="reminder is keyed or replicated"):
+    with pytest.raises(ValueError, match=r"timers of reminder cannot be held: .* keyed or replicated"):
         simulated.hold_timers(reminder)
 
 

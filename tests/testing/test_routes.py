@@ -142,7 +142,7 @@ def test_a_wrong_node_and_a_failed_start_say_why(virtual: Stage) -> None:
     tally = virtual.add("tally", Tally)
     virtual.add("web", AsgiGateway, app="tests.testing.routes_app:broken", nodes=[tally])
 
-    with pytest.raises(ValueError, match=r"'tally' is not a gateway\.asgi; the web apps in this test are: web"):
+    with pytest.raises(ValueError, match=r"'tally' is not a web app .*; the web apps in this test are: web"):
         virtual.asgi(tally)
     with pytest.raises(UserError, match="the app has failed at its start: ValueError: no database"):
         virtual.asgi("web")

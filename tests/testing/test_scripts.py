@@ -498,7 +498,7 @@ def test_a_message_that_does_not_come_is_named_beside_those_that_are_held(simula
     send(simulated, sender, Red(number=1), Red(number=2))
 
     with pytest.raises(
-        AssertionError, match="no Blue from sender to sink was held in 3 s; held now: 2 Red from sender"
+        AssertionError, match=r"3 s, but .* no Blue from sender to sink; currently held: 2 Red from sender"
     ):
         simulated.lose(sender, "sink", Blue)
 

@@ -249,9 +249,9 @@ def test_mistakes_are_named(simulated: Simulated) -> None:
         simulated.kill("stor")
     with pytest.raises(ValueError, match=r"no fault 'kil'. Did you mean 'kill'"):
         simulated.do("kil", "store")
-    with pytest.raises(ValueError, match=r"partition applies between nodes: name others"):
+    with pytest.raises(ValueError, match=r"partition applies between nodes: pass .* as others="):
         simulated.do("partition", "store")
-    with pytest.raises(ValueError, match="kill applies to nodes: leave out `others`"):
+    with pytest.raises(ValueError, match="kill applies to individual nodes: leave out `others`"):
         simulated.do("kill", "store", others=("*",))
     simulated.kill("store", stay=True)
     with pytest.raises(ValueError, match="kill store: nothing was done"):

@@ -37,9 +37,11 @@ class Disk:
         offset = await self.disk.append("log", record)
         await self.disk.synced()  # the record is durable, too
 
-    Writes reach the page cache at once and in order, and `synced` or `commit` makes them durable. Writing to a file
-    that does not exist creates the file and its parent folders. You can await each operation to get its result or its
-    error. If an operation fails and you do not await it, the error is passed to `Actor.on_disk_failed`.
+    Writes reach the operating system's page cache at once and in order. To make them durable, call the method `synced`
+    or `commit`. Writing to a file that does not exist creates the file and its parent folders.
+
+    You can await each operation to get its result or its error. If an operation fails and you do not await it, the
+    error is passed to `Actor.on_disk_failed`.
 
     Raises:
         ValueError: A file name points outside the folder, or a part of the name is empty or begins with `@`. The call
@@ -93,7 +95,7 @@ class Disk:
         return self._begin(Read(self._cell.folder, file, offset, size))
 
     def truncate(self, file: str, size: int) -> Awaitable[None]:
-        """Cut a file to `size` bytes. A shorter file is filled with zeros."""
+        """Set the length of a file to `size` bytes. A longer file is cut, and a shorter file is padded with zeros."""
         return self._begin(Truncate(self._cell.folder, file, size), file)
 
     def size(self, file: str) -> Awaitable[int | None]:
@@ -132,8 +134,8 @@ class Disk:
     def commit(self, write_id: int) -> None:
         """Start to sync all earlier writes to the disk, and return without waiting.
 
-        zactor calls `Actor.on_synced(write_id)` when the writes are durable. Messages that your handler sends are not
-        held back until then.
+        zactor calls `Actor.on_synced(write_id)` when the writes are durable. Messages that your handler sends do not
+        wait for the sync.
 
         Only one sync runs at a time. If you call `commit` several times while a sync is running, these calls share the
         next sync, and `on_synced` is called only with the last `write_id`.

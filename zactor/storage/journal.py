@@ -207,14 +207,19 @@ class Journal:
         records = await self.journal.open()  # in `on_start`
         await self.journal.save(b"7")  # durable when it returns
 
-    `recover`, `append` and `cut` are lower-level calls, for an actor that syncs the disk itself. Do not call `save`
-    while an `append` is in flight.
+    Most actors need only the methods `open` and `save`. An actor that syncs the disk itself uses the lower-level
+    methods `recover`, `append` and `cut`. Do not call `save` while an `append` is still in progress.
 
-    `size` is the size of all valid records in bytes. `torn_size` is the size of the partly written record that the last
-    recovery removed. `writer` tells which version of zactor wrote the newest record, if that is known.
+    Args:
+        ahead: The number of bytes to preallocate, which makes syncs faster. When a small record makes the file grow,
+            the journal writes this many zeros after the record. Later records overwrite the zeros, so the file need not
+            grow again for each of them.
 
-    `ahead` is the number of bytes to preallocate. When a small record makes the file grow, the journal writes that many
-    zeros after it. Later records overwrite the zeros, and are synced faster because the file need not grow.
+    Attributes:
+        size: The total size of all valid records, in bytes.
+        torn_size: The number of bytes that the last `open` or `recover` removed because a record was only partly
+            written.
+        writer: The version of zactor that wrote the newest record, or None if the version is unknown.
     """
 
     __slots__ = (
@@ -257,7 +262,8 @@ class Journal:
         only partly written before a crash is removed. A missing file has no records.
 
         Args:
-            known_size: The journal's `size` at an earlier sync. If the journal is now shorter, `Corrupt` is raised.
+            known_size: To detect lost records, pass the value that `journal.size` had at an earlier sync. If the
+                journal is now shorter, `Corrupt` is raised.
 
         Raises:
             Corrupt: The file is damaged in a way that no crash explains.
@@ -330,11 +336,12 @@ class Journal:
 
         Raises `Corrupt` if damaged data is followed by a valid record.
 
-        The records are certain to be durable only after the next sync.
+        Unlike `open`, this method does not guarantee that the returned records are durable. To be sure, await
+        `Disk.synced` afterwards.
 
         Args:
-            known_size: The journal's `size` at an earlier sync. If the journal is now shorter, `Corrupt` is raised and
-                the file is not truncated.
+            known_size: To detect lost records, pass the value that `journal.size` had at an earlier sync. If the
+                journal is now shorter, `Corrupt` is raised and the file is not truncated.
         """
         self._reset()
         records, rest = await self._read_records()
@@ -364,9 +371,12 @@ class Journal:
     async def salvage(self, known_size: int = 0) -> list[bytes | Hole]:
         """Recover the journal as `recover` does, but skip damaged parts.
 
-        The result has a `Hole` in place of each skipped part. A part can be skipped only if a valid record follows it.
-        That record must still be at its original position in the file. A partly written last record is removed, and
-        leaves no `Hole`. Any other damage raises `Corrupt`.
+        Return the payloads of the valid records. What happens to a damaged part depends on where it is:
+
+        - If a valid record follows the damaged part, the result has a `Hole` in place of that part. The valid record
+          must still be at its original position in the file.
+        - A partly written record at the end of the file is removed, and gets no `Hole`.
+        - Any other damage raises `Corrupt`.
         """
         self._reset()
         salvaged: list[bytes | Hole] = []
@@ -459,8 +469,8 @@ class Journal:
     def append(self, payload: bytes, *more: bytes) -> Awaitable[object]:
         """Write a record for each payload into the page cache. `Disk.synced` makes the records durable.
 
-        If the write fails, for example with `DiskFull`, undo it by calling `cut` with the value that `size` had before
-        the write.
+        Note the value of `journal.size` before the call. If the write fails, for example with `DiskFull`, pass that
+        value to `cut` to undo the write.
         """
         begin = self.size
         added = self.__added(payload, more)
@@ -494,11 +504,13 @@ class Journal:
     def in_room(self, payload: bytes) -> bytes | None:
         """Encode `payload` as the journal's next record, and return the bytes without writing them.
 
-        Use this to write a record yourself into the space that the journal has preallocated (see `ahead`). Write the
+        Use this to write a record yourself into the space that `Journal(..., ahead=N)` preallocates. Write the returned
         bytes at the offset `journal.size`, and then add their length to `journal.size`.
 
-        Return None if the record does not fit into that space. Also return None if the journal has not yet stored the
-        current zactor version. If you get None, call `append` instead.
+        The result is None if you must call `append` instead. The usual reasons are:
+
+        - The record does not fit into the preallocated space.
+        - The file does not say yet that this version of zactor writes to it. `append` adds that information.
         """
         fits = self._signed_at < self.size <= self._file_size - HEADER.size - len(payload)
         return record(payload, self._origin + self.size) if fits and not payload.startswith(SIGNED) else None

@@ -27,13 +27,18 @@ SETBACK = "@setback.json"
 class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
     """A notice that a node's stored state may be out of date, for example after a backup was restored.
 
-    `wall_ns` is the time at which this was detected, in nanoseconds since 1970. `cause` is one of these:
+    `read_setback` returns this notice. Its attribute `cause` says what has happened:
 
-    - `restored`: all nodes were restored from the same backup, and their notices all have the same `wall_ns`.
-    - `lost`: this node's folder was missing, or was discarded on purpose. The node's peers may know more.
-    - `older`: this node's folder is an earlier copy. The node's peers may know more.
-    - `new`: the node's group of replicas is starting for the first time, and some of its peers cannot be reached.
-      `founders` names the reachable peers, which may form the group without waiting for the others.
+    - `"restored"`: all nodes were restored from the same backup.
+    - `"lost"`: this node's folder was missing, or was discarded on purpose. Other replicas may have newer data.
+    - `"older"`: this node's folder is an earlier copy. Other replicas may have newer data.
+    - `"new"`: the node's group of replicas is starting for the first time, and some replicas cannot be reached.
+
+    Attributes:
+        wall_ns: The time at which zactor detected the cause, in nanoseconds since 1970. For the cause `"restored"`, all
+            nodes get the same value.
+        founders: For the cause `"new"`, the names of the replicas that can be reached. They may form the group without
+            waiting for the others.
     """
 
     cause: Literal["restored", "lost", "older", "new"]

@@ -152,7 +152,9 @@ def _decompressed(source: ByteSource, name: str) -> _TarStream:
     try:
         library = importlib.import_module(module)
     except ImportError:
-        raise UserError(f"this Python lacks the module {module}; decompress {name} first") from None
+        raise UserError(
+            f"cannot read the compressed archive: this Python lacks the module {module}; decompress {name} first"
+        ) from None
     file = _XzStreams(stream, library.LZMADecompressor) if start.startswith(_XZ_MAGIC) else library.open(stream)
 
     def read_some(size: int) -> bytes:

@@ -132,7 +132,7 @@ def attach(descriptor: int) -> Mapping:
         import fcntl
 
         if not fcntl.fcntl(descriptor, _F_GET_SEALS) & _F_SEAL_SHRINK:
-            raise OSError(errno.EINVAL, "the memory is not sealed")
+            raise OSError(errno.EINVAL, "cannot map the shared memory safely: it is not sealed against shrinking")
         return Mapping(descriptor, os.fstat(descriptor).st_size, is_private=True)
     else:
         raise OSError(errno.ENOSYS, "only Linux can seal shared memory")

@@ -54,7 +54,8 @@ class StageClients:
             gateways = sorted(cell.name for cell in self._stage._all_cells() if hasattr(cell.kind, "_on_stage"))
             if node not in gateways:
                 raise ValueError(
-                    f"{node!r} is not a gateway.asgi; the web apps in this test are: {', '.join(gateways) or 'none'}"
+                    f"{node!r} is not a web app (a node of the kind gateway.asgi); the web apps in this test are: "
+                    f"{', '.join(gateways) or 'none'}"
                 )
             self._set_variables(node)
             self.apps[node] = StageApp(self._stage, self, node)
@@ -64,7 +65,7 @@ class StageClients:
         """Set a node's variables until the stage ends. The test's values win: `env_file` may name a real database."""
         wanted = self._stage._environments.get(node, {})
         if differing := sorted(name for name, value in wanted.items() if self._variables.get(name, value) != value):
-            hint = "a stage has one environment, so give each app a test of its own"
+            hint = "all apps in one test share their environment variables, so use a separate test for each app"
             raise ValueError(
                 f"{node} and an app that is already running need different values for {', '.join(differing)}; {hint}"
             )
@@ -94,7 +95,9 @@ class StageClients:
         task = self.loop.create_task(begin())
         if not self.until(task.done, None):
             task.cancel()
-            raise AssertionError("the client would wait for ever: no message or timer is pending")
+            raise AssertionError(
+                "this call of the client would wait for ever: the actors are idle, and no message or timer is pending"
+            )
         return task.result()
 
     def until(self, condition: Callable[[], bool], within_s: float | None) -> bool:

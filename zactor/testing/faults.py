@@ -51,15 +51,20 @@ class Simulated(Stage):
         simulated.kill("counter")
         assert simulated.ask("counter", Add(amount=3)) == 5
 
-    A fault always affects a whole process. You can pass the name of the process, or of a node that runs in it. For an
-    entity, or a node that is replicated with `copies`, the fault affects the process that currently serves it. If you
-    give no duration, a fault lasts until you call `heal`.
+    A fault always affects a whole process. If you give no duration, the fault lasts until you call `heal`. As the
+    target of a fault, you can name:
 
-    To script an exact order of events, `hold` messages, and then `deliver`, `lose` or `release` them. To choose whose
-    timer fires next, call `hold_timers`, and then `until_timer`.
+    - A process, or a node that runs in the process.
+    - An entity, or a node that is replicated with the option `copies`. The fault then affects the process that
+      currently serves that entity or node.
+
+    You can also script an exact order of events. The method `hold` stops messages on their way, and `deliver`, `lose`
+    and `release` decide what happens to them. To choose whose timer fires next, call `hold_timers`, and then
+    `until_timer`.
 
     Args:
-        knobs: Fixed values for latency and the like. By default they are chosen at random from the seed.
+        knobs: Fixed values for the simulation's parameters, such as latency. By default they are chosen at random from
+            the seed.
     """
 
     _backend: SimulatedBackend
@@ -108,9 +113,10 @@ class Simulated(Stage):
         return Counter(fault.do for fault in self._happened)
 
     def tally(self) -> tuple[int, int] | None:
-        """Count the random faults that `trouble` has scheduled, and return the pair `(happened, not_happened)`.
+        """Count how many of the random faults have happened so far.
 
-        The result is None if `trouble` was not called.
+        This counts the faults that you have scheduled with the method `trouble`. The result is the pair of numbers
+        `(happened, not_happened)`, or None if you have not called `trouble`.
         """
         if self._drawn is None:
             return None
@@ -168,9 +174,11 @@ class Simulated(Stage):
         return self.launcher.let(self._held.pop(name_of(node), "") or self._home(node))
 
     def crash_at_every_await(self, node: Any) -> None:
-        """From now on, crash a workflow's process whenever a run stores its progress: at each await, and at its end.
+        """Test that the workflow `node` survives a crash at each `await`.
 
-        The process starts again at once. So each run is replayed at each await, and each step runs twice.
+        A workflow run stores its progress at each `await`, and when it ends. From now on, its process crashes at each
+        of these points, and restarts at once. As a result, the run is replayed at each `await`, and each of its steps
+        is executed twice.
         """
         self.begin()
         if name_of(node) not in self._sharded:
@@ -231,8 +239,8 @@ class Simulated(Stage):
         self._did(fault, news[0])
         if news[0] != "done":
             text = (
-                "the target is not running, or would exceed its restart limit, or has nothing that this fault could "
-                "affect"
+                "the fault cannot be injected now. The target is not running, or would exceed its restart limit, or "
+                "has nothing that this fault could affect"
             )
             raise ValueError(f"{kind} {', '.join(fault.nodes)}: nothing was done: {text}")
 
@@ -278,9 +286,11 @@ class Simulated(Stage):
 
             simulated.hold("peer/1", "peer/0", Vote)
 
-        The hold applies to messages that arrive after this call. As in ZeroMQ, messages from one process to another
-        keep their order, so a held message also delays the messages behind it. However, small answers and large
-        messages each have a separate queue.
+        The hold applies to messages that arrive after this call.
+
+        One process sends to another through three queues: one for small answers, one for large messages, and one for
+        all other messages. As in ZeroMQ, each queue keeps its order. So a held message also delays the later messages
+        in its queue.
 
         If a connection breaks, for example because one of its processes ends, its held messages are lost. Heartbeats
         are not held, so the connection still looks healthy to both processes.
@@ -426,12 +436,12 @@ class Simulated(Stage):
 
             simulated.until_timer("peer/0", ElectionTimeout)
 
-        This applies to timers that were set with `Actor.after` or `Actor.every`. The timer does not fire before it is
-        due, so other timers may fire first. To prevent that, call `hold_timers` first. `until_timer` then releases only
-        the timer that it waits for.
+        This applies to timers that were set with `Actor.after` or `Actor.every`. The timer fires only when it is due,
+        so other timers may fire during the wait. If no other timer should fire, call `hold_timers` beforehand:
+        `until_timer` releases only the one timer that it waits for.
 
-        Like `deliver`, this also waits until the actor has synced its disk, and until each message that it has sent has
-        arrived or is held.
+        After the timer has fired, the call waits until the actor has synced its disk. It also waits until each message
+        from the actor has either arrived or been stopped by `hold`.
 
         Args:
             node: An actor or a node. For a node, wait for the first timer of any of its replicas.
@@ -444,7 +454,10 @@ class Simulated(Stage):
         name = name_of(node)
         self._processes_meant(name)
         if self.is_sharded(name):
-            raise ValueError(f"{name} is keyed or replicated, so its timers cannot be awaited: use until(condition)")
+            raise ValueError(
+                f"cannot wait for a timer of {name}: until_timer() does not support a node that is keyed or replicated "
+                "with `copies`; use until(condition) instead"
+            )
         fired: list[tuple[str, Any]] = []
         wanted = cast("type[Message[Any]] | None", kind)
 
@@ -466,9 +479,9 @@ class Simulated(Stage):
         return message
 
     def fill(self, kernel: Kernel, process: Process) -> None:
-        """Create the actors of `process`, and add them to its runtime, `kernel`.
+        """Create the actors of `process`. zactor calls this method whenever a process starts or restarts.
 
-        zactor calls this method whenever a process starts or restarts.
+        The new actors are added to the argument `kernel`, which is the object that runs the actors of one process.
         """
         super().fill(kernel, process)
         if self._holds_timers:
@@ -493,7 +506,9 @@ class Simulated(Stage):
         """
         for kind in kinds:
             if not (isinstance(kind, type) and issubclass(kind, Message)):
-                raise TypeError(f"expected a source, a target, and then message classes; found {kind!r}")
+                raise TypeError(
+                    f"expected a source, a target, and then message classes; found {kind!r} instead of a message class"
+                )
         selection = MessageSelection(_names(source), _names(target), kinds)
         names = (*selection.sources, *selection.targets)
         processes = {process for name in names for process in self._processes_meant(name)}
@@ -506,11 +521,17 @@ class Simulated(Stage):
     def _timer_selection(self, node: Any, kinds: tuple[Any, ...]) -> TimerSelection:
         """Check the arguments of `hold_timers`. Raises TypeError and ValueError."""
         if isinstance(node, type) or not all(isinstance(kind, type) and issubclass(kind, Message) for kind in kinds):
-            raise TypeError(f"expected a node or '*', and then message classes; found {(node, *kinds)!r}")
+            raise TypeError(
+                "wrong arguments for selecting timers: expected a node or '*', and then message classes; found "
+                f"{(node, *kinds)!r}"
+            )
         selection = TimerSelection(_names(node), kinds)
         for name in selection.nodes:
             if self.is_sharded(name):
-                raise ValueError(f"{name} is keyed or replicated, so its timers cannot be held")
+                raise ValueError(
+                    f"the timers of {name} cannot be held: hold_timers() does not support a node that is keyed or "
+                    "replicated with `copies`"
+                )
             self._processes_meant(name)
         return selection
 
@@ -540,7 +561,10 @@ class Simulated(Stage):
         __tracebackhide__ = True
         holding = self._holding
         if holding is None:
-            raise AssertionError(f"no {selection} is held: call hold(...) before the message is sent")
+            raise AssertionError(
+                f"cannot deliver or lose a {selection}: the test is not holding back any messages; call hold(...) "
+                "before the message is sent"
+            )
         self.run(within, until=lambda: bool(holding.waiting(selection)))
         letters = holding.waiting(selection)
         if not letters:
@@ -548,7 +572,9 @@ class Simulated(Stage):
                 f"{type(each.message).__name__} from {each.source} to {each.target}" for each in self.held()
             )
             listed = ", ".join(f"{count} {what}" for what, count in others.items()) or "nothing"
-            raise AssertionError(f"no {selection} was held in {to_seconds(within):g} s; held now: {listed}")
+            raise AssertionError(
+                f"waited {to_seconds(within):g} s, but hold(...) caught no {selection}; currently held: {listed}"
+            )
         return holding, letters[0]
 
     def _let_react(self, world: ProcessWorld) -> None:
@@ -562,7 +588,7 @@ class Simulated(Stage):
     ) -> Fault:
         about = _fault_kind(kind)
         if (about.aim == "between") != bool(others):
-            hint = "name others=(...)" if not others else "leave out `others`"
+            hint = "pass the nodes on the other side as others=(...)" if not others else "leave out `others`"
             raise ValueError(
                 f"the fault {kind} applies {'between nodes' if not others else 'to individual nodes'}: {hint}"
             )
@@ -628,7 +654,10 @@ class Simulated(Stage):
 def _names(given: Any) -> tuple[str, ...]:
     """Return the names for one end of a path: an actor, or several."""
     if isinstance(given, type):
-        raise TypeError(f"expected a source and a target before the class {given.__name__}; '*' means all nodes")
+        raise TypeError(
+            f"expected a source and a target before the class {given.__name__}, for example hold('sender', 'receiver', "
+            f"{given.__name__}); '*' means all nodes"
+        )
     if isinstance(given, set | frozenset):
         return tuple(sorted(map(name_of, given)))
     return tuple(map(name_of, given)) if isinstance(given, list | tuple) else (name_of(given),)

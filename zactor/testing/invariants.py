@@ -53,7 +53,7 @@ class BrokenInvariant(AssertionError):
 
     The error text names the message that broke the invariant, and the last changes of the actors' attributes.
 
-    `because` is the sentence that the invariant has returned.
+    The attribute `because` holds the description of the problem, as your invariant function returned it.
     """
 
     because: str = ""

@@ -221,7 +221,10 @@ class Probe:
 
     def _expected(self) -> Received:
         if self._last is None:
-            raise AssertionError(f"{self.name!r} has no current message: call expect(...) first")
+            raise AssertionError(
+                f"the probe {self.name!r} has no current message: call expect(...) to receive a message before you "
+                "answer it or read its sender"
+            )
         return self._last
 
     def _later(self) -> Later[Any]:
@@ -259,8 +262,11 @@ class Probe:
 
         The request is delivered when the test next advances virtual time, for example with `Answer.result`.
 
-        `retry` works as in `Actor.ask`. If the probe was created by `Stage.client`, it automatically retries requests
-        to durable nodes, as a `Client` does. Such a request takes effect once, or fails with `OutcomeUnknown`.
+        The argument `retry` works as in `Actor.ask`.
+
+        A probe from `Stage.client` behaves like a `Client`: it retries requests to durable nodes automatically. Despite
+        the retries, the request takes effect only once. If the probe cannot find out whether the request took effect,
+        the request fails with `OutcomeUnknown`.
         """
         _check_message(message)
         stage = self._stage

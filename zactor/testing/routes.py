@@ -222,6 +222,8 @@ class _Exchange(httpx.SyncByteStream):
         __tracebackhide__ = True
         if not self._until(lambda: condition() or self._has_ended):
             self.close()
-            raise httpx.ReadTimeout("the app has sent nothing within the request's timeout, in virtual time")
+            raise httpx.ReadTimeout(
+                "the request timed out while waiting for data from the app (the timeout is measured in virtual time)"
+            )
         if not condition():
             raise httpx.RemoteProtocolError("the app, or its process, has ended before its answer was complete")

@@ -123,7 +123,9 @@ class Stage(RunCalls):
 
     # --- adding actors
     def add(self, name: str, kind: type[Actor] | str, *, process: str = "", **given: Any) -> Any:
-        """Add an actor, and return its ref. The actor starts when the test next advances virtual time, as `ask` does.
+        """Add an actor, and return its ref.
+
+        The actor starts when the test next advances virtual time, for example by calling `ask`.
 
         Args:
             kind: The actor's class, or a kind as a topology names it, such as `"entities.limit"`.
@@ -216,7 +218,7 @@ class Stage(RunCalls):
         `name` must begin with `@`. A fault whose target is `*` also affects this probe.
         """
         if name[:1] != "@":
-            raise ValueError(f"the name of a client must begin with @: @{name}")
+            raise ValueError(f"the name of a client must begin with @: write '@{name}'")
         kernel = self._backend.client(name)
         kernel.tap = self._story
         kernel.life.spawn(Listener, name)
@@ -237,7 +239,8 @@ class Stage(RunCalls):
         publisher, _, topic = name_of(source).partition(".")
         if any(each.keyed for each in self._sharded.get(name, ())):
             raise ValueError(
-                f"{name} is keyed, so it cannot subscribe; let a plain actor subscribe and forward the messages"
+                f"{name} is keyed (it has one actor per key), so it cannot subscribe; let a plain actor subscribe and "
+                "forward the messages"
             )
         for own in self._instances_of(name):
             wanted = self._subscriptions.setdefault(own, {})
@@ -294,9 +297,9 @@ class Stage(RunCalls):
         return staged_entities().is_served(self._backend.kernels().values(), self._sharded[node])
 
     def fill(self, kernel: Kernel, process: Process) -> None:
-        """Create the actors of `process` in `kernel`, the object that runs them.
+        """Create the actors of `process`. zactor calls this method whenever a process starts or restarts.
 
-        zactor calls this method whenever a process starts or restarts.
+        The new actors are added to the argument `kernel`, which is the object that runs the actors of one process.
         """
         kernel.tap = self._story
         watch_unasked_failures(kernel, self._unasked.add)
@@ -384,10 +387,14 @@ class Stage(RunCalls):
         Variables that are already set keep their values. Code that ran before this call, such as a module's import, has
         not seen the new variables.
 
-        Sleeps and timeouts of asyncio take virtual time, and so does the `timeout` of httpx: 120 s by default. While a
-        thread of a thread pool works, virtual time stands still, for at most 5 real seconds. If the app has sockets or
-        threads of its own, virtual time passes at the real pace while a request waits. `time.time()` and `random` are
-        real in an app, so the same seed gives the same result only if the app's messages do not depend on them.
+        The app runs in virtual time:
+
+        - asyncio's sleeps and timeouts use virtual time. So does httpx's `timeout`, which is 120 s by default.
+        - While the app runs a job in a thread pool, virtual time stands still for up to 5 real seconds.
+        - If the app has sockets or threads of its own, virtual time passes at the real pace while a request waits.
+
+        `time.time()` and `random` are not simulated in the app. If the app's messages depend on them, the same seed may
+        give different results.
 
         Raises:
             ValueError: The node is not a `gateway.asgi`, or another app of this stage needs different values for the
@@ -582,7 +589,8 @@ class Stage(RunCalls):
                 if not heap.events & LOOK_MASK and is_storm():
                     span = f"{STORM_NS / SECOND_NS:g} s"
                     raise AssertionError(
-                        f"a message storm: {STORM_INPUTS} messages in {span}; busiest: {self._busiest()}"
+                        f"the test was stopped by a message storm: {STORM_INPUTS} messages in {span} of virtual time "
+                        f"suggest an endless loop; busiest: {self._busiest()}"
                     )
         if self._escapes:
             raise SimulationEscape(self._escapes[0])
@@ -633,7 +641,7 @@ class Stage(RunCalls):
         name = name_of(name)
         if not self._is_entity(name):
             if name in self._sharded:
-                raise ValueError(f"{name} is keyed: write {name}:KEY")
+                raise ValueError(f"{name} is keyed, so it has one actor per key: write {name}:KEY to choose one")
             return self._cell(name).actor
         entities = staged_entities()
         self.ask(name, entities.activate, ELECTION_S)
@@ -659,7 +667,10 @@ class Stage(RunCalls):
         self.begin()
         name = name_of(entity)
         if not self._is_entity(name):
-            raise ValueError(f"{name!r} is neither an entity nor a replicated node; an entity is written NODE:KEY")
+            raise ValueError(
+                f"{name!r} has no leader, because it is neither an entity nor a replicated node; to name an entity, "
+                "write NODE:KEY"
+            )
         return self._leader(name).name
 
     def _is_entity(self, name: str) -> bool:
@@ -674,7 +685,7 @@ class Stage(RunCalls):
 
         self._advance(ELECTION_S, lambda: leader() is not None)
         if (cell := leader()) is None:
-            raise ValueError(f"the shard of {address!r} has no leader now")
+            raise ValueError(f"{address!r} has no leader now: the replicas that store it did not elect one in time")
         return cell
 
     def kernel(self, process: str) -> Kernel:
@@ -715,14 +726,17 @@ class Stage(RunCalls):
         return [fields for who, fields in found if who in names and (not key or fields.get("key") == key)]
 
     def expect_failure(self, kind: FailureKind = Exception, node: Any = None, within: TimeSpan = 3.0) -> str:
-        """Wait until a handler fails while nobody is waiting for its answer, and return the error message.
+        """Wait for a handler to raise an exception that no caller receives, and return the error message.
 
             virtual.tell(shop, Sell(item="unknown"))
             assert "unknown" in virtual.expect_failure(KeyError, shop)
 
-        Such a failure happens, for example, if a handler raises for a message that was sent with `tell`. Virtual time
-        advances during the wait. A failure from before this call also matches, but each failure is returned only once.
-        This method also calls `allow_failures(kind, node)`.
+        For example, no caller receives the exception if the message was sent with `tell`.
+
+        If a matching failure has already happened, its error message is returned. Otherwise, virtual time advances
+        until one happens. Each failure is returned only once.
+
+        This method also calls `allow_failures(kind, node)`, so that matching failures do not fail the test.
 
         Raises:
             AssertionError: There was no such failure in `within` virtual seconds.

@@ -63,7 +63,10 @@ def find_kinds(
 def _check_is_concrete(kind: type[Actor]) -> None:
     """Raise `UserError` for an abstract class, whose keyed node would become ready and then fail at each message."""
     if missing := sorted(getattr(kind, "__abstractmethods__", ())):
-        raise UserError(f"{kind.__name__} is abstract; implement its {' and '.join(missing)}, or name a subclass")
+        raise UserError(
+            f"{kind.__name__} is abstract; implement {' and '.join(missing)} in that class, or use a concrete subclass "
+            "as the node's kind"
+        )
 
 
 def _mixed(nodes: dict[str, NodeSpec], homes: Mapping[str, str]) -> set[str]:

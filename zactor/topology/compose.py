@@ -268,7 +268,9 @@ def overrides_from(words: Sequence[str]) -> Overrides:
     try:
         return {VARIABLE: shlex.split(os.environ.get(VARIABLE, "")), "--set": words}
     except ValueError as problem:
-        raise UserError(f"{VARIABLE} cannot be read: {problem}; quote its arguments as in a shell") from None
+        raise UserError(
+            f"{VARIABLE} cannot be read: {problem}; this environment variable must follow the quoting rules of a shell"
+        ) from None
 
 
 def merge(below: SourceTree, above: SourceTree) -> SourceTree:

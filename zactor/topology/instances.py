@@ -57,7 +57,10 @@ def add_instance(
     kind = kind or registry.find(instance.kind, Path(instance.folder))
     change = change_of(kind, instance)
     if change and (is_launched or change != DURABLE_NOW):  # clients would repeat asks, or address it wrongly
-        raise UserError(f"{kind.__name__} is {change}; if you intend that, call `zactor up` with the file")
+        raise UserError(
+            f"{kind.__name__} is {change}; if you intend that, call `zactor up` with the topology file, because a "
+            "restart alone cannot apply this change to the class"
+        )
     roles = describe(kind).links
     life.add(
         instance.name,

@@ -56,7 +56,10 @@ class GivenTopology(msgspec.Struct, frozen=True):
             text = f'name: "{topology_name(path)}"' if path.suffix == ".py" else read_text(path)
             return cls(text, path, overrides, piped, chosen, http_port)
         if wants_piped(overrides):
-            raise UserError("standard input can be read only once; name a file for the topology or for the secret")
+            raise UserError(
+                "standard input can be read only once, so it cannot provide both the topology and a secret; put one "
+                "of them into a file"
+            )
         return cls(_piped_text(sys.stdin), Path(PIPED), overrides)
 
     def load(self, *, inline: bool = False) -> Topology:

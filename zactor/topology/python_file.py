@@ -128,7 +128,7 @@ class PythonTopology:
 
     def _by_node(self, kinds: list[type[Actor]]) -> dict[str, type[Actor]]:
         if not kinds:
-            hint = "write `class Counter(Actor):` at its top level, or name a topology's file"
+            hint = "define one at the file's top level, for example `class Counter(Actor):`, or pass a topology file"
             raise UserError(f"{self._file} defines no actor class, and imported classes are not started; {hint}")
         nodes: dict[str, type[Actor]] = {}
         for kind in kinds:

@@ -98,7 +98,8 @@ def load(path: Path, *, inline: bool = False, overrides: Sequence[str] = ()) -> 
     The file is YAML or Python. The path `counter.py` selects all actor classes of that file, and `counter.py:Counter`
     selects only `Counter`. The actor classes are imported into the calling process.
 
-    `overrides` are texts such as `store.capacity=1GiB`. They take priority over the environment variable `ZACTOR_SET`.
+    Each string in `overrides` replaces a value of the file, for example `"store.capacity=1GiB"`. The environment
+    variable `ZACTOR_SET` can hold such strings too, but the argument takes priority.
 
     An invalid topology raises a `TopologyError`, which lists all errors. A plain `UserError` means that the file is
     missing, cannot be read, is not UTF-8 or exceeds `compose.FILE_SIZE_MAX`.
@@ -223,8 +224,9 @@ def _inline(written: _Written, environments: dict[str, dict[str, str]], folder: 
     environment, differing = shared(environments.values())
     if differing:
         raise UserError(
-            f"the nodes of {written.name} have different values of {', '.join(differing)}, and one process has only "
-            "one environment; give them the same value, or do not run them inline"
+            f"cannot run {written.name} inline (in one process): its nodes need different values of "
+            f"{', '.join(differing)}, but a process has only one set of environment variables; give all nodes the same "
+            "values"
         )
     return (msgspec.structs.replace(process, env=layers, environment=environment),)
 

@@ -398,9 +398,9 @@ class ChaosTrial:
             name, verdict = found
             raise TrialEnd(verdict.word, "\n".join(lines(verdict)), name)
         if not self._nemesis.faults:
-            raise TrialEnd("idle", "no fault was injected")
+            raise TrialEnd("idle", "the run has tested nothing: no fault was injected")
         if not self._history.finished():
-            raise TrialEnd("idle", "no operation was answered")
+            raise TrialEnd("idle", "the run has tested nothing: no operation of the workload was answered")
 
     def _result(self, outcome: TrialEnd) -> ChaosResult:
         return ChaosResult(

@@ -56,7 +56,9 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
         if len(body) > ARRAY_BYTES_MAX:
             found = f"a {type(value).__name__} with {nested.count:,} arrays has {len(body):,} bytes in its body"
             fix = "join the arrays into one, by numpy.stack or numpy.concatenate, or by torch.stack or torch.cat"
-            raise TooLarge(f"{found} (each array adds a header), but the limit is {ARRAY_BYTES_MAX:,}: {fix}")
+            raise TooLarge(
+                f"{found}, but the limit is {ARRAY_BYTES_MAX:,}. Each array adds a header to the body, so {fix}"
+            )
     if nested.size:
         pieces = (*pieces, nested)  # always the last piece: `put_together` looks there
     if not pieces:

@@ -207,11 +207,16 @@ def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
         return model_of(kind, {name: _value(type_, plain[name], is_trial) for name, type_ in known.items()})
     if _has_own_dump(kind) or kind.__private_attributes__:
         if is_trial and _has_validators(kind):
-            raise ValueError("decoding the model would run its validators a second time")
+            raise ValueError(
+                "cannot send this pydantic model as a plain dump: decoding it would run its validators a second time"
+            )
         return from_stored_dump(kind, plain)
     model, left, missing = _by_fields(kind, plain, is_trial=is_trial)
     if is_trial and missing:
-        raise ValueError("a field is missing, and the receiver may have a different default for it")
+        raise ValueError(
+            "cannot send this pydantic model as a plain dump: the dump omits a field, and the receiver may have a "
+            "different default for that field"
+        )
     check_names(kind, left, [name for name in missing if not kind.model_fields[name].exclude])
     return model
 

@@ -51,18 +51,29 @@ class Secret:
     def reveal(self) -> str:
         """Return the secret's text. In a replay, return `***` instead.
 
-        The returned text is an ordinary `str`, which is masked only in the log of this process. A process knows the
-        secrets in the settings of its nodes, and the last 32 secrets that were revealed in the process. The process
-        masks these secrets in events, printed lines and the texts of errors, also when they are quoted for a URL. It
-        does not mask secrets of fewer than 4 characters, other encodings such as Base64, or the output of subprocesses.
+        The returned text is an ordinary `str`, so take care where you pass it.
 
-        Recordings leave out the text of secrets, with two exceptions. First, stored state may be read or sent in
-        pieces. If a secret is split between two pieces, its second part is recorded. Second, recordings contain
-        checksums of written data and of call arguments. An attacker could use these checksums to guess a weak password.
+        In logs, each process masks the secrets that it knows: those in the settings of its nodes, and the last 32 that
+        it has revealed. Masking covers log events, printed lines and error messages, even if the secret is URL-encoded.
+        These are not masked:
 
-        Because a replayed actor gets `***`, its later outputs may differ from the recorded ones. The replay then
-        reports that it cannot check those outputs. Secrets are also blanked in the stored data that a replayed actor
-        reads, whether from its journal or from `zactor state restore`. Such data no longer matches its checksum.
+        - Secrets of fewer than 4 characters.
+        - Secrets in other encodings, such as Base64.
+        - The output of subprocesses.
+
+        Recordings leave out the text of secrets, but two risks remain:
+
+        - Stored state may be read or sent in pieces. If a secret is split between two pieces, its second part is
+          recorded.
+        - Recordings contain checksums of written data and of call arguments. An attacker could use these checksums to
+          guess a weak password.
+
+        A replay does not have the text of a secret, which has two effects:
+
+        - After the actor has got `***`, its outputs may differ from the recorded ones. The replay then reports that it
+          cannot check those outputs.
+        - Secrets are blanked in the stored data that the actor reads, so that data no longer matches its checksum. This
+          applies to the actor's journal, and to data from `zactor state restore`.
         """
         digits = self._digits()
         if digits[0] == "*":

@@ -29,8 +29,10 @@ R = TypeVar("R")
 class Ref(Generic[M_contra]):
     """The address of an actor in any process. `Ref[Greet | Bye]` declares which messages the actor takes.
 
-    You can keep a ref that came in a message, in an envelope or from `spawn`, and send the ref to other actors. Two
-    refs are equal if their names are equal. `drop` is true if the ref came from a link with `overflow="drop"`.
+    You can keep any ref that you get, for example in a message or from `Actor.spawn`, and send it to other actors. This
+    includes the refs in the `Envelope` of a message. Two refs are equal if their names are equal.
+
+    The attribute `drop` is True if the ref belongs to a link that was declared with `overflow="drop"`.
     """
 
     __slots__ = ("cell", "drop", "name", "peer")

@@ -245,7 +245,8 @@ class ValueWriter:
             except Exception as problem:
                 hint = "let it accept the values that it has set, or use a dataclass"
                 raise Unkeepable(
-                    f"{kind.__name__}.__post_init__ would refuse it when read ({problem}): {hint}"
+                    f"this value could not be read back, because {kind.__name__}.__post_init__ would run again and "
+                    f"raise an error ({problem}). Change that method: {hint}"
                 ) from None
         more = self._attributes(value)
         if self._marks_public and (more or isinstance(value, msgspec.Struct)):
@@ -262,7 +263,10 @@ class ValueWriter:
         self._marks_members = True  # within a model, people see a member of an enum as its value, as in the dump
         try:
             if not kind.model_fields.keys().isdisjoint(value.__pydantic_extra__ or ()):
-                raise Unkeepable(f"{kind.__name__} has an extra value whose name clashes with a field: remove it")
+                raise Unkeepable(
+                    f"the pydantic model {kind.__name__} has an extra value with the same name as a declared field: "
+                    "remove that value from `model_extra`"
+                )
             more = self._attributes(value)
             if value.__pydantic_fields_set__ != fields.keys() - kind.__private_attributes__.keys():
                 more["set"] = self._packed(sorted(value.__pydantic_fields_set__))
@@ -325,7 +329,9 @@ class ValueWriter:
         if kind not in self.classes:
             if self._find(*name) is not kind:
                 hint = "define the class at the top of its file, under that name"
-                raise Unkeepable(f"{kind.__qualname__} cannot be imported by its name: {hint}")
+                raise Unkeepable(
+                    f"{kind.__qualname__} cannot be imported by its name, so its objects could not be read back: {hint}"
+                )
             self.classes.add(kind)
         return name
 
@@ -427,7 +433,9 @@ def _fields_in(value: Any) -> dict[str, Any]:
     try:
         return fields_in(value)
     except AttributeError as problem:
-        raise Unkeepable(f"{type(value).__name__}.{problem.name} has no value: assign one") from None
+        raise Unkeepable(
+            f"{type(value).__name__}.{problem.name} has no value: assign this field before you store or send the object"
+        ) from None
 
 
 def _time(value: datetime.datetime | datetime.time) -> Any:
@@ -435,7 +443,10 @@ def _time(value: datetime.datetime | datetime.time) -> Any:
         return exactly(value)
     zone = zone_of(value)
     if zone is None:
-        raise Unkeepable(f"the time zone {value.tzinfo!r:.60} has no name: use zoneinfo.ZoneInfo or datetime.timezone")
+        raise Unkeepable(
+            f"the time zone {value.tzinfo!r:.60} cannot be serialized, because it has no name: use zoneinfo.ZoneInfo "
+            "or datetime.timezone"
+        )
     return _TAGS["time"], value.replace(tzinfo=None).isoformat(), value.fold, *zone
 
 
