@@ -202,7 +202,7 @@ def test_two_handlers_for_one_message_are_refused_with_both_names() -> None:
 
 
 def test_two_messages_of_one_wire_name_are_refused() -> None:
-    with pytest.raises(TypeError, match=r"two messages with the same wire name: \['same\.Name'\]"):
+    with pytest.raises(TypeError, match=r"two messages with the same wire name .* are \['same\.Name'\]"):
 
         class Same(Actor):
             @on

@@ -89,9 +89,11 @@ class Up(Message[None]):
 class LinkChanged(Message[None]):
     """The message that an actor gets when the targets of one of its links have changed.
 
-    It is sent only for a link that is declared with `link(follow=True)`. The field `link` is the name of the link's
-    attribute, which already holds the new targets. `dropping` names the targets for which `tell` drops the message if
-    the mailbox or the connection is full.
+    It is sent only for a link that is declared with `link(follow=True)`. When the message arrives, the actor's
+    attribute for that link already holds the new targets. The field `link` is the name of this attribute.
+
+    The field `dropping` names the targets that may lose messages under load. If the mailbox or connection of such a
+    target is full, `tell` drops the message instead of raising `Overloaded`.
     """
 
     link: str
@@ -173,7 +175,10 @@ def _collect_handlers(kind: type[Actor]) -> None:
     kind._handlers = handlers
     kind._wires = {handler.message.wire: handler for handler in handlers.values()}
     if len(kind._wires) < len(handlers):
-        raise TypeError(f"{kind.__name__} handles two messages with the same wire name: {sorted(kind._wires)}")
+        raise TypeError(
+            f"{kind.__name__} handles two messages with the same wire name (the name under which a message is sent); "
+            f"rename one of the two. The wire names of its messages are {sorted(kind._wires)}"
+        )
     kind._is_pooled = any(handler.is_pooled for handler in handlers.values())
 
 
@@ -351,10 +356,11 @@ class Actor:
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterable[Need]:  # noqa: ARG003
-        """Override this to declare the quorums that this node depends on.
+        """Override this to tell `zactor check` which actors must be running for this node to work.
 
-        Return a `Need` for each quorum. It names a group of actors, and how many of them must be running. `zactor
-        check` warns if the loss of one host or zone would leave too few of these actors.
+        Return one `Need` for each group of actors that the node depends on. A `Need` names the actors, and says how
+        many of them must be running (the quorum). `zactor check` warns if the loss of one host or zone would leave too
+        few.
         """
         return ()
 
@@ -378,7 +384,9 @@ class Actor:
         """
 
     def status(self) -> str:
-        """Return a line for `zactor top`, such as `"leader of term 4"`. Further lines are shown below it.
+        """Override this to describe the actor's state in `zactor top`, for example as `"leader of term 4"`.
+
+        If you return several lines, the others are shown below the first.
 
         zactor may call this method whenever the actor is between two batches of messages. It must be quick, and must
         only read attributes: methods such as `self.tell` raise RuntimeError here. Long lines are cut off.
@@ -390,9 +398,10 @@ class Actor:
 
         Return a mapping from the name of each problem, such as `quorum_at_risk`, to a text that describes it.
 
-        A real (not simulated) process calls this method each second. Like `status`, it must be quick and only read
-        attributes. While the result has the key `state_lost` or `state_outdated`, the node is shown as `degraded`
-        instead of `ready`. The node still gets its messages.
+        zactor calls this method each second, except in a simulation. It must be quick, and must only read attributes.
+
+        Two names are special: `state_lost` and `state_outdated`. While you report either of them, the node is shown as
+        `degraded` instead of `ready`. A degraded node still gets its messages.
 
         Args:
             down: The watched actors that are down.
@@ -522,8 +531,9 @@ class Actor:
         Args:
             timeout_s: How long to wait. The wait also ends at the deadline of the request that this actor is currently
                 handling.
-            later: If you ask in order to answer a request that you deferred with `self.later()`, pass its `Later`. The
-                deadline of that request then applies, instead of the deadline of the current message.
+            later: The `Later` of an earlier request, whose answer you deferred with `self.later()`. Pass it if you are
+                asking on behalf of that request. The wait then ends at that request's deadline, and not at the
+                deadline of the current message.
             retry: Ask again within `timeout_s` while the target restarts or moves. The message must be `idempotent`.
 
         Raises:
@@ -597,16 +607,22 @@ class Actor:
             at module level, and its arguments must be storable. If it has a parameter `idempotency_key`, that parameter
             gets a text that identifies the step.
 
-            If the handler raises, the step does not run. The arguments are stored in the attribute `_steps`. A failed
-            step may be *parked*: zactor keeps it, and runs it again when you call `zactor lost retry`.
+            If the calling handler raises, the step does not run. Otherwise zactor stores the step's arguments in the
+            actor's attribute `_steps`.
+
+            When the step has ended, this actor gets the message that you pass as `then`. If the step has failed and
+            that message has no field `error`, the step is *parked* instead: zactor keeps it, and runs it again when you
+            call `zactor lost retry`.
 
             If you deploy new code while a step may be unfinished, that code must still have a handler for the `then`
             message. The function must also keep its name, or be marked with `@renamed`. A deploy refuses code that
             breaks these rules. In a keyed node, the deploy checks only a sample of the entities.
 
-            An entity may start a step and call `self.erase()` in the same handler. That step still runs, with all its
-            retries, and is parked if it fails. However, the `then` message is not sent. Erasing cancels any unfinished
-            steps that earlier handlers have started, and logs the warning `steps_cancelled`.
+            If a handler of an entity calls `self.erase()`:
+
+            - Unfinished steps of earlier handlers are cancelled, and zactor logs the warning `steps_cancelled`.
+            - A step that the same handler has started still runs, with all its retries, and is parked if it fails. Its
+              `then` message is not sent.
 
             Args:
                 then: The message, or message class, that this actor gets once when the step has ended. zactor sets the
@@ -615,8 +631,8 @@ class Actor:
                 retries: How often to retry after an exception or a timeout. A `Refused` is not retried.
                 pause_s: The pause before the second attempt. It doubles, up to a minute.
                 timeout_s: The time for each attempt.
-                named: Keyword arguments for the function. With `limit=` and a `Limit` link, each attempt waits for a
-                    permit.
+                named: Keyword arguments for the function. If you pass a link of the type `Limit` as `limit=`, each
+                    attempt first waits for a permit from that limit.
 
             Returns:
                 The step's idempotency key: a string that is unique to this step, and the same in all its attempts.
@@ -632,10 +648,14 @@ class Actor:
         def forward(self, later, target, message, done, tag) -> Awaitable[Opaque]:
             """Forward a request to `target` without decoding it, as a load balancer does.
 
-            When the request is answered or fails, zactor calls `done(tag, answer, error)` with the `tag` that you gave.
+            `message` is the undecoded request, an `Opaque`. `done` is your callback: when the request is answered or
+            fails, zactor calls `done(tag, answer, error)`. `tag` is any value that you want to pass to the callback.
 
-            Pass the result of `self.later()` as `later`, so that `done` can use it to answer the original sender. The
-            forwarded request then keeps its original deadline. If `later` is None, the request times out after one day.
+            The argument `later` sets the deadline:
+
+            - If you pass the result of `self.later()`, the request keeps its original deadline. Your callback can use
+              the same `Later` to answer the original sender.
+            - If you pass None, the request times out after one day.
 
             If the target's handler fails on a forwarded request, the target restarts immediately. The usual limit on
             the number of restarts does not apply.
@@ -663,8 +683,10 @@ class Actor:
         ) -> AsyncIterator[Any]:
             """Send many requests to `target`, and yield the answers: `async for answer in self.map(self.pool, tasks)`.
 
-            The requests that `map` sends are called tasks. Unlike an ordinary request, a task is not dropped when it
-            has waited too long at an overloaded balancer. Leaving the loop cancels the remaining tasks.
+            The requests that `map` sends are called tasks. Leaving the loop cancels the remaining tasks.
+
+            An overloaded load balancer drops ordinary requests that have waited too long, but it does not drop tasks
+            for that reason.
 
             Args:
                 messages: The tasks. This input is read lazily, and may be endless. If it raises, the loop ends with
@@ -708,10 +730,13 @@ class Actor:
         def iterate(self, source: Any, /, *values: Any, **named: Any) -> LibraryItems[Any]:
             """Run a library's generator, and return its items: `async for row in self.iterate(rows_of, query)`.
 
-            `source` is an iterable, or a function that is called with the other arguments. A blocking generator runs in
-            a thread, and an async generator on the event loop of the process. Each item is recorded for replays. The
-            generator is closed when you leave the loop. If your handler produces a stream, the generator is also closed
-            when that stream ends. If the generator raises an exception, your `async for` raises it.
+            `source` is an iterable, or a function that returns one. A function is called with the remaining arguments.
+            A blocking generator runs in a thread, and an async generator runs on the event loop of the process.
+
+            Each item is recorded for replays. If the generator raises an exception, your `async for` raises it.
+
+            The generator is closed when you leave the loop. If your handler answers with a stream, the generator is
+            also closed when that stream ends.
 
             If the actor has the setting `thread_pool_size`, a blocking generator runs in the actor's own thread pool.
             """
@@ -721,16 +746,19 @@ class Actor:
             """Add an item to the feed of this workflow run, entity or durable actor: `self.emit(Progress(done=3))`.
 
             A feed is a stored list of items, which clients read with `Client.follow`. The item is stored exactly once,
-            in the same commit as the current changes of the state. A feed keeps its last 10,000 items, and at most 8
-            MiB. The option `feed_items=` of the class sets another count, up to 100,000.
+            together with the changes that the current handler makes to the state.
+
+            A feed keeps its last 10,000 items, and at most 8 MiB. To keep a different number of items (up to 100,000),
+            write `feed_items=N` in the `class` statement.
 
             Raises:
-                NotStorable: The item cannot be stored. One with more than 900 KiB raises `TooLarge`.
+                NotStorable: The item cannot be stored. An item of more than 900 KiB raises `TooLarge` instead.
                 TypeError: The actor is not durable.
             """
             if self._durability is None:
                 raise TypeError(
-                    f"{type(self).__name__} is not durable, so it cannot emit; add durable=True, or use a topic"
+                    f"{type(self).__name__} is not durable, so it cannot emit items to a feed; add durable=True to the "
+                    "class, or publish to a topic instead"
                 )
             self._durability.emit(self, item)
 
@@ -754,9 +782,10 @@ class Actor:
     def ask_soon(
         self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0
     ) -> Awaitable[A]:
-        """Like `ask`, but build and send the request only after the current batch of messages (the turn).
+        """Like `ask`, but delay the request, so that several handlers can share it.
 
-        Keep the returned awaitable, so that several handlers can await the same answer.
+        An actor handles its waiting messages in batches, called turns. The request is built and sent at the end of the
+        current turn. Keep the returned awaitable, so that several handlers can await the same answer.
 
         Args:
             make: A function that is called at the end of the turn. It returns the target and the message, or None if
@@ -831,9 +860,12 @@ class Actor:
 
         Return False if the timer has already fired, or the request has already ended.
 
-        If the request is still in the target's mailbox, it is removed, and fails with `NotBegun`. If a handler is
-        already working on it, `Cancelled` is raised in that handler. The request then fails with `AskCancelled`, but
-        only after the handler has stopped. If the answer arrives first, you get the answer as usual.
+        What happens to a request depends on how far it has got:
+
+        - If it is still in the target's mailbox, it is removed. Your `ask` fails with `NotBegun`.
+        - If the target is handling it, the target's handler gets the exception `Cancelled`. Once that handler has
+          stopped, your `ask` fails with `AskCancelled`.
+        - If the target answers before the cancellation takes effect, you get the answer as usual.
         """
         cell = self._cell
         if hasattr(timer, "__await__"):
@@ -897,13 +929,13 @@ class Actor:
     @overload
     def call(self, function: Callable[P, A], /, *values: P.args, **named: P.kwargs) -> Awaitable[A]: ...
     def call(self, function: Any = None, /, *values: Any, **named: Any) -> Awaitable[Any]:
-        """Run a coroutine of an asyncio library, or a function with these arguments, and wait for its result.
+        """Call an asyncio library from a handler, and wait for the result.
 
             response = await self.call(client.get(url))
             response = await self.call(client.get, url, timeout=5)
 
-        A handler is not an asyncio task, so it cannot await a library directly. The recording keeps the result, and a
-        replay does not run the function again. A durable actor uses `step` instead.
+        A handler is not an asyncio task, so it cannot await a library directly. zactor records the result, so a replay
+        does not run the function again. In a durable actor, use `self.step` instead of this method.
 
         Args:
             function: An awaitable, such as a coroutine, or a function to call as `function(*values, **named)`. It runs

@@ -239,8 +239,8 @@ class Commit(Change, frozen=True, tag="commit"):
 class Part(msgspec.Struct, frozen=True, array_like=True):
     """A source file for `compose` or `copy`, together with the version that the file must have.
 
-    If the `Stat.inode` of the file at `path` is not `expected`, the call raises `OtherVersion`. With `expected=None`,
-    any version is accepted.
+    Set `expected` to the file's `Stat.inode`, which identifies one version of the file. If the file at `path` has a
+    different version, the call raises `OtherVersion`. With `expected=None`, any version is accepted.
     """
 
     path: Path
@@ -694,21 +694,29 @@ class Begun(msgspec.Struct, frozen=True, array_like=True, tag="begun"):
 class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     """The metadata of a file, a folder or a symbolic link.
 
-    `name` is the last component of the path. `size` is in bytes: 0 for a folder, and the length of `target` for a
-    symbolic link. Only a file has a `checksum` and `attributes`, and only a symbolic link has a `target`.
-    `is_implied` marks a folder that was made only to hold a file, and that disappears with its last entry.
+    These fields describe the entry:
 
-    `inode` identifies one version of a file: each put or append makes a new inode. `id` identifies the file itself. It
-    stays the same through puts, appends and renames, and is never reused. `origin` lets you detect appends: if two
-    versions have the same `id` and `origin`, the file has only been appended to in between.
+    - `name`: The last component of the path.
+    - `size`: The size in bytes. It is 0 for a folder, and the length of `target` for a symbolic link.
+    - `checksum`, `attributes`: Only a file has these.
+    - `target`: Only a symbolic link has this.
+    - `is_implied`: True for a folder that was made only to hold a file. Such a folder disappears with its last entry.
+    - `ctime_ns`: The time of the last change of any kind.
+    - `owner`, `group`: None unless a mount has set them.
+    - `folders`: The number of subfolders of a folder.
+    - `is_read_only`: True within a snapshot.
+    - `hole_size`: How many bytes of a sparse file are in holes, and so take no space.
+    - `links`: The number of hard links. All hard links of a file have the same `Stat`, except for `name`.
 
-    If a metadata server runs a version of zactor without file ids, the fields from `id` to `xattrs` have their
-    default values.
+    These fields tell files and their versions apart:
 
-    `ctime_ns` is the time of the last change of any kind. `owner` and `group` are None unless a mount has set them.
-    `folders` is the number of subfolders of a folder. `is_read_only` is true within a snapshot. `hole_size` counts the
-    bytes of a file that are in holes, and so take no space. `links` is the number of hard links. All hard links of a
-    file have the same `Stat`, except for `name`.
+    - `id` identifies the file itself. It stays the same through puts, appends and renames, and is never reused.
+    - `inode` identifies one version of the file. Each put or append makes a new inode.
+    - `origin` lets you detect appends. If two versions have the same `id` and `origin`, the file has only been appended
+      to in between.
+
+    If a metadata server runs an old version of zactor without file ids, the fields declared from `id` to `xattrs` have
+    their default values.
 
     **`checksum` reliably reflects the content only if the file was stored by a single `put`**, or is a copy of such a
     file. Among such files, equal content gives equal checksums. Files of more than one chunk must also have been stored

@@ -355,7 +355,7 @@ def elect(
     With a value or a command, wait to become the leader, and lead while the command runs.
     """
     if value is not None and follow:
-        raise UserError("--follow only watches the election; leave it out to run for leader")
+        raise UserError("cannot run for leader with --follow, which only watches the election; leave out --follow")
 
     async def work(kv: KvClient) -> int:
         if value is not None:
@@ -615,7 +615,9 @@ def load_(
     from .cli_load import drive  # other commands do not need histories and their judges
 
     if reads + swaps > 1:
-        raise UserError(f"--reads {reads:g} and --swaps {swaps:g} add up to more than 1")
+        raise UserError(
+            f"--reads {reads:g} and --swaps {swaps:g} add up to more than 1, but they are fractions of all requests"
+        )
     asked_for = load.LoadSettings(
         clients=clients,
         keys=keys,

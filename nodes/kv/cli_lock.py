@@ -147,7 +147,10 @@ async def _keep_lease(lease: HeldLease) -> None:
         await asyncio.wait((keeping, ending), return_when=asyncio.FIRST_COMPLETED)
         if keeping.done():
             await keeping
-        raise LeaseLost(f"lease {lease.id} could not be kept alive for {lease.ttl_s:g} s")
+        raise LeaseLost(
+            f"lease {lease.id} could not be kept alive: no renewal succeeded within its time to live of "
+            f"{lease.ttl_s:g} s"
+        )
     finally:
         keeping.cancel()
         ending.cancel()

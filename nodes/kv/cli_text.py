@@ -59,7 +59,9 @@ def parse_condition(written: str) -> op.Condition:
     """Parse a condition: `KEY version|created|modified|lease|value =|!=|<|> EXPECTED`. Raises `UserError`."""
     words = _split(written)
     if len(words) != 4:
-        raise UserError(f"{written!r} is not a condition; write KEY version = 0, or KEY value != text")
+        raise UserError(
+            f"{written!r} is not a condition; expected four words, such as `KEY version = 0` or `KEY value != text`"
+        )
     key, target, relation, expected = words
     if target not in get_args(op.Target):
         raise UserError(f"{target!r} in {written!r} is not one of {', '.join(get_args(op.Target))}")
@@ -85,7 +87,10 @@ def parse_step(written: str) -> op.Step:
             return op.Get(typed(key))
         case ["range", key, end]:
             return op.Range(typed(key), typed(end))
-    raise UserError(f"{written!r} is not a step; expected put KEY VALUE, delete KEY [END], get KEY, range KEY END")
+    raise UserError(
+        f"{written!r} is not a step of a transaction; expected `put KEY VALUE`, `delete KEY [END]`, `get KEY` or "
+        "`range KEY END`"
+    )
 
 
 def open_range(key: bytes, end: bytes | None) -> str:

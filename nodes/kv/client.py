@@ -50,19 +50,25 @@ class LeaseLost(Failure):
 class KvClient:
     """A client that reads, changes and watches the keys of a store.
 
-    In a script, get one from `connect`. In an actor, write `KvClient(self, self.store)`: `door` is the actor or the
-    `AsyncClient` that sends the requests, and `targets` are the replicas of the store.
+    In a script, get one from `connect`. In an actor, write `KvClient(self, self.store)`. The first argument, `door`, is
+    the actor or `AsyncClient` that sends the requests. The second, `targets`, has the replicas of the store.
 
-    A method that takes `key` and `end` works on a range of keys. With `end=None`, the range is `key` alone. With
-    `end=b""`, it has all keys from `key` on. Otherwise it has the keys from `key` up to, but not including, `end`.
+    A method that takes `key` and `end` works on a range of keys:
+
+    - With `end=None`, the range is `key` alone.
+    - With `end=b""`, it has all keys from `key` on.
+    - Otherwise it has the keys from `key` up to, but not including, `end`.
 
     The `level` of a read says how fresh the answer must be: see `zactor.replication.Level`. With the level `bounded`,
     the answer is at most `bound_s` seconds old.
 
-    If the store refuses a request, the method raises that error, such as `NoLease`. A request that exceeds a limit
-    raises `TooMuch` before it is sent. If no answer comes, the client retries for `give_up_s` seconds. It then raises
-    `OutcomeUnknown` for a change that may have been made, and otherwise the error of the last attempt, such as
-    `ConnectionLost` or `Unavailable`.
+    A method can fail in these ways:
+
+    - If the request exceeds a limit, the method raises `TooMuch` without sending it.
+    - If the store refuses the request, the method raises the store's error, such as `NoLease`.
+    - If no answer comes, the client retries for `give_up_s` seconds, and then gives up. If the request may have changed
+      the store, the method raises `OutcomeUnknown`. Otherwise it raises the error of the last attempt, such as
+      `ConnectionLost` or `Unavailable`.
     """
 
     _renewals_ns: dict[int, int] | None = None  # when each lease was last renewed, the latest last
@@ -76,7 +82,8 @@ class KvClient:
     def revision(self) -> int:
         """The highest revision that this client has seen in an answer.
 
-        If the store's state is deleted, the store gets a new cluster id (`origin`), and this number is reset.
+        A revision is a number that the store increases with each change. If the store's state is deleted, this property
+        is reset, and the property `origin` changes.
         """
         return self._session._seen
 
@@ -224,7 +231,8 @@ class KvClient:
     ) -> Awaitable[Any]:
         """Send any query to the store, such as a `Get` or a `Range`.
 
-        The result is `take(answer)`. By default, `take` returns the store's answer unchanged.
+        Awaiting the result gives the store's answer. To convert the answer first, pass a function as `take`: you then
+        get `take(answer)`.
         """
         if question.__class__ is not op.Get or not 0 < len(question.key) <= op.KEY_SIZE_MAX:
             check_limits(question)
@@ -270,10 +278,13 @@ class KvClient:
         return _revisions(watch, Watcher(self._session, watch), to_seconds(wait_s))
 
     async def changed(self, watch: op.WatchFrom, wait_s: TimeSpan) -> bool:
-        """Return whether any key in the range of `watch` has changed since the revision `watch.start`.
+        """Return whether any key in a range has changed since a given revision.
 
-        If no key has changed yet, wait up to `wait_s` for a change. The result is also True if the store no longer has
-        the changes since that revision.
+        The argument `watch` names a range of keys, and has the revision in `watch.start`. If no key has changed yet,
+        wait up to `wait_s` for a change.
+
+        If the store's history no longer reaches back to `watch.start`, a change cannot be ruled out, so the result is
+        True.
         """
         check_limits(watch)
         self._warn_if_empty(watch.key, watch.end)
@@ -293,7 +304,7 @@ class KvClient:
         return granted
 
     def keep_alive(self, lease: int) -> Awaitable[op.Granted]:
-        """Renew a lease, so that its whole TTL begins again. Raises `NoLease`."""
+        """Renew a lease, so that its whole time to live begins again. Raises `NoLease` if there is no such lease."""
         asked_ns = self.door.now_ns()
 
         def note(renewed: op.Granted) -> op.Granted:
@@ -307,11 +318,11 @@ class KvClient:
         return _Answer(self.change(op.KeepAlive(lease)), note)
 
     def revoke(self, lease: int) -> Awaitable[op.Deleted]:
-        """End a lease and delete its keys. Raises `NoLease`."""
+        """End a lease and delete its keys. Raises `NoLease` if there is no such lease."""
         return self.change(op.Revoke(lease))
 
     def leased(self, lease: int) -> Awaitable[op.Lease]:
-        """Return the TTL, the remaining time and the keys of a lease. Raises `NoLease`."""
+        """Return the TTL, the remaining time and the keys of a lease. Raises `NoLease` if there is no such lease."""
         return self.question(op.GetLease(lease))
 
     async def hold(self, ttl_s: TimeSpan) -> HeldLease:
@@ -326,10 +337,12 @@ class KvClient:
         return self.question(op.GetStatus(), level=level)
 
     async def rewind(self, revision: int) -> None:
-        """Make the store's revisions jump above `revision`. Call this before you load the keys of an exported store.
+        """Prepare this store for loading the keys that were exported from another store.
 
-        Pass the last revision of the exported store, so that none of its revisions or fencing tokens is used again.
-        Running watches raise `Compacted`.
+        Pass the last revision of the exported store as `revision`. This store's revision counter then jumps forward
+        past that number, so that no revision or fencing token of the exported store is used again.
+
+        Any watch that is running on this store raises `Compacted`.
         """
         await self._session.ask(Rewind(given=revision))
 
@@ -401,12 +414,15 @@ class HeldLease:
             except (*RETRIED, OutcomeUnknown) as error:  # a renewal may be made twice
                 if not self.left_s:
                     self._is_over = True
-                    raise LeaseLost(f"lease {self.id} could not be kept alive for {self.ttl_s} s: {error}") from error
+                    raise LeaseLost(
+                        f"lease {self.id} could not be kept alive, since no renewal succeeded within its time to live "
+                        f"of {self.ttl_s} s: {error}"
+                    ) from error
 
     async def ended(self) -> None:
-        """Wait until `left_s` is 0, which means that the lease may have expired.
+        """Wait until the lease may have expired, which is when the property `left_s` reaches 0.
 
-        This method can notice the expiry before `keep` raises `LeaseLost`.
+        Use this to stop your work in time: it can return before the method `keep` raises `LeaseLost`.
         """
         while left_s := self.left_s:
             await self.client.door.sleep(left_s)
@@ -497,7 +513,8 @@ def _check_transaction(transaction: op.Transaction) -> None:
         raise op.TooMuch(f"a transaction may have at most {op.CONDITIONS_MAX} conditions, but this one has {count}")
     if (count := max(len(transaction.success), len(transaction.failure))) > op.STEPS_MAX:
         raise op.TooMuch(
-            f"a transaction may have at most {op.STEPS_MAX} steps for each outcome, but this one has {count}"
+            f"a transaction may have at most {op.STEPS_MAX} steps in each of `success` and `failure`, but this "
+            f"one has {count}"
         )
     for part in (*transaction.conditions, *transaction.success, *transaction.failure):
         _check_fields(part)
@@ -517,7 +534,7 @@ def _check_fields(request: Any) -> None:
         if isinstance(number, int) and not 0 <= number <= NUMBER_MAX:
             raise op.TooMuch(f"a revision or a version must be between 0 and {NUMBER_MAX}, but is {number}")
     if isinstance(request, op.Delete | op.Range) and not 0 <= request.limit <= op.PAGE_KEYS_MAX:
-        raise op.TooMuch(f"the limit may be at most {op.PAGE_KEYS_MAX} keys, but is {request.limit}")
+        raise op.TooMuch(f"the argument `limit` may be at most {op.PAGE_KEYS_MAX} keys, but is {request.limit}")
     least = 0 if isinstance(request, op.Put | op.CompareAndSet) else 1  # a put may have no lease
     if not least <= getattr(request, "lease", 1) <= NUMBER_MAX:
         raise op.NoLease(f"there is no lease {request.lease}: that is not a valid lease id")

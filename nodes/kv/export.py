@@ -104,7 +104,9 @@ def _checked(head: FirstLine, name: str) -> FirstLine:
         hint = "use the zactor that wrote it"
         if head.zactor:
             hint += f": {head.zactor}"
-        raise UserError(f"{name}:1: the file has format {head.zactor_kv}, but this version reads {FORMAT}; {hint}")
+        raise UserError(
+            f"{name}:1: the file has format {head.zactor_kv}, but this version reads only format {FORMAT}; {hint}"
+        )
     if not 0 <= head.revision <= FLOOR_MAX:
         raise UserError(f"{name}:1: revision: expected 0 to {FLOOR_MAX}, found {head.revision}")
     return head

@@ -128,7 +128,9 @@ def _not_older_than_bound(operations: Sequence[Operation]) -> None:
 def _check_not_older(read: Operation, seen: Operation) -> None:
     if revision_of(read) < revision_of(seen):
         raise Wrong(
-            f"a read saw revision {revision_of(read)}, but should have seen at least {revision_of(seen)}", read, seen
+            f"stale read: a read saw revision {revision_of(read)}, but should have seen at least {revision_of(seen)}",
+            read,
+            seen,
         )
 
 
@@ -307,7 +309,10 @@ def _check_watches(operations: Sequence[Operation]) -> None:
         for change in own[asked.client, asked.call.key]:
             if (change.completed or 0) < asked.invoked and revision_of(change) >= start:
                 raise Wrong(
-                    f"`changed` has missed the client's change at revision {revision_of(change)}", asked, change
+                    "`KvClient.changed` has missed a change: it returned False, although the same client had changed "
+                    f"the key at revision {revision_of(change)}",
+                    asked,
+                    change,
                 )
 
 
@@ -331,14 +336,15 @@ def _check_beginnings(operations: Sequence[Operation], own: Mapping[tuple[str, s
         first = revision_of(each)  # a `watch_now` ends at its first changes, so this is their revision
         if newest is not None and first <= revision_of(newest):
             raise Wrong(
-                f"a watch for new changes got revision {first}, which was acknowledged before the watch began",
+                f"a watch for new changes got an old change: revision {first} was acknowledged before the watch began",
                 each,
                 newest,
             )
         for change in own.get((each.client, each.call.key), ()):
             if change.invoked > each.invoked and revision_of(change) < first:
                 raise Wrong(
-                    f"a watch for new changes missed the client's later change at revision {revision_of(change)}",
+                    f"a watch for new changes missed revision {revision_of(change)}, which the same client wrote after "
+                    "it had started the watch",
                     each,
                     change,
                 )
@@ -373,7 +379,12 @@ def _tokens_grow(holds: Sequence[Operation]) -> None:
     for hold in holds:
         count = bisect_right(ends, hold.invoked)
         if count and _token(highest[count - 1]) >= _token(hold):
-            raise Wrong(f"token {_token(hold)} is not higher than that of an earlier holder", hold, highest[count - 1])
+            raise Wrong(
+                f"a lock's fencing tokens must increase, but token {_token(hold)} is not higher than that of an "
+                "earlier holder",
+                hold,
+                highest[count - 1],
+            )
 
 
 def _one_is_sure(holds: Sequence[Operation], released: Mapping[int, int]) -> None:
@@ -392,7 +403,7 @@ def _one_is_sure(holds: Sequence[Operation], released: Mapping[int, int]) -> Non
         expiry_ns = begin_ns + left_ms * 1_000_000 - drift_ns
         end_ns = min(expiry_ns, released.get(token, expiry_ns))
         if last is not None and begin_ns < min(last_end_ns, end_ns):
-            raise Wrong("two clients are sure that they hold the lock", last, hold)
+            raise Wrong("two clients are sure that they hold the lock at the same time", last, hold)
         if end_ns > last_end_ns:
             last = hold
             last_end_ns = end_ns

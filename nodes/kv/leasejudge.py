@@ -91,8 +91,10 @@ class _Lease:
             lived_ns = (first.ended_ns or 0) - last.invoked_ns
             numerator, denominator = SOONER
             if lived_ns * numerator < self.ttl_ns * denominator:
-                since = f"{lived_ns / 1e6:.0f} ms after it was asked for, or kept alive"
-                raise Wrong(f"lease {self.id} of {self.ttl_ns // 1000000} ms expired {since}", last, first)
+                since = f"{lived_ns / 1e6:.0f} ms after it was requested or last renewed"
+                raise Wrong(
+                    f"lease {self.id} should last {self.ttl_ns // 1000000} ms, but expired {since}", last, first
+                )
 
     def ends(self) -> Iterator[_Sighting]:
         """Yield the revisions at which the lease is known to have ended, each with its last renewal."""

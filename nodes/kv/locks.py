@@ -43,7 +43,8 @@ class Lock:
     Create a separate `Lock` object for each task. Locks with the same name exclude each other, even if they have the
     same lease.
 
-    To be sure that you still hold the lock, check `lease.left_s`, or add `condition` to your transactions.
+    You lose the lock if the lease expires. While `lock.lease.left_s` is above 0, the lease has not expired. To make a
+    transaction succeed only while you hold the lock, add `lock.condition` to its conditions.
     """
 
     _token = 0  # the create revision of this handle's key, from the acquisition until the release
@@ -198,7 +199,9 @@ class Lock:
         """Return the item of this handle's key. Raises `LeaseLost` if the key was deleted or abandoned."""
         own = await self._client.get(self._key)
         if self.lease.lock_keys.is_abandoned(self._key):
-            raise LeaseLost(f"the lock {self.name!r} was released while this task waited for it")
+            raise LeaseLost(
+                f"cannot acquire the lock {self.name!r}: this `Lock` object was released while this task waited for it"
+            )
         if own is None or own.created != created:
             self._token = 0
             cause = f"the lease {self.lease.id} ended" if own is None else "its key got another revision"
@@ -271,8 +274,10 @@ async def observe(client: KvClient, name: bytes) -> AsyncIterator[op.Item | None
 class Election:
     """One candidate in a leader election.
 
-    The candidates compete for a `Lock` with this `name`, and the one that holds the lock is the leader. All clients can
-    read the value that the leader has passed to `campaign` or `proclaim`.
+    The candidates compete for a `Lock` with this `name`, and the one that holds the lock is the leader.
+
+    The leader publishes a value, such as its address, which all clients can read. The method `campaign` sets this
+    value, and `proclaim` changes it.
     """
 
     def __init__(self, name: bytes, lease: HeldLease) -> None:
@@ -295,7 +300,7 @@ class Election:
         return await self.lock.acquire(value, wait_s)
 
     async def proclaim(self, value: bytes) -> None:
-        """Change the leader's value. Raises `LeaseLost` when this client is no longer the leader."""
+        """Change the value that this leader publishes. Raises `LeaseLost` if it is no longer the leader."""
         await self.lock.change_value(value)
 
     async def resign(self) -> None:

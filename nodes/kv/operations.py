@@ -126,10 +126,13 @@ def check_size(key: bytes, value: bytes) -> None:
 class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A key with its value and its metadata, like etcd's `KeyValue`.
 
-    `created` and `modified` are the revisions of the key's creation and of its last change. `version` counts the puts
-    since the creation, from 1. `lease` is 0 for a key without a lease.
+    - `created`: The store's revision when the key was created.
+    - `modified`: The store's revision when the key was last changed.
+    - `version`: 1 for a new key. Each further put adds 1.
+    - `lease`: The id of the key's lease, or 0 if it has none.
 
-    In a watch, an item with `version` 0 is a tombstone: the key was deleted at `modified`, and `created` is 0.
+    A watch reports a deleted key as an item whose `version` and `created` are 0 (a tombstone). Its `modified` is the
+    revision of the deletion.
     """
 
     key: bytes
@@ -184,8 +187,10 @@ class Condition(msgspec.Struct, frozen=True, array_like=True):
 
     `target` selects the property: the key's value, its version, one of its revisions, or its lease.
 
-    If the key does not exist, its version, revisions and lease count as 0. A comparison of its value is then true only
-    for the relation `!=`.
+    If the key does not exist:
+
+    - Its version, revisions and lease count as 0.
+    - A condition on its value is true if the relation is `!=`, and false otherwise.
     """
 
     key: Key

@@ -30,7 +30,11 @@ def judge_revisions(operations: Sequence[Operation]) -> Verdict:
         _check_growth([each for each in answered if each.call.function == "acquire"], "token")
         for watch in answered:
             if watch.call.function == "watch" and revision_of(watch) - watch.call.arguments[0] > GAP_MAX:
-                raise Wrong("a watch continued, although the store was set back to an earlier state", watch)
+                raise Wrong(
+                    "a watch continued, although the store was set back to an earlier state; the watch should have "
+                    "raised `Compacted`",
+                    watch,
+                )
     except Wrong as wrong:
         return wrong.verdict
     return Verdict("ok", f"{len(changes)} changes: nothing is wrong")
@@ -63,7 +67,8 @@ def _check_growth(operations: Iterable[Operation], what: str) -> None:
         if place == operation.invoked:
             if highest is not None and number <= revision_of(highest):
                 raise Wrong(
-                    f"{what} {number} is not higher than {revision_of(highest)}, which was issued earlier",
+                    f"{what}s must increase, but {what} {number} is not higher than {revision_of(highest)}, which was "
+                    "issued earlier",
                     highest,
                     operation,
                 )

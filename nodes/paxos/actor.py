@@ -32,7 +32,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
     - `election_timeout`: How long the leader must be silent before another peer runs for leader.
     - `lease`: How long a client may be silent before its session ends.
     - `snapshot_bytes`: How much the log grows before the peer takes the next snapshot.
-    - `keep_bytes`: How much of the log before a snapshot is kept, so that slow peers can catch up.
+    - `keep_bytes`: How much of the old log the peer keeps after taking a snapshot, so that slow peers can catch up.
     - `phase1`, `phase2`: How many acceptors make a quorum in each phase. The default, 0, means a majority.
     """
 
@@ -54,7 +54,10 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
     async def recover(self, message: Recover) -> Survived:  # noqa: ARG002
         """Go on as the only acceptor of a new lineage. Raises `Refused`, `DiskFull`."""
         if not self.is_proposer:
-            raise Refused(f"{self.ref.name} is a learner, so it cannot become the leader; recover a replica instead")
+            raise Refused(
+                f"{self.ref.name} is a learner, so it cannot become the leader of the recovered group; recover a "
+                "replica instead"
+            )
         await self._member_parts.founding.recover(self._stand_alone)
         return Survived(self.applied_index, self._member_parts.log_service.time_of_day_ns)
 

@@ -29,11 +29,12 @@ class Quorums(msgspec.Struct, frozen=True, array_like=True):
             )
         for name, size in (("phase1", self.phase1), ("phase2", self.phase2)):
             if not 1 <= size <= count:
-                raise UserError(f"{name}: expected a quorum of 1 to {count} of {count} acceptors, found {size}")
+                raise UserError(f"{name}: expected a quorum of 1 to {count} (the number of acceptors), found {size}")
         if self.phase1 + self.phase2 <= count:
             raise UserError(
-                f"quorums of {self.phase1} and {self.phase2} of {count} acceptors need not intersect, so two values "
-                f"could be chosen: expected phase1 + phase2 > {count}, such as phase1 = {count + 1 - self.phase2}"
+                f"the quorums are too small: among {count} acceptors, quorums of {self.phase1} and {self.phase2} need "
+                "not intersect, so two values "
+                f"could be chosen; expected phase1 + phase2 > {count}, such as phase1 = {count + 1 - self.phase2}"
             )
 
     def has_phase1(self, names: Iterable[str]) -> bool:

@@ -190,7 +190,10 @@ class Reconfiguring:
             self._parts.core_driver.go_on()
         while not self._are_there(quorums) or regrouping.awaited:
             if actor.now_ns() > until_ns:
-                raise Unavailable("the new acceptors were proposed, but the leader is still waiting for their promises")
+                raise Unavailable(
+                    "the change of acceptors is not complete yet: the leader is still waiting for the new "
+                    "acceptors to answer"
+                )
             await actor.sleep(LOOK_S)
         await self._until_saved(until_ns)
         return tuple(map(self._parts.roster.node_of, quorums.acceptors))
@@ -208,7 +211,10 @@ class Reconfiguring:
             if not late:
                 return
             if actor.now_ns() > until_ns:
-                raise Unavailable(f"the acceptors were changed, but {', '.join(late)} still needs the old acceptors")
+                raise Unavailable(
+                    f"the acceptors were changed, but {', '.join(late)} has not saved that change yet; keep the old "
+                    "acceptors running"
+                )
             await actor.sleep(LOOK_S)
         raise actor.not_leader()  # the client asks the next leader, which knows the progress of the replicas
 
@@ -229,7 +235,8 @@ class Reconfiguring:
             progress = actor.core.leadership.progress.get(node)
             if progress is not None and progress.arrived + BEHIND_MAX < actor.core.slots.chosen:
                 raise Refused(
-                    f"{node} has not caught up yet: it has received the log only up to slot {progress.arrived}"
+                    f"cannot change the acceptors, since {node} has not caught up yet: it has received the log only up "
+                    f"to slot {progress.arrived}"
                 )
 
     async def _quorums(self, nodes: Sequence[str]) -> Quorums:
@@ -247,9 +254,9 @@ class Reconfiguring:
         try:
             peer = await actor.ask(self._parts.roster.ref_of(node), Hello(), timeout_s=ASK_S)
         except Failure as error:
-            raise Refused(f"{node} did not report its identity: {error}") from error
+            raise Refused(f"cannot change the acceptors, since {node} did not report its identity: {error}") from error
         if peer.lineage != actor.lineage:
-            raise Refused(f"{node} is not in this group yet")
+            raise Refused(f"cannot change the acceptors, since {node} is not in this group yet")
         # The identity of a renamed node begins with its former name, which only its answers to the leader show.
         progress = actor.core.leadership.progress.get(node) if actor.core.leadership else None
         if progress is not None and progress.acceptor.endswith(new_identity("", peer.token)):

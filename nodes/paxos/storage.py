@@ -149,7 +149,10 @@ class PaxosStorage(LogFiles[PaxosHead]):
         missing = [slot for slot in range(head.index + 1, chosen + 1) if slot not in accepted]
         if missing:
             cause = f": {SNAPSHOT}{self.snapshot_number} may be an older one" if self.snapshot_number else ""
-            raise UnusableLog(f"slot {missing[0]} was chosen, but is missing from the journals{cause}")
+            raise UnusableLog(
+                f"this peer's log is incomplete: the value of slot {missing[0]} was chosen, but is missing from the "
+                f"journals{cause}"
+            )
         tail = tuple([each for slot, each in sorted(accepted.items()) if slot > head.index])
         self._facts = (promised.number, *_UNUSED_FACTS)
         await self._note_doubt(is_lost=bool(lost_end), is_torn=bool(torn_size))
@@ -195,8 +198,9 @@ class PaxosStorage(LogFiles[PaxosHead]):
             phase1, phase2 = begin.phases
             found1, found2 = self._phases
             raise UserError(
-                f"phase1, phase2: this group began with {phase1} and {phase2}, but the settings are now {found1} and "
-                f"{found2}; set them back, since other quorum sizes could miss a chosen value"
+                f"phase1, phase2: the quorum sizes cannot change: this group began with {phase1} and {phase2}, but the "
+                f"settings are now {found1} and "
+                f"{found2}; set them back, or the group could lose committed values"
             )
         return [self._decoded(_decode_record, payload, self._journal.file) for payload in payloads[1:]]
 
@@ -220,7 +224,8 @@ class PaxosStorage(LogFiles[PaxosHead]):
         await self._length.begin_doubt(EndDoubt.LOST)
         if not self._length.is_written:
             raise DiskFull(
-                f"{journal.file} has a gap that cannot be repaired: no disk space to write the file `{LENGTH}`"
+                f"cannot repair a gap in {journal.file}: the repair must write the file `{LENGTH}`, but the "
+                "disk is full"
             )
         await self._disk.sync_folder()  # the file `length` may be new
         await journal.cut(hole.offset)

@@ -36,7 +36,7 @@ def message_of(frames: Sequence[bytes], kind: Any, tolerated: list[words.WrongVa
     `tolerated` gets the errors in spite of which the message is taken: see `zactor.values.converting`.
     """
     if len(frames) != 2:
-        raise ValueError(f"expected 2 frames, a key and a JSON object, found {len(frames)}")
+        raise ValueError(f"expected 2 frames (a key and a JSON object), found {len(frames)}")
     fields = _decode_fields(frames[1])
     types = _types_of(kind)
     if "key" in types:

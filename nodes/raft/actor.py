@@ -75,7 +75,7 @@ class RaftPeer(ServingMember[Raft]):
     - `election_timeout`: How long the leader must be silent before another peer runs for leader.
     - `lease`: How long a client may be silent before its session ends.
     - `snapshot_bytes`: How much the log grows before the peer takes the next snapshot.
-    - `keep_bytes`: How much of the log before a snapshot is kept, so that slow peers can catch up.
+    - `keep_bytes`: How much of the old log the peer keeps after taking a snapshot, so that slow peers can catch up.
     - `explain`: Log the meaning of each message, with its section in the Raft paper. This is meant for learning, and is
       too slow for real load.
     """

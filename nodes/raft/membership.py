@@ -221,7 +221,9 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
     def _plan(self, *, going: AbstractSet[str] = frozenset(), coming: AbstractSet[str] = frozenset()) -> MembershipPlan:
         planned = self._actor.regrouping.plan(going=going, coming=coming)
         if planned is None:
-            raise Refused(f"{NOT_NOW}: the leader is asking its peers which nodes were removed")
+            raise Refused(
+                f"{NOT_NOW}: the leader is asking its peers which nodes were removed earlier; try again shortly"
+            )
         return planned
 
     def _check_removal(self, node: str) -> None:

@@ -72,7 +72,11 @@ class Transfers:
         if node in self._parts.disk_space.full_nodes:
             because = "its disk is full"
         elif not is_alive and not progress.round and actor.now_ns() - progress.heard_ns < timeout_ns:
-            raise NotLeader(f"{actor.own_name} was just elected, and {node} has not answered yet", actor.own_name)
+            raise NotLeader(
+                f"cannot transfer the leadership yet: {actor.own_name} was just elected, and {node} has not "
+                "answered yet",
+                actor.own_name,
+            )
         elif not is_alive:
             because = "it does not answer the leader; start it first"
         elif lack := actor.regrouping._lack(node):

@@ -169,7 +169,7 @@ def test_a_node_that_is_away_becomes_no_acceptor(stage: Simulated, how: str) -> 
 
     said, took_s, held_s = command(peers, "reconfigure", f"{peers.leader()} {away}")
 
-    assert f"failed: {away} did not report its identity" in said
+    assert f"failed: cannot change the acceptors, since {away} did not report its identity" in said
     assert (took_s < AWAY_S, held_s) == (True, 0.0)
 
 

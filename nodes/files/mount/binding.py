@@ -451,7 +451,9 @@ class FuseCalls:
         if not self._allows_others:
             if owner not in (None, self._uid) or group not in (None, self._gid):
                 raise OSError(
-                    errno.EPERM, "without --allow-other, all files belong to the user who mounted the file system"
+                    errno.EPERM,
+                    "cannot change the owner or group: without --allow-other, all files belong to the user who "
+                    "mounted the file system",
                 )
             owner = group = None
         time_ns = None

@@ -112,5 +112,7 @@ def local_folder(home: Home) -> Path:
         folder.mkdir(0o700, parents=True, exist_ok=True)
     except OSError as error:
         fix = "set XDG_CACHE_HOME to a folder on a local disk"
-        raise UserError(f"cannot use {folder} for the changes of open files: {error.strerror}; {fix}") from None
+        raise UserError(
+            f"cannot create {folder}, where the mount buffers writes to open files: {error.strerror}; {fix}"
+        ) from None
     return folder

@@ -431,7 +431,8 @@ class MountedFiles:
             del self._losses[file.era, file.stat.id]
             raise OSError(
                 errno.EIO,
-                "changes that were written to an earlier memory mapping of this file were not stored",
+                "this file has lost data: a program wrote to it through mmap, and the mount could not store "
+                "those writes",
                 str(file.node),
             )
 

@@ -46,10 +46,10 @@ def require_fuse() -> None:
     require_linux("zactor fs mount", "use `zactor fs s3` with `rclone mount`")
     if shutil.which(UNMOUNTER) is None:
         command = next((each for name, each in INSTALLERS.items() if shutil.which(name)), INSTALLERS["apt-get"])
-        raise UserError(f"zactor fs mount needs FUSE 3, which is not installed: sudo {command}")
+        raise UserError(f"zactor fs mount needs FUSE 3, which is not installed; install it with: sudo {command}")
     if not DEVICE.exists():
         fix = f"sudo modprobe fuse; a container needs --device {DEVICE} --cap-add SYS_ADMIN"
-        raise UserError(f"zactor fs mount needs {DEVICE}, which is missing: {fix}")
+        raise UserError(f"zactor fs mount needs {DEVICE}, which is missing; run: {fix}")
     if not os.access(DEVICE, os.R_OK | os.W_OK):
         raise UserError(f"zactor fs mount needs {DEVICE}, which this user may not open; ask your administrator")
 

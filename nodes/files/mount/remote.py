@@ -91,7 +91,9 @@ class Remote:
     def check_era(self, era: int, subject: object) -> None:
         """Raise ESTALE for what was found before a restore. The root has the era 0, and is never stale."""
         if era and era != self.era:
-            raise OSError(errno.ESTALE, "the file system was restored or replaced", str(subject))
+            raise OSError(
+                errno.ESTALE, "the file system was restored or replaced; open this file or folder again", str(subject)
+            )
 
     def guard(self, era: int) -> Guard:
         """Return the guard for a change to what was found in `era`. Raises EIO if the mount has lost its locks."""
@@ -172,7 +174,8 @@ class Remote:
             if not await self.metadata.has_format():
                 raise OSError(
                     number,
-                    "all metadata servers must run 0.6 or later, but some are older or have not answered",
+                    "to use hard links or extended attributes, all metadata servers must run 0.6 or later, but some "
+                    "are older or have not answered",
                     str(subject),
                 )
 

@@ -45,7 +45,7 @@ class AccessKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Raise `AccessDenied` unless this access key has a right for the object `key`, or for the key prefix `key`."""
         below = self.below.strip("/")
         if right not in self.may or (below and not f"{bucket}/{key}".startswith(f"{below}/")):
-            raise S3Error("AccessDenied", f"this key may not {right} {bucket}/{key}")
+            raise S3Error("AccessDenied", f"this access key may not {right} {bucket}/{key}")
 
 
 ANYBODY = AccessKey("")
@@ -74,7 +74,9 @@ def keys_of(text: str, where: str) -> dict[str, AccessKey]:
     try:
         names = msgspec.convert(YAML(typ="base").load(text) or {}, dict[str, dict[str, object]])
         if any(entry.keys() - set(AccessKey.__struct_fields__) for entry in names.values()):
-            raise UserError(f"{where}: a key has an unknown field; {form}")  # the field's name may be part of a secret
+            raise UserError(
+                f"{where}: an access key has an unknown field; {form}"
+            )  # the field's name may be part of a secret
         return msgspec.convert(names, dict[Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]+$")], AccessKey])
     except YAMLError as problem:
         line = getattr(getattr(problem, "problem_mark", None), "line", 0) + 1

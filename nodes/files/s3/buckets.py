@@ -22,7 +22,7 @@ BUCKETS_MAX = 10_000
 """The most buckets in one page of a listing, as in S3."""
 
 ADDRESS_HINT = (
-    "the address of an object is /BUCKET/KEY. For the bucket in the name of the host, add the rest of that name to the "
+    "the address of an object is /BUCKET/KEY. If your client uses host names such as BUCKET.DOMAIN, add DOMAIN to the "
     "gateway's `domains`, or set the client to path style"
 )
 
@@ -165,7 +165,7 @@ async def list_object_versions(request: S3Request) -> None:
     if version:
         check_version(version)
         if not after:
-            raise bad_argument("version-id-marker", version, "a key-marker in the same request")
+            raise bad_argument("version-id-marker", version, "an empty value (since the request has no key-marker)")
     more = fields(VersionId="null", IsLatest=True) + group("Owner", OWNER)
     page, listed = await _list_page(request, after, "Version", more)
     about = fields(KeyMarker=encode_parameter(request, after), VersionIdMarker=version)

@@ -152,7 +152,11 @@ def check_promised(headers: Mapping[str, str]) -> None:
     given = [name for name in CHECKSUMS if name in headers or name == trailer]
     if promised not in given:
         code = "BadDigest" if given else "InvalidRequest"
-        raise S3Error(code, f"{SDK_ALGORITHM} announces {promised}, but the request has no such header or trailer")
+        raise S3Error(
+            code,
+            f"the checksum is missing: because of its header {SDK_ALGORITHM}, the request needs a header or trailer "
+            f"named {promised}",
+        )
 
 
 def without_guesses(presigned: dict[str, str]) -> dict[str, str]:

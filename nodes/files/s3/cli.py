@@ -108,7 +108,7 @@ def _read_pipes(keys: Path | None, *pems: Path | None) -> dict[Path | None, str]
             raise UserError(f"{name}: cannot be read: {error.strerror}") from None
         if not content.strip() or len(content) > SECRET_SIZE_MAX:
             found = f"more than {format_size(SECRET_SIZE_MAX)}" if content.strip() else "nothing"
-            raise UserError(f"{name}: expected {'keys' if path == keys else 'a text in PEM'}, found {found}")
+            raise UserError(f"{name}: expected {'keys' if path == keys else 'text in PEM format'}, found {found}")
         texts[path] = decode_text(content, name)
     return texts
 

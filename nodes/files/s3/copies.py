@@ -44,7 +44,7 @@ def _source_of(request: S3Request) -> tuple[str, str]:
     written, _, query = request.head.headers[SOURCE].partition("?")
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name != "versionId":
-            raise bad_argument(SOURCE, f"?{query}", "a key in which ? is written as %3F")
+            raise bad_argument(SOURCE, f"?{query}", "only versionId after '?' (write %3F for a '?' in an object key)")
         check_version(value)
     bucket, key = place_of(written.encode("latin-1").decode(errors="replace"))
     if not key:
@@ -160,7 +160,10 @@ async def _refuse_same_file(request: S3Request, path: str, found: Stat) -> None:
             return
         side = StoredSide(request.files)  # two hard links are two keys, and each may go without the other
         if found.links == 1 or await side.place(path, True) == await side.place(path_of(*_source_of(request)), True):
-            raise S3Error("InvalidRequest", "the source and the target are the same file, because of a link")
+            raise S3Error(
+                "InvalidRequest",
+                "cannot copy an object onto itself: a link makes the source and the target the same file",
+            )
 
 
 def _replaces_headers(headers: Mapping[str, str]) -> bool:
@@ -169,7 +172,9 @@ def _replaces_headers(headers: Mapping[str, str]) -> bool:
         if headers.get(name, "") not in ("", "COPY", "REPLACE"):
             raise bad_argument(name, headers[name], "COPY or REPLACE")
     if f"{SOURCE}-range" in headers:
-        raise bad_argument(f"{SOURCE}-range", headers[f"{SOURCE}-range"], "no such header outside of UploadPartCopy")
+        raise bad_argument(
+            f"{SOURCE}-range", headers[f"{SOURCE}-range"], "no range (only UploadPartCopy can copy a range)"
+        )
     return headers.get("x-amz-metadata-directive") == "REPLACE"
 
 

@@ -75,10 +75,10 @@ def parsed(content: bytes, name: str) -> Element:
     """Parse an XML document whose root must be `name`. Namespace prefixes are dropped. Raises `S3Error`."""
 
     def refuse(*_about: object) -> None:
-        raise S3Error("MalformedXML", "a document may not have a DOCTYPE or entities")
+        raise S3Error("MalformedXML", "the XML body may not have a DOCTYPE or entities")
 
     if content.count(b"<") > 2 * ELEMENTS_MAX:
-        raise S3Error("MalformedXML", f"a document may have at most {ELEMENTS_MAX} elements")
+        raise S3Error("MalformedXML", f"the XML body may have at most {ELEMENTS_MAX} elements")
     builder = TreeBuilder()
     parser = expat.ParserCreate()
     parser.StartDoctypeDeclHandler = refuse

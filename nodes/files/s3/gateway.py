@@ -112,7 +112,10 @@ class S3Gateway:
         """
         for name, known in ((call, ["", *(each.name for each in CALLS.values())]), (code, list(STATUS))):
             if name not in known:
-                raise Refused(f"expected one of {', '.join(filter(None, known))}; found {name!r}")
+                raise Refused(
+                    "cannot inject the error, since the S3 call or error code is unknown: expected one of "
+                    f"{', '.join(filter(None, known))}; found {name!r}"
+                )
         self._injected_errors[call] = (times, code)
 
     # --- requests
@@ -209,7 +212,9 @@ class S3Gateway:
         is_page = "origin" in head.headers or head.headers.get("sec-fetch-site") == "cross-site"
         if is_page and not self._origins.allows(head.headers.get("origin", "")):
             raise S3Error(
-                "AccessDenied", "this origin is not allowed (CORS); add it to the gateway's `origins`, or set up keys"
+                "AccessDenied",
+                "the request comes from a web page whose origin is not allowed (CORS); add that origin to the "
+                "gateway's setting `origins`, or set up access keys",
             )
 
     def _raise_injected_error(self, name: str) -> None:

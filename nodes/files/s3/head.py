@@ -125,7 +125,9 @@ def check_new_bucket(name: str) -> None:
     """Raise `S3Error` unless AWS would give a new bucket this name."""
     if not _NEW_BUCKET.fullmatch(name):
         raise S3Error(
-            "InvalidBucketName", "expected 3 to 63 lowercase letters, digits, dots and dashes", BucketName=name
+            "InvalidBucketName",
+            "invalid bucket name: expected 3 to 63 lowercase letters, digits, dots and dashes",
+            BucketName=name,
         )
     if found := _RESERVED.search(name):
         text = f"S3 allows no {found[0]!r} at this place in the name of a new bucket"
@@ -173,7 +175,7 @@ def number_of(text: str, name: str) -> int:
 def check_version(version: str) -> None:
     """Raise `S3Error` unless a version id is `null`, the only version in a bucket without versioning."""
     if version != "null":
-        raise bad_argument("versionId", version, "null, since buckets have no versions here")
+        raise bad_argument("versionId", version, "'null' (this gateway does not support versioning)")
 
 
 def is_header(name: str, value: str) -> bool:

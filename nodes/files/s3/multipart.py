@@ -221,7 +221,7 @@ def _named_parts(asked: Sequence[Element], stored_parts: Mapping[str, Stat], upl
             raise S3Error("InvalidPart", text, UploadId=upload, PartNumber=int(name), ETag=_etag_in(each))
         parts.append(stored_parts[name])
     if not parts:
-        raise S3Error("MalformedXML", "expected at least one part")
+        raise S3Error("MalformedXML", "cannot complete the multipart upload: expected at least one part")
     small = next((each for each in parts[:-1] if each.size < PART_SIZE_MIN), None)
     if small is not None:
         raise S3Error(
@@ -284,7 +284,11 @@ def _object_checksum(
             possible = [values[kind]] if kind else values.values()
             value = next((each for each in possible if _is_form_of(given[name], each)), None)
             if value is None:
-                raise S3Error("BadDigest", f"{name} does not match the parts", ExpectedDigest=given[name])
+                raise S3Error(
+                    "BadDigest",
+                    f"the checksum in {name} does not match the parts that were uploaded",
+                    ExpectedDigest=given[name],
+                )
         elif kind:
             value = values[kind]
         elif name in announced:

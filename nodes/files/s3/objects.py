@@ -71,7 +71,7 @@ def attributes_of(headers: Mapping[str, str]) -> dict[str, bytes]:
     size = 0
     for name, value in kept.items():
         if not is_header(name, value):  # only a presigned address can carry such a header
-            raise bad_argument(name, value, "a header that is valid in an HTTP response")
+            raise bad_argument(name, value, "only characters that are allowed in an HTTP header")
         size += len(name) + len(value)
     if size > HEADERS_SIZE_MAX:
         text = f"the headers of an object may have at most {HEADERS_SIZE_MAX} bytes"
@@ -230,7 +230,9 @@ async def store_body(
     # RFC 9110 14.5: `curl -C` sends only the rest of a file, with this header. That rest must not replace the object.
     if "content-range" in headers and headers["content-range"] != f"bytes 0-{(payload.size or 0) - 1}/{payload.size}":
         raise S3Error(
-            "InvalidRequest", "a put replaces the whole object, so it cannot have a Content-Range; upload in parts"
+            "InvalidRequest",
+            "a put replaces the whole object, so it cannot have a Content-Range; to upload in parts, use a "
+            "multipart upload",
         )
     return await store(request, request.content(payload), payload, path, attributes, **options)
 

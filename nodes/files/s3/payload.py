@@ -64,7 +64,9 @@ class AwsChunkedDecoder:
             self._line += piece[at:end]
             at = end
             if len(self._line) > LINE_BYTES_MAX or len(self._trailers or ()) > TRAILERS_MAX:
-                raise S3Error("IncompleteBody", "the body is not aws-chunked: a line or the trailer is too long")
+                raise S3Error(
+                    "IncompleteBody", "cannot decode the body as aws-chunked: a line or the trailer is too long"
+                )
             if self._line.endswith(b"\n"):
                 line = self._line.rstrip(b"\r\n").decode("latin-1")
                 self._line = b""
@@ -82,7 +84,7 @@ class AwsChunkedDecoder:
                 self._end_chunk()
                 self._trailers = []
         else:
-            raise S3Error("IncompleteBody", "the size of a chunk of the body differs from its announced size")
+            raise S3Error("IncompleteBody", "a chunk of the body does not have the size that its chunk header states")
 
     def _end_chunk(self) -> None:
         if self._chain is not None:

@@ -69,7 +69,7 @@ class S3Settings(msgspec.Struct, frozen=True):
         origins = listed(self.origins)
         if "*" in origins and not self.has_keys:
             raise UserError(
-                "if the origin * is allowed and there are no keys, every web page that you visit could read and "
+                "cannot allow the origin * without access keys: every web page that you visit could read and "
                 "delete all files"
             )
         return Origins(origins)

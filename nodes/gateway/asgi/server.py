@@ -357,7 +357,7 @@ def as_asgi3(named: Any) -> Any:
             raise failed_start(traceback.format_exc()) from None
     if not callable(named) or interface_of(named) == "factory":
         raise failed_start(
-            f"expected an ASGI app from the function that the setting `app` names, found {type(named).__name__}"
+            f"the function in the setting `app` must return an ASGI app, but it returned {type(named).__name__}"
         )
     return ASGI2Middleware(named) if interface_of(named) == "asgi2" else named
 

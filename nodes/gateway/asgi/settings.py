@@ -59,7 +59,10 @@ def interface_of(application: Any) -> Literal["asgi3", "asgi2", "factory"]:
         "for a WSGI app, such as one of Flask, use WsgiToAsgi(app) from asgiref.wsgi; Django has its ASGI app in "
         "asgi.py"
     )
-    raise UserError(f"expected an ASGI app, which takes scope, receive and send, or a function that makes one; {hint}")
+    raise UserError(
+        "expected an ASGI app (a callable that takes scope, receive and send), or a function that returns such "
+        f"an app; {hint}"
+    )
 
 
 def _takes(application: Any, arguments_count: int) -> bool:

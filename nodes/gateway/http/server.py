@@ -407,7 +407,11 @@ def _address_and_name(scope: Any) -> tuple[str, str]:
     try:
         return unquote_to_bytes(written).decode(), unquote_to_bytes(last).decode()
     except UnicodeDecodeError:  # with a replacement character, different keys would be one entity
-        raise GatewayError(400, "BadRequest", "a key must be UTF-8, percent-encoded as by encodeURIComponent") from None
+        raise GatewayError(
+            400,
+            "BadRequest",
+            "invalid key in the URL: a key must be UTF-8 and percent-encoded; in JavaScript, use encodeURIComponent",
+        ) from None
 
 
 def _message_in(path: bytes) -> bytes:

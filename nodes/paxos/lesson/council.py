@@ -73,7 +73,9 @@ class Council:
             await self._save(linked)
         elif _sizes(linked) != _sizes(self.quorums):
             began = f"the decree began with {shown(self.quorums)}"
-            raise UserError(f"{began}; with {shown(linked)} a second value could be chosen; {FIX}")
+            raise UserError(
+                f"cannot change the quorums: {began}; with {shown(linked)} a second value could be chosen; {FIX}"
+            )
 
     def on_refusal(self, acceptor: str, because: str) -> None:
         """Note that an acceptor does not take part."""

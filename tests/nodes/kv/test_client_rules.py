@@ -192,7 +192,7 @@ def test_a_lease_is_kept_through_an_outage_that_is_shorter_than_its_time(
         assert not keeping.done()
 
         terminal.fail(ConnectionLost("down", detail), Submit)
-        with pytest.raises(LeaseLost, match=r"could not be kept alive for 3\.0 s"):
+        with pytest.raises(LeaseLost, match=r"no renewal succeeded within its time to live of 3\.0 s"):
             await asyncio.wait_for(keeping, 4.0)
 
     terminal.do(script)

@@ -109,8 +109,14 @@ def test_range_and_delete_take_the_same_keys_over_many_pages(
         ("put '' 1", "the key must have at least one character"),
         ("get a --read fresh", "--read takes linearizable, bounded, session, eventual, not 'fresh'"),
         ("delete '' --prefix", "an empty prefix or range stands for all keys; add --yes to confirm"),
-        ("elect chief me --follow", "--follow only watches the election; leave it out to run for leader"),
-        ("load --for 1ms --reads 0.9 --swaps 0.2", "--reads 0.9 and --swaps 0.2 add up to more than 1"),
+        (
+            "elect chief me --follow",
+            "cannot run for leader with --follow, which only watches the election; leave out --follow",
+        ),
+        (
+            "load --for 1ms --reads 0.9 --swaps 0.2",
+            "--reads 0.9 and --swaps 0.2 add up to more than 1, but they are fractions of all requests",
+        ),
     ],
 )
 def test_wrong_words_are_refused_before_any_request(terminal: Terminal, line: str, error: str) -> None:

@@ -212,7 +212,5 @@ def test_the_judges_see_a_late_watch_and_a_lease_that_is_given_twice() -> None:
         history.complete(history.invoke("ann", "grant", 800), [2, 2])
     history.complete(watch, [5, [[5, "a", "5"]]])
 
-    assert (
-        "for new changes missed the client's later change at revision 4" in judge_watches(history.operations()).because
-    )
+    assert "for new changes missed revision 4" in judge_watches(history.operations()).because
     assert judge_lease_ids(history.operations()).because == "two leases have the id 2"

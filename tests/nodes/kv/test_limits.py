@@ -20,7 +20,10 @@ LARGE = bytes(op.VALUE_SIZE_MAX)
 @pytest.mark.parametrize(
     ("request_", "said"),
     [
-        (op.Transaction(failure=(op.Get(b"k"),) * 129), "at most 128 steps for each outcome, but this one has 129"),
+        (
+            op.Transaction(failure=(op.Get(b"k"),) * 129),
+            "at most 128 steps in each of `success` and `failure`, but this one has 129",
+        ),
         (op.Transaction((op.Condition(b"k", "version", "=", 0),) * 129), "at most 128 conditions"),
         (op.Transaction((op.Condition(b"k", "version", "=", 1 << 64),)), "a revision or a version must be between"),
         (op.Transaction(success=tuple(op.Put(b"%d" % each, LARGE) for each in range(5))), "at most 4MiB"),

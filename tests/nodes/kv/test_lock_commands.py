@@ -155,7 +155,7 @@ def test_a_holder_or_a_waiter_without_a_connection_gives_up_before_its_lease_end
     shown = shell.run("lock job --ttl 1700ms")
 
     assert (shown.code, shell.passed_s) == (1, 1.6)
-    assert shown.error.endswith("could not be kept alive for 1.7 s")
+    assert shown.error.endswith("no renewal succeeded within its time to live of 1.7 s")
 
 
 @pytest.mark.parametrize(("line", "verb", "value"), [("lock job", "holds", b""), ("elect job me", "leads", b"me")])

@@ -153,7 +153,7 @@ def test_the_first_missing_chosen_slot_is_named_with_its_likely_cause(has_snapsh
         run(peer.snapshot(1))
     peer.save(LOW, {4: b"d"}, chosen=4)
 
-    with pytest.raises(Corrupt, match=f"^slot 2 was chosen, but is missing from the journals{cause}; remove"):
+    with pytest.raises(Corrupt, match=f"value of slot 2 was chosen, but is missing from the journals{cause}; remove"):
         run(peer.start())
 
 

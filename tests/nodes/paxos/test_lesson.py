@@ -126,7 +126,7 @@ def test_users_who_are_told_of_two_values_were_deceived() -> None:
         (
             "{value: coffee,",
             "{value: coffee, phase1: 1,",
-            "16:39: nodes.bob.settings.phase1: quorums of 1 and 2 of 3 acceptors need not intersect",
+            "16:39: nodes.bob.settings.phase1: the quorums are too small: among 3 acceptors, quorums of 1 and 2",
         ),
         (
             "[alice, bob]}",

@@ -62,7 +62,7 @@ def test_quorums_that_need_not_intersect_are_refused_with_the_mend() -> None:
 
 @pytest.mark.parametrize(("phase1", "phase2"), [(-1, 3), (3, -1), (4, 1), (1, 4), (-1, 5)])
 def test_a_quorum_of_nobody_or_of_more_than_all_is_refused(phase1: int, phase2: int) -> None:
-    with pytest.raises(UserError, match="expected a quorum of 1 to 3 of 3 acceptors"):
+    with pytest.raises(UserError, match=r"expected a quorum of 1 to 3 \(the number of acceptors\)"):
         flexible("abc", phase1, phase2)
 
 

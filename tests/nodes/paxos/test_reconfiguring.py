@@ -69,7 +69,7 @@ def test_an_acceptor_is_proposed_under_the_identity_of_its_folder_and_no_success
     leader.regrouping.look = lambda: None  # the leader would replace the identity by itself
     choose(virtual, leader, BEHIND_MAX)
 
-    with pytest.raises(Unavailable, match="still waiting for their promises"):
+    with pytest.raises(Unavailable, match="still waiting for the new acceptors to answer"):
         virtual.ask(MEMBER, TWO)
 
     assert leader.core.quorums.acceptors == (leader.core.identity, new_identity(named, 7))
@@ -80,7 +80,7 @@ def test_a_change_is_neither_answered_nor_followed_by_another_before_it_is_chose
     for peer in peers:
         peer.ignores = (AcceptSlots,)
 
-    with pytest.raises(Unavailable, match="still waiting for their promises"):
+    with pytest.raises(Unavailable, match="still waiting for the new acceptors to answer"):
         virtual.ask(MEMBER, TWO)
     with pytest.raises(Refused, match=r"cannot be changed now: .*others are about to follow already"):
         virtual.ask(MEMBER, Reconfigure(acceptors=(MEMBER,)))
@@ -92,7 +92,7 @@ def test_a_change_is_answered_when_all_live_replicas_have_saved_it_and_is_made_o
     leader, left_out, _ = leading(virtual)
     left_out.claims = {"kept": ALPHA - 1}
 
-    with pytest.raises(Unavailable, match="the acceptors were changed, but kv/1 still needs the old acceptors"):
+    with pytest.raises(Unavailable, match="the acceptors were changed, but kv/1 has not saved that change yet"):
         virtual.ask(MEMBER, TWO)
     left_out.claims = {}
 

@@ -46,8 +46,16 @@ def findings(text: str, changes: dict[str, str]) -> list[str]:
         (ROLES, {"P}": "lease: 5s}"}, []),
         (ROLES, {"L}": "lease: 29s}"}, ["l: its lease has no effect"]),
         (ROLES, {"L}": "lease: 31s}"}, ["l: its lease has no effect"]),
-        (ROLES, {"P}": "phase1: 4}"}, ["p.settings.phase1: phase1: expected a quorum of 1 to 3 of 3"]),
-        (ROLES, {"A}": "phase1: 1}"}, ["a.settings.phase1: quorums of 1 and 2 of 3 acceptors need not"]),
+        (
+            ROLES,
+            {"P}": "phase1: 4}"},
+            ["p.settings.phase1: phase1: expected a quorum of 1 to 3 (the number of acceptors)"],
+        ),
+        (
+            ROLES,
+            {"A}": "phase1: 1}"},
+            ["a.settings.phase1: the quorums are too small: among 3 acceptors, quorums of 1 and 2"],
+        ),
         (ROLES, {"L}": "phase1: 1, phase2: 3}"}, ["l: its phase1 and phase2 differ from those of p, so they have no"]),
         (ROLES, {"L}": "phase1: 3, phase2: 1}"}, ["l: its phase1 and phase2 differ"]),
         (ROLES, {"L}": "phase2: 3}", "P}": "phase2: 3}"}, []),

@@ -93,7 +93,7 @@ def test_only_what_is_durable_has_a_feed_and_the_name_emit_stays_free(virtual):
     virtual.add("large", Large, shards=1)
     virtual.add("own", OwnName)
 
-    with pytest.raises(ActorFailed, match="Plain is not durable, so it cannot emit; add durable=True"):
+    with pytest.raises(ActorFailed, match="Plain is not durable, so it cannot emit items to a feed; add durable=True"):
         virtual.ask("plain", Say(items=[]))
     for address, text in {"plain": "has no feed", "large": "write large:KEY", "own:1": "not keyed"}.items():
         with pytest.raises(UserError, match=text):

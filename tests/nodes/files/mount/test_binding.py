@@ -430,8 +430,8 @@ def test_only_a_dead_mount_of_zactor_is_removed(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("lacking", "text"),
     [
-        ("fusermount3", "FUSE 3, which is not installed: sudo dnf install fuse3"),
-        ("device", "which is missing: sudo modprobe fuse"),
+        ("fusermount3", "FUSE 3, which is not installed; install it with: sudo dnf install fuse3"),
+        ("device", "which is missing; run: sudo modprobe fuse"),
     ],
 )
 def test_without_fuse_the_error_has_the_command_that_installs_it(tmp_path, monkeypatch, lacking, text):

@@ -590,7 +590,7 @@ def test_origins_are_matched_as_browsers_write_them() -> None:
     ("settings", "says"),
     [
         ("origins: app.example", "expected origins"),
-        ("origins: ['*']", "there are no keys"),
+        ("origins: ['*']", "without access keys"),
         ("domains: ['a b']", "expected host names"),
         ("key_table: 'a: {secret: hush}'", "length >= 8"),
         ("key_table: '', keys: k", "not both"),
