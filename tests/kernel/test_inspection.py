@@ -208,7 +208,10 @@ def test_a_status_is_what_the_kind_says_and_nothing_without_one() -> None:
         (lambda _: int("x"), "its status failed: ValueError: invalid literal for int() with base 10: 'x'"),
         (
             lambda worker: worker.now_ns(),
-            "its status failed: RuntimeError: status() may only read the attributes of the actor",
+            (
+                "its status failed: RuntimeError: status() may only read the attributes of the actor; "
+                "it cannot use methods such as self.tell"
+            ),
         ),
         ("two\nlines\tand  tabs", "two\nlines and tabs"),
         ("line\n" * 1000, "line\n" * (STATUS_LINES_MAX - 1) + "line"),

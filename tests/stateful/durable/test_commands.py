@@ -153,7 +153,7 @@ def test_runs_are_counted_unless_a_flag_asks_for_keys_and_a_long_history_is_shor
     state("list bells", "")
     state("get jobs:long --exact", 'zactor: --exact has no effect *"left_out"*')
     assert b"left_out" not in state("get jobs:long --all", '{ "*') + state("get jobs:long --json", '{"*')
-    state("timers jobs", "jobs is a workflow; see what its runs wait for*")
+    state("timers jobs", "jobs is a workflow, so it has no timers; see what its runs wait for*")
 
 
 def test_timers_are_shown_with_their_schedules(virtual, state):
@@ -226,20 +226,20 @@ def test_an_export_goes_through_files_and_pipes_but_not_through_a_terminal(virtu
     state("save bells:ä/", "bells:ä/: saved * in bells.ä%2F.state")
     state("restore bell --yes", "bell: restored from bell.state")
     state(f"restore bells:{'x' * 188}", "*.state: cannot be read: *")
-    state(f"restore bells:{'x' * 189}", "this key is too long for the name of a file; give a FILE")
+    state(f"restore bells:{'x' * 189}", "cannot name the file * too long for the name of a file; give a FILE argument")
 
 
 def test_a_command_for_the_wrong_sort_of_node_says_what_to_write(state):
-    state("get bells", "bells needs a key: *")
+    state("get bells", "bells needs a key to select *")
     state("get bells#0", "bells#0 is only a part of bells: write bells:KEY instead")
     state("get copied/0", "copied/0 is only a part of copied: write copied instead")
     state("get copied", "copied is stopped; *")
     state("get off", "off is stopped; *")
-    state("get plain", "plain is not durable, * are: bells, jobs, copied, bell, bellboy, clock, off, tills/0")
+    state("get plain", "plain is not durable * are: bells, jobs, copied, bell, bellboy, clock, off, tills/0")
     state("erase bell --yes", "bell is not an entity; *")
-    state("recover bell", "bell has no shards; * are: bells, jobs, copied")
+    state("recover bell", "bell has no shards to recover, * choose from: bells, jobs, copied")
     state("recover copied", "copied is stopped; *")
-    state("adopt bells:a", "bells has shards, *")
+    state("adopt bells:a", "bells is a keyed or replicated node, *")
     state("adopt bell", "bell: goes on with the state that it has")
 
 

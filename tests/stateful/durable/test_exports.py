@@ -57,7 +57,7 @@ def test_an_older_version_refuses_just_the_exports_that_it_would_misread(monkeyp
     monkeypatch.setattr(export, "FORMAT", number)
     assert read_copy(content).values == LEAST | more
     monkeypatch.setattr(export, "FORMAT", number - 1)
-    with pytest.raises(Corrupt, match=f"it has format {number}"):
+    with pytest.raises(Corrupt, match=f"the saved state has format {number}"):
         read_copy(content)
 
 

@@ -168,7 +168,7 @@ def test_a_told_message_that_fails_or_has_no_handler_is_set_aside(pair) -> None:
         pair.give_back("b")
     pair.ask("self.n = 0;", "b")
     number = pair.give_back("b")
-    pair.fails(GiveBack(number=number), f"no message b[:#]{number} is parked", "b", error=Refused)
+    pair.fails(GiveBack(number=number), f"no parked message with the id b[:#]{number}", "b", error=Refused)
     assert pair.ask("self.n", "b") == 1
 
 

@@ -251,7 +251,7 @@ def test_state_shows_lists_saves_erases_and_restores_an_entity(shop: Served, cli
         ("state recover front", "front has no shards"),
         ("kill carts:ada", "an entity has no process of its own"),
         ("lost retry carts:7", "such as carts#7"),
-        ("lost drop carts#999", "no message carts#999 is parked"),
+        ("lost drop carts#999", "there is no parked message with the id carts#999"),
         ("key new one --node carts:ada", "write --node carts"),
         ("why carts", "name an entity, carts:KEY"),
     ],

@@ -118,7 +118,7 @@ def test_a_pause_waits_for_a_worker_that_stands_still_with_a_permit(site):
     site.finish(1)
     site.stage.pause("a")
 
-    with pytest.raises(AskTimeout, match="crm is paused, but a may still be running steps"):
+    with pytest.raises(AskTimeout, match="crm is paused, but a may still start steps"):
         site.stage.pause_limit("crm", timeout_s=0.3)
     site.stage.resume("a")
     site.stage.pause_limit("crm", timeout_s=2)

@@ -67,7 +67,8 @@ class Following:
         link = describe(cell.kind).links[role]
         if not link.follow:
             raise TypeError(
-                f"{cell.kind.__name__}.{role} cannot change while the actor runs; declare it with link(follow=True)"
+                f"the targets of the link {cell.kind.__name__}.{role} cannot change while the actor runs; "
+                "to allow that, declare it with link(follow=True)"
             )
         before = {ref.name: ref for ref in _refs(cell.given.get(role))}
         # A link that needs exactly one target keeps the old target if the book has none.

@@ -683,7 +683,10 @@ class Lifecycle:
     def watch(self, cell: Cell, target: Ref[Any]) -> None:
         """Begin a watch, which ends with `unwatch` or with the watcher's object."""
         if Down not in cell.handlers:
-            raise TypeError(f"{cell.kind.__name__} watches {target.name} but has no handler for Down")
+            raise TypeError(
+                f"{cell.kind.__name__} watches {target.name} but has no handler for Down, "
+                "the message that reports the end of a watched actor; add such a handler"
+            )
         if self._kernel.tap is not None:
             self._kernel.output(cell, "watch", target.name)
         if cell.watching is None:

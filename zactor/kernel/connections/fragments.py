@@ -159,7 +159,10 @@ class Arrival:
         self._sizes, content = _head(head.body)
         self._missing_bytes = sum(self._sizes)
         if not 0 < self._missing_bytes <= PIECES_BYTES_MAX:
-            raise ValueError(f"the message announces {self._missing_bytes:,} bytes; the limit is {BULK_BYTES_MAX:,}")
+            raise ValueError(
+                f"cannot receive a large message: its header announces {self._missing_bytes:,} bytes; "
+                f"the limit is {BULK_BYTES_MAX:,}"
+            )
         self.frame = frame_of_message(content, len(self._sizes))
         self.pieces: list[bytes] = []
         self.checksums: list[int] = []
@@ -181,7 +184,9 @@ class Arrival:
         size = self._sizes[len(self.pieces)]
         expected = min(FRAGMENT_BYTES, size - self._offset)
         if list(map(len, blobs)) != [expected]:
-            raise ValueError(f"a fragment of {expected:,} bytes was expected")
+            raise ValueError(
+                f"a part of a large message arrived with the wrong size: a fragment of {expected:,} bytes was expected"
+            )
         if self._buffer is None:
             self._buffer = BUFFERS.take(size if self.is_wanted else 0)
         if self.is_wanted:

@@ -104,7 +104,7 @@ class LargeArrivals:
         kind = frame.names[0]
         transfer = self._transfers.get(link)
         if len(frame.letters) != 1 or (kind == LARGE) != (transfer is None):
-            raise ValueError(f"the frame {kind} came out of order")
+            raise ValueError(f"cannot receive a large message: the frame {kind} came out of order")
         if kind == ABANDON:
             return None
         if transfer is None:

@@ -137,7 +137,8 @@ class Sharing:
         """Return frame, pieces and checksums of the message in a block, if it has one. Raises one of `UNDECODABLE`."""
         if len(frame.letters) != 1 or link.rights is not None:
             raise ValueError(
-                "invalid frame in shared memory: expected exactly one message, from a peer with full rights"
+                "invalid frame in shared memory: expected exactly one message, "
+                "from a sender whose access rights are not restricted"
             )
         head: SharedHead = _head(frame.letters[0].body)
         memory = self._kernel.hooks.shared_memory
@@ -148,7 +149,9 @@ class Sharing:
                 self.released.append((link, link.session, head.block_id, UNREADABLE))
             return None
         if view is None:
-            raise ValueError("cannot map the shared memory: this process has no descriptor or no address space left")
+            raise ValueError(
+                "cannot map the shared memory: this process has run out of file descriptors or of address space"
+            )
         places = places_of(head.sizes)
         if not places or places[-1].stop > len(view) or len(head.checksums) != len(places):
             raise ValueError("the parts of the message do not fit into its block of shared memory")

@@ -260,7 +260,9 @@ class _ClosedContext:
     """Replaces an actor's cell during a call of `status` or `early_warnings`."""
 
     def __getattr__(self, _name: str) -> Any:
-        raise RuntimeError("status() may only read the attributes of the actor")
+        raise RuntimeError(
+            "status() may only read the attributes of the actor; it cannot use methods such as self.tell"
+        )
 
 
 _SHUT: Any = _ClosedContext()

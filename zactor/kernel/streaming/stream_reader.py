@@ -233,7 +233,7 @@ class StreamItems(Generic[A]):
 
     @property
     def id(self) -> int:
-        """The id of the stream's message, for `zactor trace`."""
+        """The id of the request that opened this stream. Pass it to `zactor trace`."""
         return self._inflow.wait.id
 
     def _decode(self, parts: list[StreamPart]) -> None:
@@ -263,7 +263,8 @@ class StreamItems(Generic[A]):
 class ActorStream(StreamItems[A]):
     """An async iterator over the items of `Actor.stream`.
 
-    `close`, or the end of an `async with` block, cancels the handler that produces the items.
+    To stop reading early, call `close` or leave the `async with` block. Either cancels the handler that produces the
+    items.
     """
 
     def __init__(self, inflow: StreamInflow) -> None:

@@ -122,7 +122,10 @@ def _has_entities(client: TopologyClient, node: str) -> bool:
             check_durable(client, name)
         return False
     if whole != node:
-        raise UserError(f"{one_line(node)} is only a part of {whole}; name the whole node instead: {whole}")
+        raise UserError(
+            f"{one_line(node)} is only a part of {whole}, and this command works on whole nodes; "
+            f"name the whole node instead: {whole}"
+        )
     check_started(client, node)
     return True
 

@@ -45,7 +45,10 @@ _first_emit = threading.Lock()
 
 
 class Attempt:
-    """One attempt of a step. To get this object, give the step's function a parameter of the type `Attempt`.
+    """Gives a step's function information about its current attempt, such as whether it was cancelled.
+
+    A step is a function call that you make with `self.step`. The first try and each retry are its attempts. To get this
+    object, give the function a parameter of the type `Attempt`:
 
         def send_newsletter(addresses: list[str], attempt: Attempt) -> None:
             for address in addresses:
@@ -115,10 +118,12 @@ class Attempt:
         return self._is_stopping
 
     def emit(self, item: object) -> Awaitable[None]:
-        """Add an item to the feed of this step's workflow run or actor: `attempt.emit(Token(text="Hel"))`.
+        """Send an item, such as a progress report, to the clients that follow this step's workflow run or actor.
 
-        A feed is a stored list of items, which clients read with `Client.follow`. Readers get the item as soon as it is
-        committed. If this attempt fails or is lost, readers get a `Reset`, which tells them to discard its items. No
+        An example is `attempt.emit(Token(text="Hel"))`. The item is added to the feed: a stored list of items, which
+        clients read with `Client.follow`. Readers get the item as soon as it is committed.
+
+        If this attempt fails or is lost, readers get a `Reset`, which tells them to discard the attempt's items. No
         `Reset` is sent if the workflow run was cancelled.
 
         If you emit faster than zactor can commit, the items queue up. In a plain `def`, this call blocks once the queue
@@ -169,10 +174,13 @@ class Attempt:
         give each ask that changes something its own `idempotency_key`. To reach a workflow, send `start_of(...)`,
         `GetStatus` or `CancelRun`.
 
-        In a simulation or a test with virtual time, a step can call `ask` only if it runs in a thread. zactor gives the
-        step a thread if it finds the name `ask` in the step's code. It searches the step's function, and the functions
-        and classes that this function refers to. The step's thread takes turns with the simulation, so the same seed
-        still gives the same result.
+        In a simulation or a test with virtual time, a step needs a thread of its own to block in `ask`. zactor gives
+        the step a thread if the name `ask` appears in one of these places:
+
+        - the step's function
+        - a function or class that the step's function refers to
+
+        The step's thread takes turns with the simulation, so the same seed still gives the same result.
 
         Raises:
             Failure: As `Actor.ask` does.

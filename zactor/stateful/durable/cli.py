@@ -287,7 +287,10 @@ def recover(
     async def work(client: TopologyClient) -> None:
         if node not in client.book.sharded:
             others = ", ".join(client.book.sharded) or "none"
-            raise UserError(f"{one_line(node)} has no shards; the keyed or replicated nodes are: {others}")
+            raise UserError(
+                f"{one_line(node)} has no shards to recover, because it is not a keyed or replicated node; "
+                f"choose from: {others}"
+            )
         for line in await ask_any(client, node, RecoverShards(may_be_empty=may_be_empty, is_dry=is_dry), timeout_s):
             typer.echo(line)
 
@@ -323,7 +326,8 @@ def timers(
     async def work(client: TopologyClient) -> None:
         if workflow_runs.is_workflow(client, node_of(node)):
             raise UserError(
-                f"{node_of(node)} is a workflow; see what its runs wait for with: {command_name()} workflow list"
+                f"{node_of(node)} is a workflow, so it has no timers; see what its runs wait for with: "
+                f"{command_name()} workflow list"
             )
         damage: list[str] = []
         found = [each async for each in _stored_timers(client, node, timeout_s, damage)]
@@ -397,10 +401,11 @@ def restore(
             for piece in pieces_of(content):
                 await client.ask(node, piece, timeout_s)
         except Refused as problem:
-            raise Refused(f"{node} keeps its present state: {problem}") from None
+            raise Refused(f"the restore was refused, so {node} keeps its present state: {problem}") from None
         except (AskTimeout, ConnectionLost) as problem:
             raise OutcomeUnknown(
-                f"{node} now has either its old state or the whole new state; try again: {problem}"
+                f"the restore was not confirmed ({problem}), "
+                f"so {node} now has either its old state or the whole new state; try again"
             ) from None
         typer.echo(f"{one_line(node)}: restored from {source}")
 
@@ -431,7 +436,10 @@ def adopt(node: NodeArgument, timeout: TimeoutOption = "30s", flags: TopologyFla
 
     async def work(client: TopologyClient) -> None:
         if node_of(node) in client.book.sharded:
-            raise UserError(f"{node_of(node)} has shards, so `adopt` does not apply; see: zactor state recover --help")
+            raise UserError(
+                f"{node_of(node)} is a keyed or replicated node, and `adopt` does not work on such nodes; see: "
+                "zactor state recover --help"
+            )
         check_durable(client, node)
         await client.ask(node, AdoptState(), timeout_s)
         typer.echo(f"{node}: goes on with the state that it has")
@@ -446,7 +454,10 @@ def _file_of(node: str) -> Path:
     stem = node.replace("/", ".")
     name = f"{stem}.{escaped}.state" if colon else f"{stem}.state"
     if len(name.encode()) > FILE_NAME_SIZE_MAX:
-        raise UserError("this key is too long for the name of a file; give a FILE")
+        raise UserError(
+            "cannot name the file after the entity, because its key is too long for the name of a file; "
+            "give a FILE argument"
+        )
     return Path(name)
 
 

@@ -30,7 +30,10 @@ def check_durable(client: TopologyClient, node: str) -> None:
     client.ref(node)
     book = client.book
     if book.sharded.get(node):
-        raise UserError(f"{node} needs a key: write {node}:KEY, and list the keys with: zactor state list {node}")
+        raise UserError(
+            f"{node} needs a key to select one of its entities: write {node}:KEY, and list the keys with: "
+            f"zactor state list {node}"
+        )
     if (whole := node_of(node)) in book.sharded and not node.startswith(f"{whole}#"):
         if all(name in book.stopped for name in client.names(whole)):
             raise UserError(f"{whole} is stopped; start it first: zactor start {whole}")
@@ -40,6 +43,6 @@ def check_durable(client: TopologyClient, node: str) -> None:
         raise UserError(f"{one_line(node)} is only a part of {whole}: write {address} instead")
     if node not in book.durable:
         others = ", ".join([*book.sharded, *book.durable][:10]) or "none"
-        raise UserError(f"{node} is not durable, see `zactor help durable`; the durable nodes are: {others}")
+        raise UserError(f"{node} is not durable (see `zactor help durable`); the durable nodes are: {others}")
     if node in book.stopped:
         raise UserError(f"{node} is stopped; start it first: zactor start {node}")

@@ -83,7 +83,10 @@ def read_copy(content: bytes) -> Entries:
     try:
         number, version, rest = msgspec.msgpack.decode(body, type=tuple[int, str, msgspec.Raw])
         if number > FORMAT:
-            raise Corrupt(f"it has format {number}, but this zactor reads only up to {FORMAT}; use zactor {version}")
+            raise Corrupt(
+                f"the saved state has format {number}, but this zactor reads only up to format {FORMAT}; "
+                f"use zactor {version}"
+            )
         values = msgspec.msgpack.decode(rest, type=dict[str, msgspec.Raw])
         entries = Entries({name: _entry(name, value) for name, value in values.items()})
     except (*UNDECODABLE, LookupError):

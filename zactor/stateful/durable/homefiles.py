@@ -98,7 +98,7 @@ def read_states(state: Path, homes: Mapping[str, Listed]) -> States:
     read = functools.cache(lambda folder: read_home(state / folder))
     for name, home in homes.items():
         if name not in read(home.folder):
-            raise Corrupt(f"{name} is missing in the journals in {state / home.folder}")
+            raise Corrupt(f"the stored state of {name} is missing in the journals in {state / home.folder}")
     return {name: read(home.folder)[name] for name, home in homes.items()}
 
 

@@ -24,17 +24,20 @@ DIGEST_SIZE = 16
 
 
 class IdempotencyKey(NamedTuple):
-    """An idempotency key that also names its caller. Gateways need this; other code can pass a plain `str`.
+    """An idempotency key with details about the caller. Gateways need this class; other code can pass a plain `str`.
 
-    Set `scope` to the name of the caller, so that two callers can use the same key without a conflict. `fingerprint` is
-    the request as the caller sent it. zactor compares fingerprints to recognize a retry with the same key. This works
-    even if the two messages differ, for example in a field that a `default_factory` fills in.
+    An idempotency key makes an ask safe to repeat: the repeated ask gets the stored answer of the first one. This class
+    adds two fields:
+
+    - `scope` is the name of the caller. It lets two callers use the same idempotency key without a conflict.
+    - `fingerprint` is the request as the caller sent it. zactor compares fingerprints to recognize a retry. So a retry
+      is recognized even if its decoded message differs, for example in a field that a `default_factory` fills in.
 
     These rules hold for every idempotency key, also for a `str` and for the header `Idempotency-Key`:
 
     - A key is 1 to 255 bytes long. The node's wall clock decides when it expires.
-    - A key applies only to one node or entity, and only to one caller. Callers are identified by their token or key
-      file. All callers that have neither a token nor a key file share their idempotency keys.
+    - A key applies only to one node or entity, and only to one caller. Callers are identified by their credentials (a
+      token, or the file made by `zactor key`). All callers without credentials count as one caller.
     - The node stores the key together with the answer and a hash of the message. They are written atomically with the
       state changes that the handler made.
     - `Refused` and `ActorFailed` count as answers, so a repeated ask gets them again. `Overloaded` does not use up the
@@ -43,8 +46,8 @@ class IdempotencyKey(NamedTuple):
       Messages are compared by their class and their fields. The comparison ignores the order of a dict's items, and any
       newly added field that has its default value.
     - If an entity is erased, its stored answers are erased some time later. A repeated ask then raises `AnswerErased`.
-    - Balancers, and nodes that are not durable, store no idempotency keys. If you pass a key to them, `ask` raises
-      `UserError`, and a gateway answers 400. There is no error if the message is `idempotent`.
+    - Balancers, and nodes that are not durable, store no idempotency keys. They accept a key only with a message that
+      is declared `idempotent`. With any other message, `ask` raises `UserError`, and a gateway answers 400.
     - Idempotency keys are stored with the node's state. So they move with it, and are included in each backup
       (`zactor save`). They also make the state larger, and a very large state cannot be replayed.
       `zactor state restore` does not change the stored keys.

@@ -372,18 +372,21 @@ def _check(kind: type[Actor], version: int) -> None:
             raise TypeError(f"{place}: {kind.__name__} has {name}, but a durable actor {_OWN[name]}")
     if any(vars(base).get("__slots__") for base in kind.__mro__):
         where = f"{place_of_class(kind)}: {kind.__name__}"
-        fix = "remove them, or write slots=False at @dataclass or @define"
+        fix = "remove __slots__, or pass slots=False to @dataclass or @define"
         raise TypeError(f"{where} has __slots__, which a durable actor would not store; {fix}")
     for container in (dict, list, set, deque, bytearray):
         if container in kind.__mro__:
             where = f"{place_of_class(kind)}: {kind.__name__}"
-            fix = "keep them in an attribute, and remove that base"
+            fix = "keep the items in an attribute, and remove that base class"
             raise TypeError(f"{where} is a {container.__name__}, whose items a durable actor would not store; {fix}")
     if "upgrade" in kind.__zactor_handler_names__:
         raise TypeError(f"{kind.__name__}.upgrade is a handler, but a durable actor {_OWN['tell']}")
     if "upgrade" in members and version == 1:
         hint = f"give the class a version: class {kind.__name__}(Actor, durable=True, version=2)"
-        raise TypeError(f"{kind.__name__}.upgrade would never be called; {hint}")
+        raise TypeError(
+            f"{kind.__name__}.upgrade would never be called, "
+            f"because zactor calls it only after the class's version has increased; {hint}"
+        )
     _check_code(kind, members)
     _check_messages(kind)
 

@@ -157,7 +157,10 @@ class Operating:
         parked = self._shell.parked
         number = message.number
         if number not in parked.numbers:
-            raise Refused(f"no message {parked.id_of(number)} is parked; `zactor lost` lists the parked messages")
+            raise Refused(
+                f"there is no parked message with the id {parked.id_of(number)}; "
+                "`zactor lost` lists the parked messages"
+            )
         about = parked.about(number)
         kept = parked.kept(number)
         if message.drop:

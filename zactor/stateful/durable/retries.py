@@ -52,9 +52,10 @@ class RetryAfter(Exception):
     Args:
         when: Seconds, a `timedelta`, a `datetime` (without a zone: UTC), or the text of the HTTP header `Retry-After`.
         reason: The text of the error. By default, this is the text of the exception that caused this one.
-        hold_key: If true, also delay all other attempts that use the same key of the step's `Limit`. They wait until
-            `when`, or for 1 s if no time is given. The delay begins once the limit's node is notified, and affects all
-            workers. It applies even if this was the step's last attempt.
+        hold_key: If true, make other steps wait, too. This is for a step that uses a `Limit` (a rate or concurrency
+            limit). For example, with `limit=self.crm(tenant)`, the tenant is the key, and all steps for that tenant
+            wait, in all processes. They wait until `when`, or for 1 s if no time is given. The delay begins once the
+            limit's node is notified. It applies even if the failed step has no retries left.
     """
 
     when: TimeSpan | datetime | str | None = None

@@ -272,10 +272,12 @@ class EntityReplay(EntityTap, IdleTap):
         is_own = each.wire.startswith(BUILT_IN)  # the fields of zactor's messages only grow at their end
         if each.mark and not is_own and each.mark != layout_of(handler.message).mark:
             raise Differs(
-                "an input", what, "the message has other fields in the present code; replay with the recorded code"
+                "an input",
+                what,
+                "the fields of the message's class have changed since the recording; replay with the recorded code",
             )
         if any(isinstance(piece, ElidedBytes | ElidedPiece) for piece in each.pieces):
-            raise _NotKept(f"the recording lacks the arrays of {what}: only length and checksum were kept")
+            raise _NotKept(f"the recording lacks the arrays of {what}: only their length and checksum were recorded")
         try:
             message: Message[Any] = put_together(partial(read, handler.decode, handler.message), each.body, each.pieces)
         except Exception as problem:

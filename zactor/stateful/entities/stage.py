@@ -44,7 +44,10 @@ def instances_for(one: Instance, kind: type[Actor], keys: dict[str, Any]) -> lis
         keys[f"{name}_ns"] = parse_duration(span) if isinstance(span, str) else to_ns(span)
     sharding = Sharding(**keys) if is_keyed else Sharding(shards=1, **keys)
     if (replicas or 1) < sharding.copies:
-        raise ValueError(f"{sharding.copies} copies need {sharding.copies} processes, and `replicas` is {replicas}")
+        raise ValueError(
+            f"{sharding.copies} copies need {sharding.copies} processes, but `replicas` is {replicas}; "
+            "increase `replicas`"
+        )
     names = [one.name] if replicas is None else [f"{one.name}/{index}" for index in range(replicas)]
     return [msgspec.structs.replace(one, name=name, sharding=sharding, keyed=is_keyed) for name in names]
 

@@ -26,7 +26,7 @@ class Erasure(msgspec.Struct, frozen=True):
 
 
 class PurgeIncomplete(Failure):
-    """Erased data or old values could not yet be removed (purged) from every disk.
+    """A purge, which removes erased or overwritten data from the disks, has not yet finished on every disk.
 
     For example, a replica may be unreachable. The error text names the places that may still have the data. Each
     replica finishes the purge by itself as soon as it can. Repeat the call to check that all have finished.

@@ -82,7 +82,8 @@ class FeedCursor:
     ) -> None:
         if after is not None and (after.__class__ is not int or not 0 <= after < 1 << 63):
             raise UserError(
-                f"after={after!r:.60} is not an offset: give the int that came with an item, or leave it out"
+                f"after={after!r:.60} is not an offset in the feed: pass the int that `follow` yielded with an item, "
+                "or omit `after`"
             )
         address = client._name(feed)
         book = client.book

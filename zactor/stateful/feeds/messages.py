@@ -19,7 +19,7 @@ from zactor.values.stored import dumps_for_readers, loads
 
 
 class WrongOffset(Refused):
-    """`Client.follow` cannot continue at this offset.
+    """`Client.follow` cannot continue reading a feed from the offset (the position of an item) that you gave.
 
     The offset never existed, or it was removed by an erasure, a new workflow run or the restore of a backup.
     """
@@ -27,10 +27,12 @@ class WrongOffset(Refused):
 
 @dataclass(frozen=True, slots=True)
 class Missed:
-    """A notice that `Client.follow` yields in place of `count` items that were dropped before you could read them.
+    """A notice from `Client.follow`: some items were dropped from the feed before you could read them.
 
-    You never miss a `Reset` notice that tells you to discard items which you have already read. Such a `Reset` may
-    arrive between two `Missed` notices.
+    The field `count` is the number of these items.
+
+    Even then, you still get each `Reset` notice that tells you to discard items which you have already read. Such a
+    `Reset` may arrive between two `Missed` notices.
     """
 
     count: int
@@ -38,12 +40,12 @@ class Missed:
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """A notice from `Client.follow`: an attempt of `step` failed or was lost, so discard the items that it emitted.
+    """A notice from `Client.follow`: an attempt of a step failed or was lost, so discard the items that it emitted.
 
         shown = {offset: item for offset, item in shown.items() if not reset.takes_back(offset)}
 
-    `ranges` gives the offsets of those items as inclusive `(first, last)` pairs. There can be several pairs, because
-    other items may lie in between.
+    The field `step` names the step. The field `ranges` gives the offsets (positions) of the items to discard, as
+    inclusive `(first, last)` pairs. There can be several pairs, because other items may lie in between.
 
     The items are stored in a list (the feed), which drops its oldest items when it is full. `ranges` is exact for the
     items that are still stored. For dropped items, the feed may no longer know which attempt emitted them. In that case
@@ -59,7 +61,10 @@ class Reset:
     is_complete: bool = True
 
     def takes_back(self, offset: int) -> bool:
-        """Return whether the reader must discard the item with this offset."""
+        """Return whether this `Reset` tells you to discard an item that you got earlier from `Client.follow`.
+
+        `offset` is the item's position in the feed, which `Client.follow` yielded together with the item.
+        """
         behind = bisect.bisect(self.ranges, (offset + 1,))
         if not behind:
             return False

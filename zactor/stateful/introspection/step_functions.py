@@ -52,8 +52,11 @@ def renamed(*, was: str) -> Callable[[F], F]:
         @renamed(was="hotels.book")
         def reserve(city: str, idempotency_key: str) -> str: ...
 
-    A finished step keeps its result, and a running step keeps its idempotency key. Remove the decorator after you have
-    run `zactor state upgrade`. If you have renamed the function twice, apply the decorator once for each former name.
+    zactor stores each step under the name of its function. With this decorator, it still recognizes the steps that were
+    stored under the former name. So a finished step keeps its result, and a running step keeps its idempotency key.
+
+    Remove the decorator after you have run `zactor state upgrade`. If you have renamed the function twice, apply the
+    decorator once for each former name.
 
     If a `partial`, a decorator or a lambda wraps the function, the step is stored under the name of the inner function.
 

@@ -35,13 +35,14 @@ def resume_of(limit: str, key: str | None) -> ResumeLimit:
 def next_look(limit: str, key: str | None, pause: LimitPause, left_s: float) -> GetLimitPause | None:
     """Return the next message for a pause, or None when the pause holds. Raises `Refused` and `AskTimeout`."""
     if not pause.is_paused:
-        raise Refused(f"another client resumed {limit} while this call was waiting")
+        raise Refused(f"another client resumed {limit} while this call was waiting for the pause to take effect")
     if not pause.unrecalled:
         return None
     if left_s <= 0:
         workers = ", ".join(pause.unrecalled)
         raise AskTimeout(
-            f"{limit} is paused, but {workers} may still be running steps; pause it again to keep waiting for them"
+            f"{limit} is paused, but {workers} may still start steps; to wait longer for these workers, "
+            "repeat the same command or call"
         )
     return GetLimitPause(key=key)
 

@@ -19,7 +19,9 @@ class StepLimit(NamedTuple):
 
 
 class Limit(Ref[Any]):
-    """A link to a rate or concurrency limit for steps: a node of the kind `entities.limit`.
+    """Limits how often steps may start, or how many may run at once.
+
+    An attribute of this type is a link to a node of the kind `entities.limit`, which enforces the limit:
 
         class Enrich(Workflow):
             crm: Limit
@@ -49,10 +51,14 @@ class Limit(Ref[Any]):
     Under a `rate`, such as `10/s`, `600/m`, `1000/h`, `50/d` or `5/10s`, an attempt gets its permit about 200 ms before
     it starts. From then on, a step with a higher priority cannot overtake it.
 
-    A step can have only one limit. If the value of `limit=` is not a `Limit`, as in `limit=10`, it is passed to your
-    function as an ordinary argument. One process of a node holds at most 256 permits of a limit. If the node has a
-    `thread_pool_size`, a step with a priority above 0 also gets the next free thread, ahead of the steps without a
-    limit.
+    Further rules:
+
+    - A step can have only one limit.
+    - If the value of `limit=` is not a `Limit`, as in `limit=10`, it is passed to your function as an ordinary
+      argument.
+    - Each process that runs a node's steps holds at most 256 permits of a limit.
+    - If that node has a `thread_pool_size`, steps also wait for threads. A step with a priority above 0 gets the next
+      free thread, ahead of the steps without a limit.
 
     A running step keeps its permit when its workflow run is cancelled, erased or parked (suspended). If the run is
     cancelled or erased, a step that is still waiting for its permit does not start, unless the run awaits that step

@@ -211,8 +211,8 @@ class QueryDatabase:
             elif not self._functions.lacks_limbs:
                 return
         raise Refused(
-            "this query must run several times to compute sums of more than 15 digits, but its values change each "
-            "time; remove random() and the current time from the query"
+            "cannot compute an exact sum of more than 15 digits: zactor must run the query several times for that, "
+            "but its values change each time; remove random() and the current time from the query"
         )
 
     def rows(self) -> Iterator[tuple[object, ...]]:

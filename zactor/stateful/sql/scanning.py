@@ -130,7 +130,7 @@ class RunningState:
                 if not isinstance(problem, ConnectionLost | ActorStopped) or self._now_s() + RETRY_S >= until_s:
                     raise type(problem)(f"{title} cannot be read: {problem}") from None
             await asyncio.sleep(RETRY_S)
-        raise AskTimeout(f"the query timed out at {title}; give it a longer timeout")
+        raise AskTimeout(f"the query timed out while it read {title}; give it a longer timeout")
 
     def _now_s(self) -> float:
         return self._client.now_ns() / 1e9

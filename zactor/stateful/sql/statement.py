@@ -281,5 +281,5 @@ def _checked_tokens(sql: object) -> list[SqlToken]:
         if token.text == ";":
             raise UserError("a query may have only one statement; remove what follows the semicolon")
         if token.text in ("'", '"', "`", "["):
-            raise UserError(f"a {token.text} in the statement is not closed")
+            raise UserError(f"an opening {token.text} in the statement is not closed")
     return tokens

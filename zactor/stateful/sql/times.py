@@ -106,4 +106,6 @@ def _zone_named(name: str) -> zoneinfo.ZoneInfo:
     except (KeyError, ValueError, OSError):
         near = difflib.get_close_matches(name[:80], zoneinfo.available_timezones(), 1)
     hint = f" Did you mean {near[0]!r}?" if near else ""
-    raise UserError(f"there is no time zone {name!r:.80}; write local_time(time, 'Europe/Berlin').{hint}")
+    raise UserError(
+        f"there is no time zone {name!r:.80}; give a zone's name, as in local_time(time, 'Europe/Berlin').{hint}"
+    )

@@ -97,9 +97,11 @@ def new_arguments(subject: T) -> T:
     `self.ask(target, new_arguments(Reserve(count=2)))`, or the same in `tell` and `publish`. After
     `zactor state upgrade`, remove the wrapper `new_arguments(...)`.
 
-    The history of a run stores a fingerprint (a hash) of each argument, and `zactor state upgrade` updates these
-    fingerprints. A deploy checks the new code against the stored histories. That check skips a step that is marked with
-    `new_arguments`. An unfinished step uses the new arguments for its next attempt, but keeps its idempotency key.
+    An unfinished step uses the new arguments for its next attempt, but keeps its idempotency key.
+
+    The wrapper is needed because each run stores a fingerprint (a hash) of each argument. When you deploy, zactor
+    checks that the new code passes the same arguments. It skips the steps that are marked with `new_arguments`. `zactor
+    state upgrade` then updates the stored fingerprints.
 
     Arguments are compared only during that check. For a step without `new_arguments`, these rules decide what counts as
     a change:

@@ -94,7 +94,7 @@ class RunCheck:
             if wire not in self._signal_wires:
                 name = wire.rpartition(".")[2]
                 kind = type(self._entity).__name__
-                hint = f"receive it; or, to leave it unread, write `signals = ({name},)` in {kind}"
+                hint = f"keep its `receive` call; or, to leave it unread, write `signals = ({name},)` in {kind}"
                 raise UnreadableRun(f"the signal {name} is still queued, but {kind} no longer accepts it: {hint}")
 
     def _replay(self, run: StoredRun, tables: RunTables) -> None:

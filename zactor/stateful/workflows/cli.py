@@ -305,7 +305,10 @@ def _names_runs(
     if wanted.is_given or is_all:
         for each in addresses:
             if ":" in each:
-                raise UserError(f"{one_line(each)} names a single run; with a filter or --all, name only its node")
+                raise UserError(
+                    f"{one_line(each)} names a single run, but a filter or --all selects among all runs of a node; "
+                    "name only the node, without :KEY"
+                )
         return False
     for each in addresses or ["NODE"]:
         if ":" not in each:
@@ -408,7 +411,10 @@ def check(
 
     timeout_s = seconds(timeout)
     if runs == file == STANDARD:
-        raise UserError("standard input can be read only once; name a file for the topology or for --runs")
+        raise UserError(
+            "the topology and --runs are both `-`, but standard input can be read only once; "
+            "name a file for one of them"
+        )
     topology = load_file(file)
     home = home_for(topology, folder)
     workflows = workflows_in(topology)
@@ -446,7 +452,9 @@ def check(
 
 def _all_workflows(client: TopologyClient) -> list[str]:
     if client.book.rights is not None:
-        raise UserError("cannot list the workflows when you connect with a key file; name the nodes")
+        raise UserError(
+            "cannot list the workflows when you connect with a key file; name the nodes of the workflows as arguments"
+        )
     return list(workflows_in(client.topology))
 
 

@@ -167,8 +167,13 @@ async def refuse_drop(client: TopologyClient, parked: str, timeout_s: float) -> 
         if (each.id, each.message) == (parked, ResumeRun.__name__):
             with contextlib.suppress(NoSuchEntity):
                 if (await client.status(each.target, timeout_s)).status == PARKED:
-                    hint = f"go on with `zactor lost retry {parked}`, or give it up with `zactor state erase"
-                    raise Refused(f"{parked} is a parked run: {hint} {one_line(each.target)}`")
+                    hint = (
+                        f"resume the run with `zactor lost retry {parked}`, or delete the run with `zactor state erase"
+                    )
+                    raise Refused(
+                        f"{parked} is a parked run of a workflow, so it cannot be dropped like a message: "
+                        f"{hint} {one_line(each.target)}`"
+                    )
 
 
 def run_report(run: StoredRun, *, is_whole: bool) -> dict[str, Any]:

@@ -100,7 +100,10 @@ def _cancel(entity: Actor, _message: CancelRun | CancelFoundRun) -> RunStatus:
 def _for_found_run(entity: Actor, message: CancelFoundRun | RetryFoundRun) -> RunStatus:
     run = RunState(entity)
     if run.header.started_ns // 1000 != message.started_us:
-        raise NoSuchEntity(f"the run {run.context.name} was erased or replaced after this command had selected it")
+        raise NoSuchEntity(
+            f"the run {run.context.name} matched your command, "
+            "but was erased or replaced by a new run before it could be cancelled or retried"
+        )
     return _cancel(entity, message) if isinstance(message, CancelFoundRun) else _retry(entity, message)
 
 

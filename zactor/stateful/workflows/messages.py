@@ -48,10 +48,12 @@ class RunEnded(Refused):
 class RunStatus:
     """The status of a workflow run: "running", "parked", "done", "refused" or "cancelled".
 
-    While the run is running, `waits_for` says what it awaits, and `place` names the line, such as `shop.py:41`. A
-    parked run has failed, and waits for a retry. `error` says why a run is parked or was refused. Times are nanoseconds
-    since 1970; `ended_ns` is 0 until the end. If this status was returned by `start`, `is_new` says whether that call
-    started a new run. Otherwise, `is_new` is None.
+    A parked run has failed, and waits for a retry. These fields give details:
+
+    - `waits_for` says what a running run awaits, and `place` names the line of code, such as `shop.py:41`.
+    - `error` says why a run is parked or was refused.
+    - `started_ns` and `ended_ns` are nanoseconds since 1970. `ended_ns` is 0 until the run ends.
+    - `is_new` says whether your call of `start` started a new run. It is None if the status comes from any other call.
 
     Three fields describe a step that is being retried. They are 0 or "" if there is no such step. If there are several,
     they describe the step with the most attempts.
@@ -93,11 +95,11 @@ class GetResult(Message[Any], wire="zactor.GetResult", idempotent=True):
 class CancelRun(Message[RunStatus], wire="zactor.CancelRun", idempotent=True):
     """Cancels a workflow run: `Cancelled` is raised once, at the `await` where the run waits.
 
-    The run can catch the exception to undo its work. This request is answered without waiting for that.
+    The run can catch the exception to undo its work. The answer to `CancelRun` does not wait for this cleanup.
 
     - If the run awaits a step, the current attempt finishes. The step is retried only if the run awaits it again.
-    - Steps that the run has started but not yet awaited are cancelled, too. They continue if the run awaits them later.
-      They also continue if the run catches `Cancelled`, and then returns or calls `continue_as_new`.
+    - Steps that the run has started but not yet awaited are cancelled, too. A run that catches `Cancelled` resumes
+      these steps if it then awaits them, returns, or calls `continue_as_new`.
     - If the run awaits an `ask`, the request is not withdrawn. The target handles it before any later message from this
       run.
     - If the run awaits `receive`, that call consumes no signal.

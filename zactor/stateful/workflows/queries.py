@@ -117,7 +117,10 @@ def _begin(entity: Actor, context: Entity) -> RunHeader:
         return header
     if header.status == PARKED:
         raise RunParked(f"{context.name} failed before its first await, so it has no state to query: {header.error}")
-    raise Refused(f"{context.name} cannot answer while it keeps calling continue_as_new; try again")
+    raise Refused(
+        f"{context.name} cannot answer the query, because the run keeps restarting itself with continue_as_new; "
+        "try again"
+    )
 
 
 def _replay(execution: Execution, rows: list[bytes], last_rows: list[bytes]) -> Execution:

@@ -114,7 +114,7 @@ async def find_runs(
             cut_count += 1
     say_cut_errors(node, cut_count)
     if will_act and wanted.sql and is_doubted and found:
-        ways = "correct --sql; or, if the condition is right, name the runs that --dry-run prints"
+        ways = "correct the condition. If it is already right, list the runs with --dry-run, and pass them as arguments"
         raise UserError(f"nothing was changed, because --sql caused a warning: {ways}")
     return sorted(found, key=lambda run: (run.started_us, run.address))
 

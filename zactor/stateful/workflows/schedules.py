@@ -66,10 +66,12 @@ class Schedule:
         at: Cron | None = Cron("0 3 * * *")
         nightly = Schedule(at, Night())
 
-    If a run is repeated after `zactor restore`, its steps get the same idempotency keys as before. That is because
-    zactor derives them from the schedule's name, the scheduled time, the key of the run, and the calls that the run
-    makes. For the same reason, two topologies with the same nodes and code get the same keys. However, a repeated run
-    gets different random numbers from `self.rng`, and so do the runs that it starts.
+    After you restore a backup with `zactor restore`, a scheduled run may be repeated:
+
+    - Its steps get the same idempotency keys as before. zactor derives these from the schedule's name, the scheduled
+      time, the key of the run, and the calls that the run makes. So two topologies with the same nodes and code also
+      get the same idempotency keys.
+    - It gets different random numbers from `self.rng`, and so do the runs that it starts.
 
     If you rename a schedule, it counts as a new schedule, and starts its first run at the next scheduled time.
 
@@ -108,7 +110,10 @@ def declared_schedules(kind: type) -> dict[str, Schedule]:
     members = {name: value for base in reversed(kind.__mro__) for name, value in vars(base).items()}
     for name, value in members.items():
         if value.__class__ in (list, tuple) and Schedule in map(type, value):
-            raise TypeError(f"{kind.__name__}.{name} has several schedules; give each a name of its own: {_EXAMPLE}")
+            raise TypeError(
+                f"{kind.__name__}.{name} has several schedules; put each in an attribute of its own, for example: "
+                f"{_EXAMPLE}"
+            )
     return {name: value for name, value in members.items() if isinstance(value, Schedule)}
 
 

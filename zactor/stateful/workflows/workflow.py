@@ -128,12 +128,14 @@ class Workflow(Actor):
                 await self.receive(Approve, timeout_s=86_400)
                 return await self.step(charge, order.cents, retries=5)
 
-    zactor stores the results that a run awaits in a log, which is called the history of that run. After a
-    crash `run` is called again, and gets the same results from that history. So `run` must get the time, random numbers
-    and all other input only through `self`. Raising `Refused` ends a run. Any other exception parks the run: it stops
-    until you retry it. The tasks, locks, queues and timeouts of asyncio work in a run. An `@on` handler that is not
-    async is a query: it reads the attributes that `run` has set. The methods of `Actor` that are not listed here raise
-    TypeError. See `zactor help workflows`.
+    zactor stores the results that a run awaits in a log, which is called the history of that run. After a crash, the
+    method `run` is called again, and gets the same results from that history. So this method must get the time, random
+    numbers and all other input only through `self`. See `zactor help workflows`.
+
+    - Raising `Refused` ends a run. Any other exception parks the run: it stops until you retry it.
+    - The tasks, locks, queues and timeouts of asyncio work in a run.
+    - To let callers read the attributes of a run, write an `@on` handler that is not async. This is called a query.
+    - The methods of `Actor` that are not listed here raise TypeError.
 
     A workflow has no timers, `on_start` or `upgrade`, but a `Schedule` can start its runs.
 
@@ -189,7 +191,10 @@ class Workflow(Actor):
 
     def __init_subclass__(cls, *, durable: bool = True, keyed: bool = True, **options: Any) -> None:
         if not (durable and keyed):
-            raise TypeError(f"{cls.__name__} is a workflow, which is always durable and keyed; remove that option")
+            raise TypeError(
+                f"{cls.__name__} is a workflow, which is always durable and keyed; "
+                "remove durable=False or keyed=False from the class"
+            )
         super().__init_subclass__(durable=True, keyed=True, **options)
 
     @classmethod
@@ -241,11 +246,14 @@ class Workflow(Actor):
         the type `Attempt` has that key, too, and shows whether the step is cancelled or the node is stopping. Each
         attempt gets its own copy of the arguments, except for resources such as clients.
 
-        After `timeout_s` a coroutine is cancelled, while a thread keeps running and its result is ignored. A crash does
-        not reset the pause between two attempts. An attempt that a crash interrupts does not count against `retries`.
-        It begins again within 1 s, or within 10 s if it had run for a long time. Before a run ends, it waits for the
-        steps that it has not awaited. If some of them fail, the run ends with the error of the step that was called
-        first.
+        When an attempt reaches `timeout_s`, an `async def` is cancelled. A plain `def` keeps running in its thread, and
+        its result is ignored.
+
+        An attempt that a crash interrupts does not count against `retries`. It begins again within 1 s, or within 10 s
+        if it had run for a long time. A crash does not reset the pause between two attempts.
+
+        Before a run ends, it waits for the steps that it has not awaited. If some of them fail, the run ends with the
+        error of the failed step that was called first.
 
         The arguments that an attempt gets:
 
@@ -338,13 +346,16 @@ class Workflow(Actor):
     @overload
     def receive(self, kind: Any, timeout_s: TimeSpan | None = None) -> Awaitable[Any]: ...
     def receive(self, kind: Any, timeout_s: TimeSpan | None = None) -> Awaitable[Any]:
-        """Wait for a message to this run (a signal) of the given classes: `await self.receive(Approve | Reject)`.
+        """Wait until this run gets a message of a given class, for example `await self.receive(Approve | Reject)`.
 
-        Signals are queued, so this returns the oldest matching signal, even if it arrived before the call.
+        Such a message is called a signal. Signals are queued, so this returns the oldest matching signal, even if it
+        arrived before the call.
 
-        If a signal is sent to a run that never starts, it is erased when the `retention` period ends. The warning
-        `signals_not_received` names the signals that were never received. If you pass a variable as `kind`, list its
-        possible classes in your workflow class: `signals = (Approve, Reject)`.
+        zactor reads your `receive` calls to learn which signals the workflow accepts. If the argument `kind` is a
+        variable, list its possible classes in your workflow class: `signals = (Approve, Reject)`.
+
+        If a signal is sent to a run that never starts, the signal is erased when the node's `retention` period ends.
+        The warning `signals_not_received` names the signals that were never received.
 
         Raises:
             TimeoutError: No signal arrived within `timeout_s`. The `await` raises this.
@@ -376,9 +387,11 @@ class Workflow(Actor):
 
             index, value = await self.first(self.receive(Approve), self.sleep(60))
 
-        The other awaitables are abandoned. A coroutine gets `Cancelled`, and `first` waits until it has ended. A
-        `receive` stops waiting, and consumes no signal. A step is no longer retried. You can resume such a `receive` or
-        step by awaiting it again.
+        What happens to each of the other awaitables depends on its type:
+
+        - A coroutine is cancelled: `Cancelled` is raised in it. `first` returns once the coroutine has cleaned up.
+        - A `receive` call is suspended, and consumes no signal. Await it again to go on waiting for the signal.
+        - A step's retries are suspended. Await the step again to resume them.
         """
         return await awaiting.first(self._execution, awaitables)
 
@@ -421,7 +434,10 @@ class Workflow(Actor):
     def continue_as_new(self, message: Message[Any]) -> NoReturn:
         """Start `run` again with this message and an empty history, so that a long workflow does not fill its history.
 
-        Signals that were not yet received are kept, and callers keep waiting for the result. The trace continues, too.
+        The history is the stored log of the run's steps and other calls, and its size is limited.
+
+        Queued messages (signals) stay available to `receive`. Callers keep waiting for the run's result. `zactor trace`
+        shows the work before and after this call as one trace.
 
         Raises:
             TypeError: `run` does not take this class of message.
@@ -524,7 +540,7 @@ def _check_members(kind: type, own: list[type]) -> None:
             is_generated = name == "__init__" and has_generated_init(base)  # it only assigns settings and links
             if name in _HOOKS and not is_generated and getattr(value, "__module__", "") != "zactor.durability.kinds":
                 where = f"{place_of(value) if inspect.isfunction(value) else place_of_class(base)}: {kind.__name__}"
-                raise TypeError(f"{where} has {name}, but a workflow does all its work in `run`; remove it")
+                raise TypeError(f"{where} has {name}, but a workflow does all its work in `run`; remove {name}")
             if isinstance(value, property) and value.fset and name in annotated:
                 where = f"{place_of(value.fset)}: {kind.__name__}.{name}"
                 raise TypeError(

@@ -70,10 +70,14 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
 
         agent = Agent("openai:gpt-5", name="support", capabilities=[ZactorDurability()])
 
-    Each request to the model and each call of a tool is a workflow step, whose result is stored. The run's feed, which
-    clients read with `Client.follow`, gets `TextDelta`, `TextRejected` and `ToolEnded`. If the workflow has
-    `signals = (Approval,)`, a tool that needs approval emits `ApprovalNeeded`, and waits. Outside a workflow, this
-    capability has no effect. See `zactor help agents`.
+    Each request to the model and each call of a tool is a workflow step, whose result is stored. Clients can watch the
+    agent with `Client.follow`, which reads the run's feed: a stored list of items such as `TextDelta`, `TextRejected`
+    and `ToolEnded`.
+
+    To use tools that need approval, write `signals = (Approval,)` in the workflow class. Such a tool then adds
+    `ApprovalNeeded` to the feed, and waits for an `Approval`.
+
+    Outside a workflow, this capability has no effect. See `zactor help agents`.
 
     Args:
         emits: Whether the feed gets the model's text and the calls of tools. If False, the model need not stream. Pass
@@ -236,7 +240,11 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     async def wrap_run_event_stream(
         self, ctx: ai.RunContext[object], *, stream: AsyncIterable[ai.AgentStreamEvent]
     ) -> AsyncIterator[ai.AgentStreamEvent]:
-        """Pass on the agent's events, and emit `TextRejected` and `ToolEnded` for the readers of the workflow run."""
+        """Yield the agent's events, and report some of them to clients. pydantic-ai calls this hook.
+
+        Clients that follow the workflow run get `TextRejected` when a text is rejected, and `ToolEnded` when a tool
+        call ends.
+        """
         if self._handler_of_user is not None:  # this makes a step for each event
             stream = super().wrap_run_event_stream(ctx, stream=stream)
         try:
@@ -249,10 +257,12 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
                 await stream.aclose()
 
     async def before_node_run(self, ctx: ai.RunContext[object], *, node: Any) -> object:
-        """Compare the model's final response with the text that was emitted. pydantic-ai calls this hook.
+        """Correct the text that was streamed to clients, if the model's final response differs from it.
 
-        If another hook has changed or replaced the response, readers get `TextRejected` for the old text, and then the
-        new text. If the model's stream had no finish reason, the warning `answer_may_be_cut` is logged.
+        pydantic-ai calls this hook. If another hook has changed or replaced the response, the clients that follow the
+        run get `TextRejected` for the old text, and then the new text.
+
+        If the model's stream ended without a finish reason, zactor logs the warning `answer_may_be_cut`.
         """
         stamp(ctx)
         is_answered = isinstance(node, ai.CallToolsNode) and node.model_response.run_id == ctx.run_id

@@ -84,7 +84,7 @@ class Approval(Message[None]):
 
 
 class ExternalEvent(Message[None]):
-    """The signal that resumes an agent which waits for an external event.
+    """Send this to a workflow run to resume its AI agent, when the agent is waiting for an external event.
 
     Give the result as a JSON `payload`, or report a failure in `error`. `token` identifies the wait: it is the resume
     token that you got from `wait_for_external_event` or `HandleDeferredToolCalls`.

@@ -71,8 +71,8 @@ def tool_steps(*tools: str, **options: Unpack[AgentStepOptions]) -> contextlib.A
     The options are those of `model_steps`, but `retries` is 0 by default. If no agent in the block has a tool that you
     name, zactor logs the warning `tool_not_found`.
 
-    After you deploy new code, a tool call may get arguments that differ from the approved ones. Such a call normally
-    fails. Pass `new_arguments=True` to let it run.
+    Suppose that a tool call was approved, and you then deploy code that changes the call's arguments. By default, the
+    call fails, because nobody has approved the new arguments. Pass `new_arguments=True` to let it run.
     """
     for each in tools:
         if type(each) is not str:
