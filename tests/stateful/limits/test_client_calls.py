@@ -30,7 +30,7 @@ def test_a_pause_asks_again_until_all_permits_are_back_or_its_time_is_over(monke
 
     finish(client.pause_limit("crm", "acme", 600))
     finish(client.resume_limit("crm", "acme"))
-    with pytest.raises(AskTimeout, match="worker may still be running steps"):
+    with pytest.raises(AskTimeout, match="worker may still start steps"):
         finish(client.pause_limit("crm", timeout_s=0))
 
     looks = [GetLimitPause(key="acme")] * 2
