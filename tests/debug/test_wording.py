@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import weakref
 from collections import defaultdict
+from dataclasses import dataclass
 
 import pytest
 
 from zactor import Message, Refused
 from zactor.debug.wording import is_reworded
+from zactor.kernel.actors.raised import raised_errors, remember_places
 from zactor.kernel.asking.asks import unsendable_answer
+from zactor.recording.objects import error_of
 from zactor.storage.journal import RECORD_SIZE_MAX, record
 from zactor.values.stored import dumps
 from zactor.world import List, check_file_name
@@ -122,3 +125,15 @@ def test_the_words_of_a_user_count_within_an_error_of_zactor():
 
     assert "(closed)" in str(error)
     assert not is_reworded(error, f"Unkeepable: {error}".replace("closed", "closed today"), "0.6.0")
+
+
+def test_a_rebuilt_error_of_a_user_needs_no_hash():
+    @dataclass
+    class Declined(Exception):
+        code: int
+
+    error = error_of(Declined, [], "a text that its attributes do not give", {"code": 402})
+
+    remember_places(error)
+
+    assert raised_errors(error) == []

@@ -33,7 +33,7 @@ def quoting(error: BaseException, failure: F) -> F:
 
 def remember_places(error: BaseException) -> None:
     """Let `raised_errors` find the places of one of zactor's errors even after its traceback is dropped."""
-    if is_own_module(type(error).__module__):
+    if _may_have_note(error):
         _quoted[error] = raised_errors(error)
 
 
@@ -41,7 +41,7 @@ def raised_errors(error: BaseException | None) -> list[RaisedError]:
     """Return `error` and the errors that it wraps, outermost first, up to the first that zactor has not raised."""
     found: list[RaisedError] = []
     while error is not None and len(found) < _DEPTH_MAX:
-        if is_own_module(type(error).__module__) and error in _quoted:  # a user's class may have no hash
+        if _may_have_note(error) and error in _quoted:
             return found + _quoted[error]
         if error.__traceback__ is None:
             break
@@ -51,3 +51,9 @@ def raised_errors(error: BaseException | None) -> list[RaisedError]:
         found.append(RaisedError(error.args[0], frame.f_code.co_filename, line))
         error = error.__context__  # `from None` only hides the context
     return found
+
+
+def _may_have_note(error: BaseException) -> bool:
+    kind = type(error)
+    # A user's class may have no hash. Neither has the subclass of it that a replay makes in one of zactor's modules.
+    return is_own_module(kind.__module__) and kind.__hash__ is BaseException.__hash__
