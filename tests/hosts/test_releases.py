@@ -45,7 +45,7 @@ def test_a_host_runs_the_accepted_code_and_goes_back(tmp_path: Path) -> None:
         (archive,) = hosts.home("b").glob(".zactor/told/code/*.zip")
         archive.write_bytes(archive.read_bytes().replace(b'"one"', b'"bad"'))
         crash()
-        assert (said(), f"{archive.name} is damaged" in zactor("logs")) == ("one", True)
+        assert (said(), f"{archive.name}, is damaged" in zactor("logs")) == ("one", True)
 
         assert "1 restarted" in zactor("up --code")
         (hosts.home("a") / "late.py").write_text('WORD = "late"')
