@@ -516,7 +516,10 @@ def _callable(method: str, function: Any, values: tuple[object, ...], named: dic
     if inspect.isawaitable(function):
         given = Given(function)
         if values or named:
-            raise TypeError(f"self.{method} got a coroutine and arguments: write self.{method}(function(arguments))")
+            raise TypeError(
+                f"self.{method} got a coroutine and arguments, but cannot pass arguments to a coroutine; "
+                f"put them into the call instead: self.{method}(function(arguments))"
+            )
         return given
     if not callable(function):
         hint = f"write self.{method}(function, arguments), and do not call the function yourself"

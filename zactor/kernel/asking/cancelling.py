@@ -99,7 +99,9 @@ def post_cancel(kernel: Kernel, wait: Wait, withdraws: bool) -> None:
 def withdraw(kernel: Kernel, cell: Cell, wait: Wait) -> bool:
     """Withdraw an ask for `Actor.cancel`. Return False if the asker has the result already."""
     if wait.__class__ is not Wait or wait.cell is not cell or wait.target is None:
-        raise TypeError("self.cancel takes a timer, or the return value of self.ask or self.forward")
+        raise TypeError(
+            "cannot cancel this object: self.cancel takes a timer, or the return value of self.ask or self.forward"
+        )
     if kernel.tap is not None:
         kernel.output(cell, "cancel_ask", wait.id)
     wait.flags |= WITHDRAWN  # an ask with `retry` makes no further attempt

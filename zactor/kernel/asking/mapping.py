@@ -163,7 +163,10 @@ class TaskWindow:
     def add(self, message: Message[object]) -> None:
         """Send a task. Raises TypeError for a stream, and for an object that is no message."""
         if not isinstance(message, Message) or is_stream(message):
-            raise TypeError(f"map takes only messages with a single answer, but got a {type(message).__name__}")
+            raise TypeError(
+                f"map takes only messages with a single answer, but got a {type(message).__name__}; "
+                "pass a Message that is not a Stream"
+            )
         task = MapTask(detached(message), self.transport.now_ns() + self._timeout_ns)
         self.open_count += 1
         if self.options.ordered:

@@ -185,7 +185,8 @@ class Arrival:
         expected = min(FRAGMENT_BYTES, size - self._offset)
         if list(map(len, blobs)) != [expected]:
             raise ValueError(
-                f"a part of a large message arrived with the wrong size: a fragment of {expected:,} bytes was expected"
+                f"cannot receive a large message: a fragment of {expected:,} bytes was expected, "
+                "but the one that arrived has the wrong size"
             )
         if self._buffer is None:
             self._buffer = BUFFERS.take(size if self.is_wanted else 0)

@@ -137,8 +137,8 @@ class Sharing:
         """Return frame, pieces and checksums of the message in a block, if it has one. Raises one of `UNDECODABLE`."""
         if len(frame.letters) != 1 or link.rights is not None:
             raise ValueError(
-                "invalid frame in shared memory: expected exactly one message, "
-                "from a sender whose access rights are not restricted"
+                "invalid frame in shared memory: the frame does not contain exactly one message, "
+                "or its sender is not allowed to use shared memory"
             )
         head: SharedHead = _head(frame.letters[0].body)
         memory = self._kernel.hooks.shared_memory

@@ -179,7 +179,9 @@ def built(
             raise UserError(f"{message.__name__} has no field {name!r}.{hint} It has {described(message).listed()}")
     for name, field in known.items():
         if name not in written and field.required and start is None:
-            raise UserError(f"{message.__name__} needs {name!r}; it has {described(message).listed()}")
+            raise UserError(
+                f"{message.__name__} needs {name!r}, which was not given; its fields are {described(message).listed()}"
+            )
     values = {} if start is None else {name: getattr(start, name) for name in known}
     values |= {name: _convert(value, known[name], message, warn) for name, value in written.items()}
     for name, value in values.items():

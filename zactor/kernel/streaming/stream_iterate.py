@@ -70,7 +70,10 @@ class LibraryItems(Generic[A]):
         if handle.has_ended:
             raise StopAsyncIteration
         if self._is_running:
-            raise RuntimeError("another handler is already waiting for the next item of this self.iterate")
+            raise RuntimeError(
+                "two handlers cannot read from the same self.iterate(...) at once: "
+                "another handler is already waiting for the next item"
+            )
         self._is_running = True
         try:
             items: list[A] = await handle.take_next()

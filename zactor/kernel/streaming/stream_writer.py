@@ -92,7 +92,8 @@ class StreamWriter:
         streams = self._kernel.streams
         if ask is None:
             raise Refused(
-                f"{type(self._mail.message).__name__} is a Stream, but it was sent without a reader; use stream(...)"
+                f"{type(self._mail.message).__name__} is a Stream, but it was sent without a reader for its items; "
+                "use stream(...) to send the message and read the items"
             )
         streams.sources[ask.process, ask.id] = self
         try:

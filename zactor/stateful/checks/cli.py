@@ -123,8 +123,7 @@ def _has_entities(client: TopologyClient, node: str) -> bool:
         return False
     if whole != node:
         raise UserError(
-            f"{one_line(node)} is only a part of {whole}, and this command works on whole nodes; "
-            f"name the whole node instead: {whole}"
+            f"this command needs a whole node, but {one_line(node)} is only a part of {whole}; write {whole} instead"
         )
     check_started(client, node)
     return True

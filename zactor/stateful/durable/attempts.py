@@ -93,14 +93,16 @@ class Attempt:
     def key(self) -> str:
         """The step's idempotency key: a string that is unique to this step, and the same in all its attempts.
 
-        It has 32 characters. It stays the same if you deploy new code, use `@renamed`, or restore a backup.
+        Pass it to a service that the step calls, so that the service can recognize a retry. The string has 32
+        characters. It stays the same if you deploy new code or use `@renamed`.
 
-        When you restore a backup (made with `zactor save`), a workflow run loses its progress since the backup, and
-        repeats those steps. A repeated step gets the same idempotency key as before if all of this is true:
+        If you restore a backup (made with `zactor save`), the steps in the backup keep their idempotency keys. A
+        workflow run then repeats the steps that it began after the backup. Such a step gets the same idempotency key as
+        before if all of this is true:
 
         - The run had started before the backup.
-        - The step has the same function and the same arguments. Arguments that are times may differ.
-        - The key in the run's address, such as `17` in `checkouts:17`, has not changed.
+        - The step has the same function and the same arguments, apart from arguments that are times.
+        - The run's address has the same part after the colon, such as `17` in `checkouts:17`.
         """
         return self._key
 
@@ -121,21 +123,22 @@ class Attempt:
         """Send an item, such as a progress report, to the clients that follow this step's workflow run or actor.
 
         An example is `attempt.emit(Token(text="Hel"))`. The item is added to the feed: a stored list of items, which
-        clients read with `Client.follow`. Readers get the item as soon as it is committed.
+        clients read with `Client.follow`. Readers get the item as soon as it is safely stored.
 
-        If this attempt fails or is lost, readers get a `Reset`, which tells them to discard the attempt's items. No
-        `Reset` is sent if the workflow run was cancelled.
+        If this attempt fails, or a crash interrupts it, readers get a `Reset` notice. It tells them to discard the
+        attempt's items. `zactor help feeds` has the details.
 
-        If you emit faster than zactor can commit, the items queue up. In a plain `def`, this call blocks once the queue
-        holds 1 MiB or 2,048 items. In an `async def`, write `await attempt.emit(item)` to get the same effect.
+        If you emit faster than zactor can store the items, they queue up. In a plain `def`, this call waits once the
+        queue has reached 1 MiB or 2,048 items. In an `async def`, write `await attempt.emit(item)` to wait likewise.
 
-        Cancelling a step does not stop it from emitting, because the run may still await the step's result. A step also
-        keeps emitting after `Workflow.first` has stopped waiting for it. To end early, call `attempt.check()` in your
-        loop.
+        `emit` does not check whether the step is still needed. It goes on working after the step was cancelled, or
+        after `Workflow.first` has stopped waiting for the step. To end a cancelled step early, call `attempt.check()`
+        in your loop.
 
         Raises:
             NotStorable: The item cannot be stored. An item larger than 900 KiB raises `TooLarge` instead.
-            Cancelled: The attempt is over, and another one may have replaced it. Do not catch the exception.
+            Cancelled: The call came too late: zactor has already ended this attempt, and may have started a retry. Do
+                not catch the exception.
             Overloaded: The queue has grown to 128 MiB or 260,000 items, because an `async def` did not await its calls.
         """
         body = stored_item(item)
@@ -174,19 +177,15 @@ class Attempt:
         give each ask that changes something its own `idempotency_key`. To reach a workflow, send `start_of(...)`,
         `GetStatus` or `CancelRun`.
 
-        In a simulation or a test with virtual time, a step needs a thread of its own to block in `ask`. zactor gives
-        the step a thread if the name `ask` appears in one of these places:
-
-        - the step's function
-        - a function or class that the step's function refers to
-
-        The step's thread takes turns with the simulation, so the same seed still gives the same result.
+        Write the call of `ask` in the step's function, or in a function or class that the step's function names. This
+        matters in a simulation, and in a test with virtual time. There, zactor searches that code for the name `ask` to
+        find out which steps need a thread to wait in. Despite these threads, the same seed gives the same result.
 
         Raises:
             Failure: As `Actor.ask` does.
             Cancelled: The step's node is stopping, and the asked node cannot be reached. Do not catch the exception:
                 the step runs again later.
-            RuntimeError: The caller is an `async def`, or a test has made this `Attempt`.
+            RuntimeError: The caller is an `async def`, or you have created this object yourself with `Attempt()`.
         """
         if (wait := simulated_thread.wait) is not None:
             ask = functools.partial(self.ask_async, node, message, timeout_s, idempotency_key=idempotency_key)
@@ -245,7 +244,8 @@ class Attempt:
             raise TypeError(f"attempt.ask takes a target (a name or a Ref) and a Message, but got {found}")
         if self._asker is None:
             raise RuntimeError(
-                "an Attempt that a test has created cannot ask nodes; run the step with self.step, or mock the Attempt"
+                "this Attempt cannot ask nodes, because it was created by hand with Attempt(); "
+                "run the step with self.step, or mock the Attempt"
             )
         target: Ref[Any] = Ref(node if isinstance(node, str) else node.name)
         self._asker(StepAsk(target, detached(message), to_ns(timeout_s), key, settle))

@@ -170,7 +170,7 @@ class Attributes:
             self.commit()
             opened.check_keys(self._tables)
         except Unkeepable as problem:
-            raise UserError(f"after the upgrade: {problem}") from None
+            raise UserError(f"cannot store the actor's state after the upgrade: {problem}") from None
         if dropped := opened.migration.dropped():
             self._actor.log.warning("stored_fields_dropped", fields=dropped)
 

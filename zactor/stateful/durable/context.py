@@ -189,11 +189,13 @@ class DurableContext:
         own_version = self._about.version
         if version > own_version:
             raise UserError(
-                f"the state has version {version}, but {own_name} has version {own_version}: run the newer code"
+                f"cannot load a state that newer code has stored: the state has version {version}, "
+                f"but {own_name} has version {own_version}; run the newer code"
             )
         if name != own_name and version == own_version:
             raise UserError(
-                f"the state was stored by the class {name}; to load it, declare {own_name} with version={version + 1}"
+                f"the state was stored by the class {name}, but the node now runs a different class; "
+                f"to load the state anyway, declare {own_name} with version={version + 1}"
             )
         self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
         self._forget_transaction()

@@ -30,8 +30,8 @@ class IdempotencyKey(NamedTuple):
     adds two fields:
 
     - `scope` is the name of the caller. It lets two callers use the same idempotency key without a conflict.
-    - `fingerprint` is the request as the caller sent it. zactor compares fingerprints to recognize a retry. So a retry
-      is recognized even if its decoded message differs, for example in a field that a `default_factory` fills in.
+    - `fingerprint` is the raw request, before it was decoded into a message. If it is given, zactor recognizes a retry
+      by comparing fingerprints. This helps if each decoding gives a different message, as with a random default value.
 
     These rules hold for every idempotency key, also for a `str` and for the header `Idempotency-Key`:
 
@@ -40,17 +40,17 @@ class IdempotencyKey(NamedTuple):
       token, or the file made by `zactor key`). All callers without credentials count as one caller.
     - The node stores the key together with the answer and a hash of the message. They are written atomically with the
       state changes that the handler made.
-    - `Refused` and `ActorFailed` count as answers, so a repeated ask gets them again. `Overloaded` does not use up the
-      idempotency key.
+    - If the first ask raised `Refused` or `ActorFailed`, a repeated ask raises the same error.
+    - If the first ask raised `Overloaded`, the key is not stored, so you can try again with the same key.
     - If the key was used for another message, the ask raises `IdempotencyKeyReused`, and a gateway answers 422.
       Messages are compared by their class and their fields. The comparison ignores the order of a dict's items, and any
       newly added field that has its default value.
     - If an entity is erased, its stored answers are erased some time later. A repeated ask then raises `AnswerErased`.
     - Balancers, and nodes that are not durable, store no idempotency keys. They accept a key only with a message that
       is declared `idempotent`. With any other message, `ask` raises `UserError`, and a gateway answers 400.
-    - Idempotency keys are stored with the node's state. So they move with it, and are included in each backup
-      (`zactor save`). They also make the state larger, and a very large state cannot be replayed.
-      `zactor state restore` does not change the stored keys.
+    - The keys move with the node's state, and are included in each backup that `zactor save` makes.
+    - `zactor state restore`, which replaces the state of one actor, leaves that actor's idempotency keys as they are.
+    - Each stored key makes the state larger. With very many keys, the state can get too large for `zactor replay`.
     """
 
     key: str

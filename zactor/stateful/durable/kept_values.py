@@ -126,4 +126,6 @@ def _check_failure(wire: str) -> None:
     package, _, name = wire.rpartition(".")
     if Failure._class_of(wire) is None and any(plugin_name(module) == package for module in list(sys.modules)):
         hint = f"keep that name, as in {name} = NewName, or by an import if the class has moved"
-        raise ValueError(f"there is no exception {name} in {package} any more: {hint}")
+        raise ValueError(
+            f"cannot read a stored error, because there is no exception {name} in {package} any more: {hint}"
+        )

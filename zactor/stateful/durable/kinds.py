@@ -380,7 +380,10 @@ def _check(kind: type[Actor], version: int) -> None:
             fix = "keep the items in an attribute, and remove that base class"
             raise TypeError(f"{where} is a {container.__name__}, whose items a durable actor would not store; {fix}")
     if "upgrade" in kind.__zactor_handler_names__:
-        raise TypeError(f"{kind.__name__}.upgrade is a handler, but a durable actor {_OWN['tell']}")
+        raise TypeError(
+            f"{kind.__name__}.upgrade is a handler, "
+            "but a durable actor reserves this name for the method that converts an older state; choose another name"
+        )
     if "upgrade" in members and version == 1:
         hint = f"give the class a version: class {kind.__name__}(Actor, durable=True, version=2)"
         raise TypeError(

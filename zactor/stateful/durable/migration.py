@@ -65,7 +65,9 @@ class Ownership:
                 theirs[owner] = await self._states_of(owner)
             if generation and NODE not in theirs[owner].get(name, ()):
                 whose = f" of {owner}" if owner else ""
-                raise Corrupt(f"{name} is missing in the journals{whose}")
+                raise Corrupt(
+                    f"cannot load a durable actor: the stored state of {name} is missing in the journals{whose}"
+                )
             if owner:
                 batch.append((name, theirs[owner][name]))
                 claimed[name] = generation + 1

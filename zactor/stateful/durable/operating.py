@@ -64,7 +64,10 @@ class ExportsInFlight:
 
     def _take(self, sender: str) -> list[bytes]:
         if sender not in self.pieces:
-            raise Refused(f"{self._name} was restarted during the transfer, or is serving too many exports; try again")
+            raise Refused(
+                f"cannot finish copying the state: {self._name} was restarted during the transfer, "
+                "or is serving too many exports at once; try again"
+            )
         return self.pieces.pop(sender)
 
     def _keep(self, sender: str, export: list[bytes]) -> None:

@@ -42,20 +42,24 @@ class RetryAfter(Exception):
         if response.status_code == 429:
             raise RetryAfter(response.headers.get("Retry-After"), "the CRM is busy", hold_key=True)
 
-    The current attempt counts as failed, and uses one of the step's `retries`. `when` replaces the usual pause before
-    the next attempt. Random jitter can lengthen this wait, but never shortens it.
+    The current attempt counts as failed, and uses one of the step's `retries`. The next attempt waits for the time that
+    `when` gives, instead of the usual retry delay. Random jitter can lengthen this wait, but never shortens it.
 
-    If `when` is in the past, the wait is 0. A wait of more than 24 hours is cut to 24 hours. If `when` is None, or a
-    text that cannot be read as a time, the usual pause applies. zactor logs the warning `retry_after_changed` if it has
-    changed or ignored the time that you gave.
+    - If `when` is in the past, there is no wait.
+    - A wait of more than 24 hours is cut to 24 hours.
+    - If `when` is None, or a text that cannot be read as a time, the usual retry delay applies.
+
+    zactor logs the warning `retry_after_changed` if it has changed or ignored the time that you gave.
+
+    Pass `hold_key=True` to keep other steps away from the busy service, too. For this, the step must use a `Limit`,
+    which is a node that limits the rate or concurrency of steps. Suppose that the step has `limit=self.crm(tenant)`.
+    Then all steps for that tenant wait until `when`, in all processes. If `when` gives no time, they wait for 1 s.
+    Their wait begins as soon as the `Limit` node learns of the failure, even if the failed step has no retries left.
 
     Args:
         when: Seconds, a `timedelta`, a `datetime` (without a zone: UTC), or the text of the HTTP header `Retry-After`.
         reason: The text of the error. By default, this is the text of the exception that caused this one.
-        hold_key: If true, make other steps wait, too. This is for a step that uses a `Limit` (a rate or concurrency
-            limit). For example, with `limit=self.crm(tenant)`, the tenant is the key, and all steps for that tenant
-            wait, in all processes. They wait until `when`, or for 1 s if no time is given. The delay begins once the
-            limit's node is notified. It applies even if the failed step has no retries left.
+        hold_key: Whether other steps with the same `limit` argument wait, too.
     """
 
     when: TimeSpan | datetime | str | None = None

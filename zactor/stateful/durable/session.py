@@ -60,7 +60,9 @@ def calls_with_key(
     if not (is_durable or is_idempotent(message)):
         _, _, name = wire.rpartition(".")
         hint = f"write durable=True at its class, or idempotent=True at {name} if it may be handled twice"
-        raise UserError(f"{target} is not durable, so it keeps no idempotency keys: {hint}")
+        raise UserError(
+            f"cannot ask with an idempotency key: {target} is not durable, so it cannot store the key; {hint}"
+        )
     return calls if is_durable else None
 
 

@@ -267,11 +267,18 @@ def check_steps(actor: Any) -> None:
         if limit is not None and limit.node not in linked_limits(actor._cell).values():
             link, *_ = row["limit"]
             hint = f"keep the link {link}, or another link to {limit.node}, until the step has ended"
-            raise Refused(f"the unfinished step {name} uses a limit that the actor no longer links to: {hint}")
+            raise Refused(
+                f"the unfinished step {name} could not continue: "
+                "it needs a Limit node (a rate or concurrency limiter), but the actor no longer links to that node; "
+                f"{hint}"
+            )
         if _handler_of(actor._cell, row) is None:
             _, _, then = row["then"].rpartition(".")
             hint = f"keep the handler until the step has ended; if the class has a new name, write {then} = NewName"
-            raise Refused(f"the unfinished step {name} will send {then}, which no longer has a handler: {hint}")
+            raise Refused(
+                f"the unfinished step {name} will report its result with the message {then}, "
+                f"which no longer has a handler: {hint}"
+            )
 
 
 def may_have_steps(kind: type) -> bool:
@@ -361,7 +368,10 @@ def _message_of(actor: Actor, then: Any) -> tuple[Any, dict[str, Any]]:
     """Return the class of `then`, and the values of its fields. Raises TypeError."""
     kind = then if isinstance(then, type) else type(then)
     if not issubclass(kind, Message):
-        raise TypeError(f"self.step has then={then!r}; expected the class of a message, or a message")
+        raise TypeError(
+            f"self.step has then={then!r}; expected the class of a message, or a message, "
+            "as in then=Done or then=Done(order=7)"
+        )
     if kind not in actor._cell.handlers:
         raise TypeError(f"{type(actor).__name__} has no handler for {kind.__name__}")
     fields = {} if then is kind else msgspec.structs.asdict(then)
@@ -376,7 +386,8 @@ def _message_of(actor: Actor, then: Any) -> tuple[Any, dict[str, Any]]:
         except TypeError as problem:
             hint = f"let `{ERROR}` be a str, and give `{RESULT}` a default"
             raise TypeError(
-                f"the message {kind.__name__} cannot hold the error of a failed step ({problem}): {hint}"
+                f"self.step could not report a failure with the message {kind.__name__}, "
+                f"because creating that message with an error text and no result fails ({problem}): {hint}"
             ) from None
     return kind, fields
 

@@ -544,7 +544,10 @@ class Entity(DurableContext):
             owner: FeedOwner = kind._feed_owner(self, read.run)
             return owner
         if read.after and not self._shared:
-            raise NoSuchEntity(f"nothing is stored for {self.name}, so its feed has no offset {read.after}")
+            raise NoSuchEntity(
+                f"cannot resume reading the entity's items: nothing is stored for {self.name}, "
+                f"so its feed has no offset {read.after}"
+            )
         return FeedOwner()
 
     # --- the rows

@@ -253,7 +253,11 @@ class EntityReplay(EntityTap, IdleTap):
     def _handle(self, message: Message[object], each: EntityInput, is_asked: bool) -> None:
         entity = self._entity
         if entity.actor is None:
-            raise Differs("the entity", "it exists when this message arrives", "it was erased, or nothing was stored")
+            raise Differs(
+                "the entity",
+                "it exists when this message arrives",
+                "it does not exist: it was erased, or nothing was stored",
+            )
         if each.timer:
             if f"{TIMER}{each.timer}" not in entity.entries.values:
                 raise Differs(f"the timer {format_id(each.id)}", text_of(message), "the timer is not set")

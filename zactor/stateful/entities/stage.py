@@ -45,7 +45,8 @@ def instances_for(one: Instance, kind: type[Actor], keys: dict[str, Any]) -> lis
     sharding = Sharding(**keys) if is_keyed else Sharding(shards=1, **keys)
     if (replicas or 1) < sharding.copies:
         raise ValueError(
-            f"{sharding.copies} copies need {sharding.copies} processes, but `replicas` is {replicas}; "
+            "each copy of the state must be in a different process, "
+            f"so {sharding.copies} copies need {sharding.copies} processes, but `replicas` is {replicas}; "
             "increase `replicas`"
         )
     names = [one.name] if replicas is None else [f"{one.name}/{index}" for index in range(replicas)]

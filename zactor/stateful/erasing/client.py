@@ -92,7 +92,10 @@ async def erase(
     nodes = [_NodeErasure(client, node, keys, timeout_s, keep=keep) for node, keys in by_node.items()]
     count = sum(len(node.keys) for node in nodes)
     if purge and count > ENTITIES_MAX:
-        raise UserError(f"a purge takes at most {ENTITIES_MAX:,} entities, but got {count:,}: split the list")
+        raise UserError(
+            f"cannot purge {count:,} entities in one call: at most {ENTITIES_MAX:,} entities are allowed; "
+            "split the list"
+        )
     helpers = [asyncio.create_task(node.help_full_disks()) for node in nodes]
     try:
         await _all(node.erase() for node in nodes)

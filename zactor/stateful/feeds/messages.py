@@ -21,7 +21,11 @@ from zactor.values.stored import dumps_for_readers, loads
 class WrongOffset(Refused):
     """`Client.follow` cannot continue reading a feed from the offset (the position of an item) that you gave.
 
-    The offset never existed, or it was removed by an erasure, a new workflow run or the restore of a backup.
+    Follow the feed again without an offset. Either the offset never existed, or one of these events has removed it:
+
+    - The entity or workflow run was erased.
+    - A new workflow run has started at the same address.
+    - A backup was restored.
     """
 
 
@@ -29,10 +33,11 @@ class WrongOffset(Refused):
 class Missed:
     """A notice from `Client.follow`: some items were dropped from the feed before you could read them.
 
-    The field `count` is the number of these items.
+    A feed is the stored list of the items that an actor or a workflow run has emitted. When it is full, it drops its
+    oldest items. The field `count` is the number of items that you have missed.
 
-    Even then, you still get each `Reset` notice that tells you to discard items which you have already read. Such a
-    `Reset` may arrive between two `Missed` notices.
+    You never miss a `Reset`, the notice to discard items, if it concerns items that you have read. So one gap in the
+    feed may be reported as a `Missed`, a `Reset`, and another `Missed`.
     """
 
     count: int
@@ -47,13 +52,14 @@ class Reset:
     The field `step` names the step. The field `ranges` gives the offsets (positions) of the items to discard, as
     inclusive `(first, last)` pairs. There can be several pairs, because other items may lie in between.
 
-    The items are stored in a list (the feed), which drops its oldest items when it is full. `ranges` is exact for the
-    items that are still stored. For dropped items, the feed may no longer know which attempt emitted them. In that case
-    `is_complete` is False, `step` may be empty, and `ranges` also includes dropped items that this attempt did not
-    emit.
+    The field `is_complete` is normally True. If it is False, `ranges` may also cover old items that this attempt did
+    not emit, so you may discard too much. `step` may then be empty.
 
-    This happens because the feed keeps only a limited record of dropped items: 256 ranges for each attempt, and the
-    last 256 resets (up to 256 KiB).
+    That can happen only to items that zactor has already deleted to make room for newer ones. zactor remembers which
+    attempt emitted a deleted item, but only within these limits:
+
+    - 256 ranges of offsets for each attempt
+    - the last 256 `Reset` notices, up to 256 KiB in total
     """
 
     step: str
