@@ -54,8 +54,8 @@ def module_of(tmp_path, monkeypatch):
         ("run = 1", "^Flow.run must have the form"),
         ("checkpoint = 1", "flow.py:.*Flow has checkpoint"),
         ("@on\n    def peek(self, message: GetStatus) -> RunStatus: ...", "already uses GetStatus"),
-        ("def sleep(self): ...", "has sleep, but a workflow reserves this name"),
-        ("first: int = 1", "has first, but a workflow reserves this name"),
+        ("def sleep(self): ...", "defines sleep, but a workflow reserves this name"),
+        ("first: int = 1", "defines first, but a workflow reserves this name"),
     ],
 )
 def test_a_class_that_cannot_be_a_workflow_is_refused(module_of, body, text):

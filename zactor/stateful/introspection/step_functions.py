@@ -55,10 +55,11 @@ def renamed(*, was: str) -> Callable[[F], F]:
     zactor stores each step under the name of its function. With this decorator, it still recognizes the steps that were
     stored under the former name. So a finished step keeps its result, and a running step keeps its idempotency key.
 
-    Remove the decorator after you have run `zactor state upgrade`. If you have renamed the function twice, apply the
-    decorator once for each former name.
+    The command `zactor state upgrade` rewrites the stored steps with the new name. After that, remove the decorator. If
+    you have renamed the function twice, apply the decorator once for each former name.
 
     If a `partial`, a decorator or a lambda wraps the function, the step is stored under the name of the inner function.
+    So put `@renamed` on that inner function.
 
     You cannot decorate the function of a library. If such a function has moved, write a function of your own that calls
     it, and decorate that with `@renamed`.

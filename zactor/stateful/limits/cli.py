@@ -85,6 +85,6 @@ def _limit_at(client: TopologyClient, address: str) -> tuple[str, str | None]:
     known = sorted({name.partition("/")[0] for name in client.nodes(KIND)})  # a key file knows only instances
     if node not in known:
         hint = did_you_mean(node, known) or f" The limits are: {', '.join(known) or 'none'}."
-        raise UserError(f"{node[:80]!r} is not a limit.{hint}")
+        raise UserError(f"{node[:80]!r} is not a limit. This command needs a node of the kind `entities.limit`.{hint}")
     check_started(client, node)
     return node, key if colon else None

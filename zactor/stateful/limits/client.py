@@ -35,14 +35,17 @@ def resume_of(limit: str, key: str | None) -> ResumeLimit:
 def next_look(limit: str, key: str | None, pause: LimitPause, left_s: float) -> GetLimitPause | None:
     """Return the next message for a pause, or None when the pause holds. Raises `Refused` and `AskTimeout`."""
     if not pause.is_paused:
-        raise Refused(f"another client resumed {limit} while this call was waiting for the pause to take effect")
+        raise Refused(
+            f"cannot pause the limit: another client resumed {limit} while this call was waiting for the pause to take "
+            "effect"
+        )
     if not pause.unrecalled:
         return None
     if left_s <= 0:
         workers = ", ".join(pause.unrecalled)
         raise AskTimeout(
-            f"{limit} is paused, but {workers} may still start steps; to wait longer for these workers, "
-            "repeat the same command or call"
+            f"{limit} is paused, but {workers} may still start steps: these workers did not confirm the pause before "
+            "the timeout; to wait longer for these workers, repeat the same command or call"
         )
     return GetLimitPause(key=key)
 

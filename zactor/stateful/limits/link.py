@@ -19,7 +19,7 @@ class StepLimit(NamedTuple):
 
 
 class Limit(Ref[Any]):
-    """Limits how often steps may start, or how many may run at once.
+    """A rate limit or concurrency limit for steps, which are the function calls that you make with `self.step`.
 
     An attribute of this type is a link to a node of the kind `entities.limit`, which enforces the limit:
 
@@ -29,64 +29,61 @@ class Limit(Ref[Any]):
             async def run(self, job: Job) -> str:
                 return await self.step(call_crm, job.id, limit=self.crm(job.tenant, priority=job.priority))
 
-    A step that uses this limit needs a permit from it before each attempt. You can call the link, as in the example, to
-    give the step a key (such as a tenant) and a `priority`. Both are optional. Steps with a higher priority get their
-    permits first. Among steps of equal priority, the keys take turns (round robin). To give each key a limit of its
-    own, use the setting `each_key` of the limit's node. See `zactor help jobs`.
+    The node's setting `at_once` says how many steps may run at the same time. Its setting `rate` says how often a step
+    may start, such as `10/s`, `600/m`, `1000/h`, `50/d` or `5/10s`. Each attempt of a step waits for a *permit* from
+    the node, as it would wait for a semaphore. `zactor help jobs` explains the settings, and how limits work with
+    thread pools.
 
-    All steps without a key are treated as if they had the same key. The default priority is 0. Attempts with the same
-    key and priority get their permits in the order in which they began to wait.
+    Write `limit=self.crm`, or call the link as in the example, to give the step a key (such as a tenant) or a priority.
+    A step can have only one limit. To limit each key separately as well, use the node's setting `each_key`. A value
+    that is not a `Limit`, as in `limit=10`, is passed to your function as an ordinary argument.
 
-    If the limit has the setting `at_once: 1` and no `rate`, the attempts also start in that order. Only an attempt that
-    needs over 2 s to get ready can be overtaken. With other settings, the order can change in two ways:
+    Waiting steps get their permits in this order:
 
-    - Attempts that get their permits together run side by side, and any of them may call the service first.
-    - Under a `rate`, an attempt may miss its start time if its process or disk is slow. It must then wait until its
-      process gets another permit, and attempts in other processes may start first. If the step is not yet committed to
-      disk, later attempts in the same process may start first, too.
+    - Steps with a higher `priority` come first. The default is 0.
+    - Among steps of equal priority, the keys take turns (round robin). All steps without a key share one turn.
+    - Among steps with the same key and priority, the one that began to wait first comes first. Each computer measures
+      that time with its own clock.
+    - A retry joins the end of the queue once its retry delay is over.
 
-    A retry joins the queue only when its pause is over, so later jobs overtake it. Attempts on different computers are
-    ordered by the clocks of these computers.
+    If your functions must also start in that order, set `at_once: 1` and no `rate`. An attempt is then overtaken only
+    if its process needs over 2 s to get it ready. With other settings, expect small changes of the order:
 
-    Under a `rate`, such as `10/s`, `600/m`, `1000/h`, `50/d` or `5/10s`, an attempt gets its permit about 200 ms before
-    it starts. From then on, a step with a higher priority cannot overtake it.
+    - Attempts that get their permits together run concurrently, so any of them may call the service first.
+    - With a `rate`, permits are given out about 200 ms in advance. A step that arrives later cannot claim such a
+      permit, even if it has a higher priority.
+    - With a `rate`, a slow process or disk can make an attempt miss its start time. While it waits for another permit,
+      attempts in other processes may overtake it. So may attempts in its own process, if the step is still being
+      written to disk.
 
     Further rules:
 
-    - A step can have only one limit.
-    - If the value of `limit=` is not a `Limit`, as in `limit=10`, it is passed to your function as an ordinary
-      argument.
-    - Each process that runs a node's steps holds at most 256 permits of a limit.
-    - If that node has a `thread_pool_size`, steps also wait for threads. A step with a priority above 0 gets the next
-      free thread, ahead of the steps without a limit.
+    - For each node whose steps it runs, a process can use at most 256 permits of a limit at once.
+    - A running step does not release its permit early when its workflow run is cancelled, erased or parked (suspended).
+    - A waiting step does not start if its run is cancelled or erased. To start it after all, a cancelled run can await
+      the step again.
+    - After a step has waited for one second, zactor saves its place in the queue with one disk write. A run with a
+      short history can then wait on disk instead of in memory. Deploying new code cannot move the step forward.
+    - A step may lose its place in the queue if its node restarts in the first few seconds of the wait.
 
-    A running step keeps its permit when its workflow run is cancelled, erased or parked (suspended). If the run is
-    cancelled or erased, a step that is still waiting for its permit does not start, unless the run awaits that step
-    again.
+    To rename the limit's node, point the existing links to the new name. Waiting steps then move to the new node. Do
+    not rename the links, and do not declare the old name with `was:` in the topology file. The new node starts with an
+    empty state, so an earlier `zactor workflow pause` no longer applies.
 
-    After a step has waited for one second, zactor stores its place in the queue on disk. That costs one write, and lets
-    zactor unload the run from memory if its history is short. Deploying new code cannot move such a step forward in the
-    queue. If the node restarts in the first few seconds of the wait, the step may lose its place.
+    In the following cases, your service can get more calls than the limit allows:
 
-    To rename the node of a limit, keep the names of the links that point to it. Do not declare the node's former name
-    with `was`. Waiting steps follow their links to the new node. The new node begins with an empty state, so any pause
-    of the old limit ends.
-
-    A limit can be exceeded in these cases:
-
-    - A worker (a process that runs steps) is unreachable or paused for over 30 s, or zactor considers its host lost.
-      The limit then gives the worker's permits to other workers, although the worker's functions may still be running.
-      The limit logs `permits_expired` or `permits_freed`.
-    - A busy worker starts an attempt late, which shortens the gap before the next attempt. The allowed delay is a
-      quarter of the interval between two starts, but at least 20 ms. If the limit runs on another computer, the time
-      for one round trip and one disk write is added. After a longer delay, the attempt gives its permit back instead of
-      starting.
-    - An `async def` reaches its `timeout_s` while it awaits `asyncio.to_thread`. That thread goes on without the
-      permit, so write such a step as a `def`.
-    - The state of the limit is lost or restored. The limit then forgets when the last attempts began. It learns of
-      running attempts within a second, and of waiting steps within ten seconds.
-    - The limit continues after a reboot or on another computer, and the clock is now over 5 s ahead. The next attempt
-      under each rate may then start early.
+    - A worker (a process that runs steps) does not respond for over 30 s, or zactor considers its host lost. Its
+      permits go to other workers, although its functions may still be running. The log then shows `permits_expired` or
+      `permits_freed`.
+    - A busy worker starts an attempt late, so the next attempt follows too soon. An attempt may be late by 20 ms or by
+      a quarter of the rate's interval, whichever is more: 25 ms at `10/s`. If the limit's node is on another computer,
+      add one round trip and one disk write. An attempt that is even later waits for a new permit.
+    - An `async def` step times out while it awaits `asyncio.to_thread`. The permit is released, but the thread keeps
+      running. To avoid this, write such a step as a plain `def`.
+    - The limit's node loses its state, or is restored from a backup. It then does not know when the last attempts
+      began. It learns of running attempts within a second, and of waiting steps within ten seconds.
+    - The clock of the limit's node jumps ahead by over 5 s, during a reboot or a move to another computer. One attempt
+      for each configured rate may then start too early.
     """
 
     __slots__ = ()

@@ -211,8 +211,9 @@ class QueryDatabase:
             elif not self._functions.lacks_limbs:
                 return
         raise Refused(
-            "cannot compute an exact sum of more than 15 digits: zactor must run the query several times for that, "
-            "but its values change each time; remove random() and the current time from the query"
+            "cannot compute an exact sum of more than 15 digits: zactor runs the query several times to compute such "
+            "a sum, but this query gives different values each time; remove random() and the current time from the "
+            "query"
         )
 
     def rows(self) -> Iterator[tuple[object, ...]]:
@@ -253,7 +254,8 @@ class QueryDatabase:
         self._sources[f"?{number}"] = [column]
         if is_secret(value):
             raise UserError(
-                f"parameter {number} is a secret, and queries cannot compare secrets; look the entity up by its key"
+                f"parameter {number} is a secret, and queries cannot compare secrets; select the rows by the column "
+                "`key` instead"
             )
         try:
             cell = column.cell(value)

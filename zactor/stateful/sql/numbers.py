@@ -124,7 +124,7 @@ class StandIns:
             if fixed is None:
                 place = min(place, _next_float(above, -math.inf))
             elif place >= above and text_above:
-                hint = "ask for fewer columns, and compare in Python"
+                hint = "select fewer columns, and compare the numbers in Python"
                 raise Refused(
                     f"the numbers {text:.60} and {text_above:.60} are too close for SQLite to tell apart; {hint}"
                 )

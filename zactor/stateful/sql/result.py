@@ -9,7 +9,10 @@ from zactor.clients.platform_calls import QueryParameters as QueryParameters
 
 
 class QueryResult(list[tuple[Any, ...]]):
-    """The rows of a SQL query, as a list of tuples: `pandas.DataFrame(rows, columns=rows.columns)`."""
+    """The rows of a SQL query, as a list of tuples.
+
+    To convert a result `rows` for pandas, write `pandas.DataFrame(rows, columns=rows.columns)`.
+    """
 
     columns: list[str]
     """The names of the columns."""

@@ -53,7 +53,10 @@ class RunningState:
         """Return the durable nodes. Raises `Forbidden` for a client key without the right."""
         book = self._client.book
         if book.rights is not None and not book.rights.may_query:
-            raise Forbidden(f"{book.rights.refusal('query', 'the state')}; make a key with --may query")
+            raise Forbidden(
+                f"{book.rights.refusal('query', 'the state')}; "
+                "create another key with `zactor key new` and the option --may query"
+            )
         return sorted({*book.sharded, *(name.partition("/")[0] for name in book.durable)})
 
     async def count(self, node: str) -> int:
@@ -76,7 +79,7 @@ class RunningState:
                 if not is_sharded:
                     page.entities[0].key = address.partition("/")[2]
                 elif page.shards != len(parts):
-                    raise Refused(f"the shards of {node} changed during the query; try again")
+                    raise Refused(f"the number of shards of {node} changed during the query; try again")
                 yield page
                 start = page.start
                 if not start:

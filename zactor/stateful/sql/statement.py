@@ -252,7 +252,9 @@ class SqlStatement:
                 name = int(name or highest + 1)
                 highest = max(highest, name)
             if name not in given:
-                hint = "`query` takes a list for each ?, or a dict for each :name"
+                hint = (
+                    "pass the values to `query`: in a list for `?` placeholders, or in a dict for `:name` placeholders"
+                )
                 raise UserError(f"the parameter {name} has no value; {hint}")
             self.values.append(given[name])
             tokens[index] = token._replace(text=f"?{len(self.values)}")

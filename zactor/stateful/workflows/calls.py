@@ -93,33 +93,43 @@ def new_arguments(subject: T) -> T:
 
         receipt = await self.step(new_arguments(charge), order.cents + fee)
 
-    A run that has finished the step keeps the result that it got with the old arguments. For a message, write
-    `self.ask(target, new_arguments(Reserve(count=2)))`, or the same in `tell` and `publish`. After
-    `zactor state upgrade`, remove the wrapper `new_arguments(...)`.
+    Each run stores a fingerprint (a hash) of the arguments of its steps. When you deploy, zactor replays the unfinished
+    runs with the new code, and refuses the code if an argument has changed. `new_arguments` turns off this check for
+    one step:
 
-    An unfinished step uses the new arguments for its next attempt, but keeps its idempotency key.
+    - If a run has finished the step, it continues with the result that it got with the old arguments.
+    - If the step is unfinished, its next attempt gets the new arguments, and the same idempotency key as before.
 
-    The wrapper is needed because each run stores a fingerprint (a hash) of each argument. When you deploy, zactor
-    checks that the new code passes the same arguments. It skips the steps that are marked with `new_arguments`. `zactor
-    state upgrade` then updates the stored fingerprints.
+    To mark a changed message, write `self.ask(target, new_arguments(Reserve(count=2)))`. This also works in `tell` and
+    `publish`.
 
-    Arguments are compared only during that check. For a step without `new_arguments`, these rules decide what counts as
-    a change:
+    After you have deployed, run `zactor state upgrade` to update the stored fingerprints. Then remove the wrapper.
 
-    - The check ignores an argument that differs in each replay, such as the current time. To detect this, it replays
-      the run again with a different `time.time()`. This does not work for a value that changes slowly, such as
-      `datetime.now().date()`. Compute such a value from `self.wall_ns()` instead.
-    - A fingerprint leaves out each `Secret`. If the secret is a setting or a part of the history, the fingerprint also
-      leaves out the text that `reveal` returns.
-    - Values that a `partial`, a lambda or a closure has captured count as arguments. So does the `self` of a bound
-      method.
-    - A global object is compared by its name, and not by its content. The content of a generator is ignored, too.
-    - An object such as an API client, unless it is a global, is identified by its location, such as `clients["eu"]`. If
-      it has no such location, it is identified by its class. The check also compares texts and ids that were passed to
-      its constructor, so `Deployer("eu")` differs from `Deployer("us")`. For this, the object must keep each value in
-      an attribute with the parameter's name. Names like `api_key` or `password` are ignored. If none of this tells two
-      clients apart, give the step a further argument that does, such as the region.
-    - You may freely change the body of a `def`, the defaults of its parameters, and the settings that it reads.
+    Arguments are compared only by the check described above. Besides the ordinary arguments, it compares the `self` of
+    a bound method, and the values that a `partial`, a lambda or a closure has captured.
+
+    The check ignores the following, so you can change them without `new_arguments`:
+
+    - The body of a `def`, the defaults of its parameters, and the settings that it reads.
+    - The content of a generator.
+    - The content of a global object. Only its name is compared.
+    - A `Secret`. Its plain text from `reveal()` is ignored, too, if the secret is a setting or is stored in the run's
+      history.
+    - An argument that differs in each replay, such as `time.time()`. zactor finds these by replaying the run again with
+      a different `time.time()`.
+
+    A slowly changing value, such as `datetime.now().date()`, is not ignored, so it would fail the check on the next
+    day. Compute such a value from `self.wall_ns()` instead.
+
+    If an argument is an object such as an API client, and is not a global, the check compares two things:
+
+    - Where the object is stored, such as `clients["eu"]`. If there is no such place, its class is compared instead.
+    - The strings and ids that its constructor got, so `Deployer("eu")` differs from `Deployer("us")`. This works only
+      if the constructor stores them under their own names, as in `self.region = region`. Names like `api_key` or
+      `password` are ignored.
+
+    If two clients are alike in both respects, the check does not notice when you swap them. To make it notice, give the
+    step a further argument, such as the region.
     """
     return typing.cast("T", subject if subject.__class__ is WithNewArguments else WithNewArguments(subject))
 

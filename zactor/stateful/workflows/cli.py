@@ -367,7 +367,7 @@ def export(
 
     timeout_s = seconds(timeout)
     if output is None and sys.stdout.isatty():
-        raise UserError("histories cannot be written to a terminal: name a file, such as -o runs.jsonl")
+        raise UserError("the exported histories cannot be written to a terminal: name a file, such as -o runs.jsonl")
 
     async def work(client: TopologyClient) -> None:
         for node in nodes or ():
@@ -412,8 +412,8 @@ def check(
     timeout_s = seconds(timeout)
     if runs == file == STANDARD:
         raise UserError(
-            "the topology and --runs are both `-`, but standard input can be read only once; "
-            "name a file for one of them"
+            "cannot read both the topology and --runs from `-`: standard input can be read only once; name a file for "
+            "one of them"
         )
     topology = load_file(file)
     home = home_for(topology, folder)

@@ -95,18 +95,22 @@ class GetResult(Message[Any], wire="zactor.GetResult", idempotent=True):
 class CancelRun(Message[RunStatus], wire="zactor.CancelRun", idempotent=True):
     """Cancels a workflow run: `Cancelled` is raised once, at the `await` where the run waits.
 
-    The run can catch the exception to undo its work. The answer to `CancelRun` does not wait for this cleanup.
+    The run can catch the exception to undo its work. `CancelRun` is answered without waiting for this cleanup.
+
+    What happens to the work in progress:
 
     - If the run awaits a step, the current attempt finishes. The step is retried only if the run awaits it again.
-    - Steps that the run has started but not yet awaited are cancelled, too. A run that catches `Cancelled` resumes
-      these steps if it then awaits them, returns, or calls `continue_as_new`.
     - If the run awaits an `ask`, the request is not withdrawn. The target handles it before any later message from this
       run.
-    - If the run awaits `receive`, that call consumes no signal.
-    - A parked run (one that is suspended after a failure) is resumed, and gets `Cancelled` at the `await` where it
-      failed. It stays parked only if the current code cannot replay its stored history, or if it fails again while
-      undoing its work.
-    - A cancellation that comes after the code has returned changes nothing.
+    - If the run awaits `receive`, that call ends without taking a message from the queue.
+    - Steps that the run has started but not yet awaited are put on hold. They continue only if the run catches
+      `Cancelled`, and then awaits them, returns normally, or calls `continue_as_new`.
+
+    You can also cancel a parked run, which is a run that is suspended after a failure. It gets `Cancelled` at the
+    `await` where it failed, so that it can clean up. It stays parked if the cleanup fails, or if the current code
+    cannot replay the run's stored history.
+
+    Once the method `run` has returned, `CancelRun` has no effect.
     """
 
     _former_answer_mark: ClassVar[str] = FORMER_STATUS_MARK

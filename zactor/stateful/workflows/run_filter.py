@@ -114,8 +114,11 @@ async def find_runs(
             cut_count += 1
     say_cut_errors(node, cut_count)
     if will_act and wanted.sql and is_doubted and found:
-        ways = "correct the condition. If it is already right, list the runs with --dry-run, and pass them as arguments"
-        raise UserError(f"nothing was changed, because --sql caused a warning: {ways}")
+        ways = (
+            "correct the condition. If it is already right, list the runs with --dry-run, and pass their addresses as "
+            "arguments"
+        )
+        raise UserError(f"nothing was changed, because --sql caused a warning and may select the wrong runs: {ways}")
     return sorted(found, key=lambda run: (run.started_us, run.address))
 
 

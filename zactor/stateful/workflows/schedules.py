@@ -56,9 +56,9 @@ class Schedule:
             async def run(self, night: Night) -> None: ...
 
     The key of each run consists of the schedule's attribute name and the scheduled time, such as
-    `nightly-2026-01-05T03:00:00+01:00`. If the message has a field `due`, that field gets the time. If several times
-    were missed, only one run starts for them: see `Cron`. A run starts even if the previous run has not ended.
-    `zactor ps` shows the next time.
+    `nightly-2026-01-05T03:00:00+01:00`. If the message has a field `due`, that field gets the time. If several
+    scheduled times were missed, for example while the node was down, only one run starts to catch up: see `Cron`. A run
+    starts even if the previous run has not ended. `zactor ps` shows the next time.
 
     To let the topology choose the times, declare the `Cron` as the default of a setting, and pass it to `Schedule`. The
     schedule then uses the value of that setting. The value None turns the schedule off:
@@ -66,17 +66,19 @@ class Schedule:
         at: Cron | None = Cron("0 3 * * *")
         nightly = Schedule(at, Night())
 
-    After you restore a backup with `zactor restore`, a scheduled run may be repeated:
+    After you restore a backup with `zactor restore`, a scheduled run may be repeated. Its steps then get the same
+    idempotency keys as the first time, so the services that they call can detect the duplicates. However, `self.rng`
+    gives different numbers, both in the repeated run and in any runs that it starts.
 
-    - Its steps get the same idempotency keys as before. zactor derives these from the schedule's name, the scheduled
-      time, the key of the run, and the calls that the run makes. So two topologies with the same nodes and code also
-      get the same idempotency keys.
-    - It gets different random numbers from `self.rng`, and so do the runs that it starts.
+    These idempotency keys depend on the schedule's name, the scheduled time, the key of the run, and the calls that the
+    run makes. So take care if two topologies with the same nodes and code call one service: it gets the same
+    idempotency keys from both.
 
     If you rename a schedule, it counts as a new schedule, and starts its first run at the next scheduled time.
 
     Raises:
-        TypeError: At the definition of the class, if `run` does not take the message, or if a field does not fit.
+        TypeError: `run` does not accept the class of `message`, or a field of `message` has the wrong type. This is
+            raised when the workflow class is defined.
     """
 
     __slots__ = ("cron", "message")

@@ -128,16 +128,17 @@ class Workflow(Actor):
                 await self.receive(Approve, timeout_s=86_400)
                 return await self.step(charge, order.cents, retries=5)
 
-    zactor stores the results that a run awaits in a log, which is called the history of that run. After a crash, the
-    method `run` is called again, and gets the same results from that history. So this method must get the time, random
-    numbers and all other input only through `self`. See `zactor help workflows`.
+    zactor stores the results that a run awaits in a log, which is called the history of that run. After a crash, zactor
+    replays the run: it calls the method `run` again, and each `await` gets its result from the history. So this method
+    must get the time, random numbers and all other input only through `self`. See `zactor help workflows`.
 
     - Raising `Refused` ends a run. Any other exception parks the run: it stops until you retry it.
     - The tasks, locks, queues and timeouts of asyncio work in a run.
     - To let callers read the attributes of a run, write an `@on` handler that is not async. This is called a query.
     - The methods of `Actor` that are not listed here raise TypeError.
 
-    A workflow has no timers, `on_start` or `upgrade`, but a `Schedule` can start its runs.
+    A workflow cannot have timers, or the methods `on_start` and `upgrade`. To start runs at fixed times, use a
+    `Schedule`.
 
     The code that a run executes between two waits is called a turn. When a turn ends, zactor commits it to disk, and
     only then starts its steps and sends its messages. You need not await a step, an ask or a sleep to start it: the
@@ -145,15 +146,21 @@ class Workflow(Actor):
 
     The rules of queries:
 
-    - A query gets copies of the attributes that it reads. `self.step`, `self.tell` and `self.rng` raise TypeError
-      there, and `self.wall_ns()` is the time at which the run was last woken. It does not see the run's `ContextVar`s.
-    - The constants of your modules are not copied, so `self.state is IDLE` holds. Do not change them in a query.
-      However, a global list, tuple or dict is copied. An object that is kept only in a function's cache is copied, too.
-      Compare such values with `==`, and not with `is`.
-    - If a run is parked, has ended or is not in memory, its first query replays it from its history. For a parked run,
-      the query sees the attributes as they were at the last await before the failure.
-    - If a query fails, zactor has to replay the run afterwards. The same is true if the query reads an object that
-      cannot be copied, such as a generator or a client.
+    - A query is read-only. It gets copies of the attributes that it reads, and `self.step`, `self.tell` and `self.rng`
+      raise TypeError.
+    - In a query, `self.wall_ns()` is the time at which the run last resumed from a wait.
+    - A query does not see the run's `ContextVar`s.
+    - If an attribute refers to a module-level constant, the query gets the original, so `self.state is IDLE` works. Do
+      not change such an object in a query.
+    - Lists, tuples and dicts are copied even if they are module-level constants, so compare them with `==`, and not
+      with `is`. Do the same for an object that comes from a cached function.
+    - For a parked run, the query sees the attributes as they were at the last await before the failure.
+
+    A query costs extra time if zactor has to replay the run. That happens:
+
+    - Before the first query of a run that is parked, has ended or is not in memory.
+    - After a query that has failed.
+    - After a query that has read an object that cannot be copied, such as a generator or a client.
     """
 
     retention: Duration = 7 * 86_400 * 10**9
@@ -240,11 +247,15 @@ class Workflow(Actor):
 
             receipt = await self.step(charge, order.cents, retries=5)
 
-        The function runs at least once, and only after the run's progress so far is committed. A `def` runs in a
-        thread, and an `async def` on the event loop of the process. If the function has a parameter `idempotency_key`,
-        that parameter gets a string that is unique to this step, and the same in all its attempts. A parameter of
-        the type `Attempt` has that key, too, and shows whether the step is cancelled or the node is stopping. Each
-        attempt gets its own copy of the arguments, except for resources such as clients.
+        The function starts only after the run's progress so far is committed to disk. A `def` runs in a thread, and an
+        `async def` on the event loop of the process.
+
+        The function runs at least once; retries and crashes can repeat the call. Each call is an *attempt*. zactor
+        fills in two parameters if your function declares them:
+
+        - `idempotency_key` gets a string that is unique to this step, and the same in all its attempts.
+        - A parameter of the type `Attempt` gets an object with that key. The object also shows whether the step is
+          cancelled or the node is stopping.
 
         When an attempt reaches `timeout_s`, an `async def` is cancelled. A plain `def` keeps running in its thread, and
         its result is ignored.
@@ -255,30 +266,37 @@ class Workflow(Actor):
         Before a run ends, it waits for the steps that it has not awaited. If some of them fail, the run ends with the
         error of the failed step that was called first.
 
-        The arguments that an attempt gets:
+        Each attempt gets its own copy of the arguments, so it cannot change the run's variables. zactor copies:
 
-        - Containers, dataclasses, models, your own objects, a `BytesIO` and the iterator of a list are copied. So are
-          the `self` of a bound method, the arguments of a `partial`, and the run's variables that a lambda uses. If the
-          function uses the workflow's `self`, it gets copies of the attributes that its code mentions.
-        - A resource, such as a client, is not copied, even if it is part of a copied object. Resources are objects that
-          have `close`, `__enter__` or `__del__`, that hold a lock or a socket, or that are stored in a setting or a
-          global variable. An object that defines `==` is never a resource. A library's object is also left uncopied if
-          `copy.deepcopy` fails on it.
-        - Some iterators cannot be copied, such as a generator or a file that is open for reading. The first attempt
-          gets the original, which is exhausted afterwards. If a second attempt or another step needs it, the run is
-          parked (suspended). `zactor workflow retry` replays the run, which makes the generator again.
+        - Containers, dataclasses, models, your own objects, a `BytesIO` and the iterator of a list.
+        - The `self` of a bound method, the arguments of a `partial`, and the run's variables that a lambda uses.
+        - The attributes of the workflow that the function's code mentions, if it uses the workflow's `self`.
 
-        If the function raises, the history stores these parts of the exception:
+        Resources, such as API clients, are shared instead of copied, even inside a copied object. An object counts as a
+        resource if it does not define `==`, and one of these is true:
 
-        - Its class, even a generated one such as `s3.exceptions.NoSuchKey` of boto3, or one in a table such as
-          `ERRORS[404]`. If the class is defined inside a function, the await raises the nearest base class instead, and
-          zactor logs the warning `error_class_not_found`.
+        - It has a method `close`, `__enter__` or `__del__`.
+        - It contains a lock or a socket.
+        - It is stored in a setting or a global variable.
+
+        An object from a library is also shared if `copy.deepcopy` fails on it.
+
+        Avoid passing a generator, or a file that is open for reading. Such an iterator cannot be copied, so the first
+        attempt uses it up. If a second attempt or another step needs it, the run is parked (suspended). To continue
+        with a new generator, replay the run with `zactor workflow retry`.
+
+        If the function raises, zactor stores the exception, and the `await` raises a copy of it. The copy has these
+        parts of the original:
+
+        - The class. This also works for generated classes, such as boto3's `s3.exceptions.NoSuchKey` or your own
+          `ERRORS[404]`. However, a class that is defined inside a function is replaced by its nearest base class, with
+          the warning `error_class_not_found`.
         - The arguments and attributes that can be stored. Any other argument is replaced by its text.
         - `__cause__` and the members of an `ExceptionGroup`, 40 levels deep. Groups that are nested deeper are
-          flattened. If a group exceeds 800 KiB, zactor stores its first 1,000 members, and one member of each exception
-          class that is not among them.
-        - 64 KiB of each text, and 10,000 characters of `str(error)`. If the exception exceeds 256 KiB, the texts are
-          cut shorter. Secrets are masked as in the log.
+          flattened.
+        - For a group of over 800 KiB: only its first 1,000 members, plus one example of each further exception class.
+        - Up to 64 KiB of each string, and 10,000 characters of `str(error)`. If the whole exception exceeds 256 KiB,
+          the strings are cut shorter. Secrets are masked as in the log.
         - For an HTTP response: its status, its headers and 64 KiB of its body. Cookies, passwords and the URL's query
           are left out. This applies to a `response` of httpx, httpx2 or requests, and to urllib's `HTTPError`. It was
           tried with the SDKs of OpenAI, Anthropic and Stripe.
@@ -287,9 +305,9 @@ class Workflow(Actor):
 
         Args:
             retries: How often to retry after an exception or a timeout. A `Refused` is not retried.
-            pause_s: The pause before the second attempt. It doubles, up to a minute. Except in tests with the fixture
-                `virtual`, each pause gets a jitter of up to a quarter, and at most 15 s. A `RetryAfter` sets the pause
-                itself.
+            pause_s: The pause before the first retry. It doubles with each retry, up to a minute. Each pause varies at
+                random by up to 25% (at most 15 s), except in tests with the fixture `virtual`. To choose a pause
+                yourself, raise `RetryAfter` in the function.
             timeout_s: The time for each attempt.
             named: Keywords for the function. With `limit=` and a `Limit` link, each attempt waits for a permit.
 
@@ -354,8 +372,9 @@ class Workflow(Actor):
         zactor reads your `receive` calls to learn which signals the workflow accepts. If the argument `kind` is a
         variable, list its possible classes in your workflow class: `signals = (Approve, Reject)`.
 
-        If a signal is sent to a run that never starts, the signal is erased when the node's `retention` period ends.
-        The warning `signals_not_received` names the signals that were never received.
+        A signal may even arrive before its run has started. If the run never starts, the signal is erased after the
+        time in the node's setting `retention`. The warning `signals_not_received` names the signals that were never
+        received.
 
         Raises:
             TimeoutError: No signal arrived within `timeout_s`. The `await` raises this.
@@ -426,8 +445,8 @@ class Workflow(Actor):
                 await self.step(fee, order)
 
         Within a run, the same `name` always gives the same answer. Give each code change its own name. Do not remove or
-        rename the call while runs from before the change exist. If you do, zactor notices the mistake only if the old
-        and the new branch make different calls.
+        rename the call while runs from before the change exist, or they may take the wrong branch when they are
+        replayed. zactor can detect that problem only if the two branches make different calls, such as different steps.
         """
         return self._execution.patched(str(name), _caller(self))
 
@@ -459,9 +478,11 @@ class Workflow(Actor):
 
         @property
         def should_continue_as_new(self) -> bool:
-            """Whether this run's stored history is half full, in entries or in bytes.
+            """Whether it is time to call `continue_as_new`, which restarts this run with an empty history.
 
-            If so, call `continue_as_new`, because a run whose history is full is parked (suspended).
+            The history is the stored log of the run's steps and other calls. Its limits are 10,000 entries and 12 MiB.
+            When it is full, the run is parked (suspended). This property becomes true when the history is half full, at
+            5,000 entries or 6 MiB. Check it in each iteration of a long loop:
 
                 if self.should_continue_as_new:
                     self.continue_as_new(Crawl(first_page=page))
@@ -535,7 +556,7 @@ def _check_members(kind: type, own: list[type]) -> None:
     annotated = {name for base in own for name in written_annotations(base)}
     for base in own:
         for name in sorted(_OWN_NAMES & {*vars(base), *written_annotations(base)}):
-            raise TypeError(f"{kind.__name__} has {name}, but a workflow reserves this name; choose another name")
+            raise TypeError(f"{kind.__name__} defines {name}, but a workflow reserves this name; choose another name")
         for name, value in vars(base).items():
             is_generated = name == "__init__" and has_generated_init(base)  # it only assigns settings and links
             if name in _HOOKS and not is_generated and getattr(value, "__module__", "") != "zactor.durability.kinds":

@@ -80,9 +80,9 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     Outside a workflow, this capability has no effect. See `zactor help agents`.
 
     Args:
-        emits: Whether the feed gets the model's text and the calls of tools. If False, the model need not stream. Pass
-            False if your hooks must see a text before any reader does. Also pass False if a `FallbackModel` checks
-            responses, because it cannot check streamed ones.
+        emits: Whether to add the model's text and the tool calls to the feed. This needs a model that can stream. Pass
+            False if your hooks must check a text before clients see it. Also pass False if you use pydantic-ai's
+            `FallbackModel` to check responses, because it cannot check streamed ones.
         models: Further models by their names, for `agent.run(model=...)`.
         event_stream_handler: pydantic-ai's event handler. It runs inside steps, so it gets each event at least once.
         name: The name under which workflow histories store the agent's steps. The default is the agent's name. Give the

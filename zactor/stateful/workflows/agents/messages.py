@@ -23,31 +23,36 @@ class TextDelta(Message[None]):
 
 
 class TextRejected(Message[None]):
-    """A validator or a hook has rejected the model's text. Discard all `TextDelta` items with this `response` id.
+    """Tells a client to discard the text that an AI agent has streamed so far for one model response.
 
-    Another answer follows. If a hook has changed the response, the new text comes with the same `response` id.
+    A validator or a hook has rejected or changed that text. Discard the `TextDelta` items with this `response` id that
+    you have already received.
+
+    The replacement text follows in new `TextDelta` items. Keep those, even if they have the same id. The id is reused
+    when a hook has changed the response.
     """
 
     response: str
 
 
 class ApprovalNeeded(Message[None]):
-    """Tells the readers of a workflow run that a tool call needs approval.
+    """Tells the clients that follow a workflow run that its AI agent needs approval to call a tool.
 
-    Send the run an `Approval` with this `token`.
+    To approve or deny the call, send the run an `Approval` with this `token`. If the agent is cancelled before that,
+    the clients get a `ToolEnded` with the outcome "interrupted".
 
-    `tool` is the name of the tool, and `call` is the id of the call. `arguments` has the arguments that the model gave,
-    and the defaults from the tool's JSON schema. A default is left out in these cases:
+    - `tool` is the name of the tool, and `call` is the id of the call.
+    - `arguments` has the arguments that the model gave, and the defaults from the tool's JSON schema.
+    - `metadata` comes from pydantic-ai's exception `ApprovalRequired`.
 
-    - The default comes from a `default_factory`.
-    - The argument's type is a union, and the model's value fits several of its types.
-    - The default belongs to an object in which the model used a key that the schema does not list, such as an alias.
+    Some defaults are missing from `arguments`, so the person who approves does not see them:
+
+    - A default that comes from a `default_factory`.
+    - The defaults inside an argument of a type such as `A | B`, if the model's value fits both types.
+    - The defaults of an object for which the model used a field name that is not in the schema, such as an alias.
 
     The tool runs with the arguments that were approved, even if you deploy code with other defaults meanwhile. If the
-    new code makes that impossible, the tool does not run, and the call fails with pydantic-ai's `UserError`.
-
-    `metadata` comes from pydantic-ai's exception `ApprovalRequired`. If the agent is cancelled meanwhile, a `ToolEnded`
-    with the outcome "interrupted" follows.
+    new code cannot run the tool with these arguments, the call fails with pydantic-ai's `UserError`.
     """
 
     token: str
@@ -86,11 +91,11 @@ class Approval(Message[None]):
 class ExternalEvent(Message[None]):
     """Send this to a workflow run to resume its AI agent, when the agent is waiting for an external event.
 
-    Give the result as a JSON `payload`, or report a failure in `error`. `token` identifies the wait: it is the resume
-    token that you got from `wait_for_external_event` or `HandleDeferredToolCalls`.
+    Give the result as a JSON `payload`, or report a failure in `error`. `token` says which event this is. Use the token
+    that you got from pydantic-ai's `wait_for_external_event` or `HandleDeferredToolCalls`.
 
-    The part of a token before its last `#` is the address of the run. A token is not secret, so check who sends the
-    signal.
+    The token also tells you where to send this message: the address of the run is `token.rpartition("#")[0]`. A token
+    is not a secret, so your application must check that whoever reports the event is allowed to do so.
     """
 
     token: str

@@ -45,16 +45,20 @@ running_attempt: ContextVar[Attempt] = ContextVar("agent_attempt")
 
 
 def model_steps(**options: Unpack[AgentStepOptions]) -> contextlib.AbstractContextManager[None]:
-    """Set the retries, timeout and limit of all model requests in a `with` block. Inner blocks override outer ones.
+    """Set the retries, timeout and `Limit` for the requests that an AI agent sends to its model in a `with` block.
 
         with model_steps(limit=self.llm(question.tenant), timeout_s=120):
             result = await agent.run(question.text)
 
+    If you nest such blocks, the inner options override the outer ones.
+
+    zactor normally refuses to deploy code that changes the prompt or the `deps` of an `agent.run` call that an
+    unfinished workflow run has already made. Pass `new_arguments=True` to allow this. Those runs then continue with the
+    model's stored answers.
+
     Args:
-        options: `limit`, `retries`, `pause_s` and `timeout_s`, as in `self.step`. `retries` is 3 by default, but a
-            request that the provider rejects is not repeated. With `new_arguments=True`, you may deploy code that gives
-            `agent.run` a different prompt or different `deps`. Unfinished workflow runs then keep the answers that they
-            already have.
+        options: `new_arguments`, and these options of `self.step`: `limit`, `retries`, `pause_s` and `timeout_s`.
+            `retries` is 3 by default, but a request that the model's provider rejects is not retried.
 
     Raises:
         TypeError: An option is unknown, or `limit` is not a `Limit` link.
