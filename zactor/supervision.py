@@ -35,10 +35,13 @@ class Supervision(msgspec.Struct, frozen=True, kw_only=True):
 
         supervision = Supervision(directives=((ZeroDivisionError, "resume"),))
 
+    With this policy, the actor continues with its next message after a `ZeroDivisionError`, instead of restarting.
+
+    If a node stops itself on purpose, the topology file decides whether it restarts, and not the class. To restart such
+    a node, set "always" under `restart` in that file.
+
     Args:
-        when: When to restart the actor: "failure" (after a failure), "always" or "never". To also restart a node that
-            has stopped itself, set "always" under `restart` in the topology file. Setting "always" on the class is not
-            enough for such a node.
+        when: When to restart the actor: "failure" (after a failure), "always" or "never".
         backoff_min_ns: The pause before the first restart. The pause doubles up to `backoff_max_ns`.
         limit_count: The maximum number of restarts within `limit_window_ns`. Beyond that, the failure is passed up
             (escalated): first to the parent actor, then to the process, and then to the launcher.

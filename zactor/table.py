@@ -48,9 +48,9 @@ class Table(MutableMapping[K, V]):
             def add(self, message: Add) -> None:
                 self.orders.setdefault(message.customer, []).append(message.item)
 
-    To tell you that an ordinary attribute should become a table, zactor logs the warning `large_attribute`. The warning
-    appears after a handler has changed the state, if the attribute takes 200 µs or more to encode. About 4,000 numbers,
-    200 small dicts or 100 objects take that long. Each process of the node warns only once.
+    If zactor logs the warning `large_attribute`, turn the attribute that it names into a table. The warning means that
+    encoding this attribute for storage took 200 µs or more. That happens at about 4,000 numbers, 200 small dicts or 100
+    objects. Each process of the node warns only once.
     """
 
     __slots__ = ("_before", "_last", "_open", "_rows")

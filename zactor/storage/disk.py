@@ -47,7 +47,7 @@ class Disk:
         ValueError: A file name points outside the folder, or a part of the name is empty or begins with `@`. The call
             itself raises this error.
         DiskFull: No free space is left. Nothing is damaged. You get this error when you await the operation.
-        DiskFailed: Written data may be lost. The process ends.
+        DiskFailed: The disk has failed, and written data may be lost. zactor then ends the actor's process.
     """
 
     __slots__ = ("_cell",)
@@ -84,9 +84,9 @@ class Disk:
         """Write `data` at the byte position `offset`. If the file ends before `offset`, the gap reads as zeros.
 
         Args:
-            follows: If True, raise `DiskFull` when the file ends before `offset`, instead of leaving a gap. Use this
-                when you start several consecutive writes without awaiting each: if one fails because the disk is full,
-                the later writes then fail too.
+            follows: If True, never leave a gap: raise `DiskFull` if the file ends before `offset`. This is useful if
+                you start consecutive writes without awaiting each. When one of them fails on a full disk, the file
+                stays too short, so the later writes fail with the same error.
         """
         return self._begin(Write(self._cell.folder, file, offset, data, follows), file)
 
@@ -137,8 +137,9 @@ class Disk:
         zactor calls `Actor.on_synced(write_id)` when the writes are durable. Messages that your handler sends do not
         wait for the sync.
 
-        Only one sync runs at a time. If you call `commit` several times while a sync is running, these calls share the
-        next sync, and `on_synced` is called only with the last `write_id`.
+        Several calls of `commit` may share one sync, because only one sync runs at a time. For example, suppose that
+        you call `commit(2)` and `commit(3)` while an earlier sync is still running. zactor then calls only
+        `on_synced(3)`, which confirms both.
 
         Args:
             write_id: A number of your choice, such as the index of the last record.

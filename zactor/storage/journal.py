@@ -371,12 +371,13 @@ class Journal:
     async def salvage(self, known_size: int = 0) -> list[bytes | Hole]:
         """Recover the journal as `recover` does, but skip damaged parts.
 
-        Return the payloads of the valid records. What happens to a damaged part depends on where it is:
+        Return the payloads of the valid records, oldest first. Where damaged data was skipped, the result contains a
+        `Hole` object as a placeholder.
 
-        - If a valid record follows the damaged part, the result has a `Hole` in place of that part. The valid record
-          must still be at its original position in the file.
-        - A partly written record at the end of the file is removed, and gets no `Hole`.
-        - Any other damage raises `Corrupt`.
+        Damaged data can be skipped only if a valid record follows it, and that record has not moved within the file.
+        Otherwise `Corrupt` is raised.
+
+        A partly written last record is normal after a crash. It is removed, without a `Hole` and without an error.
         """
         self._reset()
         salvaged: list[bytes | Hole] = []
@@ -510,7 +511,8 @@ class Journal:
         The result is None if you must call `append` instead. The usual reasons are:
 
         - The record does not fit into the preallocated space.
-        - The file does not say yet that this version of zactor writes to it. `append` adds that information.
+        - This version of zactor has not written to the file yet. The first record must go through `append`, which also
+          stores the version number.
         """
         fits = self._signed_at < self.size <= self._file_size - HEADER.size - len(payload)
         return record(payload, self._origin + self.size) if fits and not payload.startswith(SIGNED) else None
@@ -541,4 +543,7 @@ class Journal:
     async def _check_by_rereading(self, rest: bytes) -> None:
         """Read the invalid bytes again, so that one bad read cuts nothing. Raises `Corrupt` if the two reads differ."""
         if await self._disk.read(self.file, self.size, len(rest)) != rest:
-            raise Corrupt(f"{self.file}: two reads at offset {self.size} returned different data; restart the node")
+            raise Corrupt(
+                f"{self.file}: cannot read this journal reliably: two reads at offset {self.size} returned different "
+                "data; restart the node to read the file again"
+            )

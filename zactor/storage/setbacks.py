@@ -32,7 +32,8 @@ class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
     - `"restored"`: all nodes were restored from the same backup.
     - `"lost"`: this node's folder was missing, or was discarded on purpose. Other replicas may have newer data.
     - `"older"`: this node's folder is an earlier copy. Other replicas may have newer data.
-    - `"new"`: the node's group of replicas is starting for the first time, and some replicas cannot be reached.
+    - `"new"`: there is no earlier state, because the node's group of replicas is starting for the first time. You get
+      this notice if some of the replicas cannot be reached at that start.
 
     Attributes:
         wall_ns: The time at which zactor detected the cause, in nanoseconds since 1970. For the cause `"restored"`, all

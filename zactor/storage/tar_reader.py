@@ -320,7 +320,9 @@ class _TarStream:
     def seek(self, position: int) -> bool:
         """Skip forward to a position. Return whether all skipped bytes were zeros."""
         if position < self._position:
-            raise DamagedArchive(f"a header before byte {self._position} points to an earlier position in the archive")
+            raise DamagedArchive(
+                f"a header before byte {self._position} is invalid: it points to an earlier position in the archive"
+            )
         has_only_zeros = True
         while self._position < position:
             passed = self.read(min(READ_SIZE, position - self._position))

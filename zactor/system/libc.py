@@ -20,7 +20,7 @@ def call(name: str, *arguments: int | bytes | bytearray) -> int:
 
     function = getattr(_library(), name, None)
     if function is None:
-        raise OSError(errno.ENOSYS, f"this system has no {name}")
+        raise OSError(errno.ENOSYS, f"the C library of this system has no function {name}")
     values: list[object] = []
     for each in arguments:
         if isinstance(each, int):

@@ -198,6 +198,10 @@ def _ps(*, shows_environment: bool) -> list[ListedProcess]:
     # With the caller's session or variables, ps would list itself as one of the caller's subprocesses.
     done = subprocess.run(command, capture_output=True, env={}, start_new_session=True, check=False)  # noqa: S603
     if done.returncode:
-        raise OSError(errno.EIO, f"/bin/ps ended with {done.returncode}: {os.fsdecode(done.stderr).strip()}")
+        raise OSError(
+            errno.EIO,
+            f"cannot list the processes: /bin/ps exited with status {done.returncode}: "
+            f"{os.fsdecode(done.stderr).strip()}",
+        )
     rows = (os.fsdecode(line).split() for line in done.stdout.splitlines())
     return [ListedProcess(int(pid), int(parent), words) for pid, parent, *words in rows]

@@ -123,7 +123,7 @@ def create(size: int) -> tuple[int, Mapping]:
             raise
         return descriptor, mapping
     else:
-        raise OSError(errno.ENOSYS, "only Linux can seal shared memory")
+        raise OSError(errno.ENOSYS, "cannot use shared memory on this system: this feature needs Linux")
 
 
 def attach(descriptor: int) -> Mapping:
@@ -132,10 +132,14 @@ def attach(descriptor: int) -> Mapping:
         import fcntl
 
         if not fcntl.fcntl(descriptor, _F_GET_SEALS) & _F_SEAL_SHRINK:
-            raise OSError(errno.EINVAL, "cannot map the shared memory safely: it is not sealed against shrinking")
+            raise OSError(
+                errno.EINVAL,
+                "cannot map the shared memory safely: another process could shrink it while it is being read (it is "
+                "not sealed against shrinking)",
+            )
         return Mapping(descriptor, os.fstat(descriptor).st_size, is_private=True)
     else:
-        raise OSError(errno.ENOSYS, "only Linux can seal shared memory")
+        raise OSError(errno.ENOSYS, "cannot use shared memory on this system: this feature needs Linux")
 
 
 def memory_limit_bytes() -> int | None:

@@ -101,7 +101,10 @@ def _short_folder() -> Path:
     status = folder.lstat()
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & 0o077:
         raise PermissionError(
-            errno.EACCES, "this must be a folder that only you can access (mode 0700); remove it", str(folder)
+            errno.EACCES,
+            "cannot use this path for sockets: it must be a folder that only you can access (mode 0700); remove it, "
+            "and zactor will create it again",
+            str(folder),
         )
     return folder
 

@@ -107,8 +107,8 @@ class Simulated(Stage):
     def faults(self) -> Counter[str]:
         """How often each kind of fault has happened so far.
 
-        Some faults wait for a process's next write to disk. Such a fault is counted when it happens, not when it is
-        scheduled.
+        A fault that is only scheduled is not counted yet. For example, a fault that is set to happen during the next
+        write to disk is counted when that write happens.
         """
         return Counter(fault.do for fault in self._happened)
 
@@ -166,8 +166,10 @@ class Simulated(Stage):
     ) -> Any:
         """Restart a process that was stopped by `kill(node, stay=True)`, or start a workflow run.
 
-        Without `message`, this restarts the process of `node`. With `message`, it starts the workflow run named `node`,
-        as `Client.start` does.
+        This method has two separate uses:
+
+        - `start("counter")` restarts the process of the node `counter`.
+        - `start("orders:17", message)` starts the run `17` of the workflow `orders`, as `Client.start` does.
         """
         if message is not None:
             return super().start(node, message, timeout_s, again=again, idempotency_key=idempotency_key)
@@ -176,9 +178,12 @@ class Simulated(Stage):
     def crash_at_every_await(self, node: Any) -> None:
         """Test that the workflow `node` survives a crash at each `await`.
 
-        A workflow run stores its progress at each `await`, and when it ends. From now on, its process crashes at each
-        of these points, and restarts at once. As a result, the run is replayed at each `await`, and each of its steps
-        is executed twice.
+        Call this method before you start a run of the workflow. The workflow's process then crashes whenever a run
+        stores its progress: at each `await`, and at the end of the run. The process restarts at once, and the run
+        recovers from its stored progress.
+
+        Because of these crashes, each step of the workflow is executed twice. So your test can check that the steps are
+        safe to repeat.
         """
         self.begin()
         if name_of(node) not in self._sharded:
@@ -266,9 +271,14 @@ class Simulated(Stage):
     def heal(self) -> None:
         """End all temporary faults, such as partitions and pauses, and cancel the faults that are still scheduled.
 
-        This also releases held messages and timers, and restarts the processes that a `stop` fault has stopped. A
-        process that was killed with `stay=True` stays down until you call `start`. Damaged data is not repaired, and
-        clocks that have jumped or are drifting are not corrected.
+        This also ends the effect of `hold` and `hold_timers`, and restarts the processes that were stopped by the fault
+        named `"stop"`.
+
+        These effects of faults remain:
+
+        - A process that you killed with `kill(node, stay=True)` stays down until you call `start`.
+        - Damaged data stays damaged.
+        - A clock that has jumped or is drifting stays wrong.
         """
         if self._holding is not None:
             self.release()
@@ -288,9 +298,9 @@ class Simulated(Stage):
 
         The hold applies to messages that arrive after this call.
 
-        One process sends to another through three queues: one for small answers, one for large messages, and one for
-        all other messages. As in ZeroMQ, each queue keeps its order. So a held message also delays the later messages
-        in its queue.
+        Holding one message can also delay later messages between the same two processes, because they wait behind it in
+        a queue. There are three separate queues: one for small answers, one for large messages, and one for all other
+        messages.
 
         If a connection breaks, for example because one of its processes ends, its held messages are lost. Heartbeats
         are not held, so the connection still looks healthy to both processes.
@@ -392,19 +402,19 @@ class Simulated(Stage):
             simulated.hold_timers("peer", ElectionTimeout)
             simulated.until_timer("peer/2", ElectionTimeout)  # only this peer times out
 
-        Call `until_timer` to let one held timer fire, or `release_timers` or `heal` to end the hold. A periodic timer
-        then fires only once, even if it has missed several periods.
+        To let one held timer fire, call `until_timer`. To let all timers fire normally again, call `release_timers` or
+        `heal`. If a periodic timer was due several times during the hold, it fires only once to catch up.
 
         During the hold, the actors still handle messages and other timers, and can cancel a held timer. Sleeps and the
         timeouts of `ask` are not affected.
 
         Args:
-            node: An actor, a node with all its replicas, or a list of them. `*` means all nodes that are neither keyed
-                nor replicated with `copies`.
+            node: An actor, a node with all its replicas, or a list of them. `*` means all supported nodes. A node is
+                not supported if it has one actor per key or uses the option `copies`.
             kinds: The classes of the timers' messages; by default all.
 
         Raises:
-            ValueError: There is no such node, or it is keyed or has `copies`.
+            ValueError: There is no such node, or the node is not supported.
         """
         selection = self._timer_selection(node, kinds)
         self._holds_timers = True
@@ -436,9 +446,11 @@ class Simulated(Stage):
 
             simulated.until_timer("peer/0", ElectionTimeout)
 
-        This applies to timers that were set with `Actor.after` or `Actor.every`. The timer fires only when it is due,
-        so other timers may fire during the wait. If no other timer should fire, call `hold_timers` beforehand:
-        `until_timer` releases only the one timer that it waits for.
+        This applies to timers that were set with `Actor.after` or `Actor.every`. The timer fires at its normal time, so
+        other timers may fire before it.
+
+        To let only this timer fire, first block the timers with `hold_timers`. `until_timer` then unblocks the one
+        timer that it waits for, and the others stay blocked.
 
         After the timer has fired, the call waits until the actor has synced its disk. It also waits until each message
         from the actor has either arrived or been stopped by `hold`.
@@ -455,8 +467,8 @@ class Simulated(Stage):
         self._processes_meant(name)
         if self.is_sharded(name):
             raise ValueError(
-                f"cannot wait for a timer of {name}: until_timer() does not support a node that is keyed or replicated "
-                "with `copies`; use until(condition) instead"
+                f"cannot wait for a timer of {name}: until_timer() does not support nodes that have one actor per key "
+                "or use the option `copies`; use until(condition) instead"
             )
         fired: list[tuple[str, Any]] = []
         wanted = cast("type[Message[Any]] | None", kind)
@@ -507,7 +519,8 @@ class Simulated(Stage):
         for kind in kinds:
             if not (isinstance(kind, type) and issubclass(kind, Message)):
                 raise TypeError(
-                    f"expected a source, a target, and then message classes; found {kind!r} instead of a message class"
+                    "cannot select the messages: the arguments after the sender and the receiver must be message "
+                    f"classes; found {kind!r}. For example, write hold('sender', 'receiver', Vote)"
                 )
         selection = MessageSelection(_names(source), _names(target), kinds)
         names = (*selection.sources, *selection.targets)
@@ -529,8 +542,8 @@ class Simulated(Stage):
         for name in selection.nodes:
             if self.is_sharded(name):
                 raise ValueError(
-                    f"the timers of {name} cannot be held: hold_timers() does not support a node that is keyed or "
-                    "replicated with `copies`"
+                    f"the timers of {name} cannot be held: hold_timers() does not support keyed or replicated nodes "
+                    "(nodes that have one actor per key or use the option `copies`)"
                 )
             self._processes_meant(name)
         return selection
@@ -655,8 +668,8 @@ def _names(given: Any) -> tuple[str, ...]:
     """Return the names for one end of a path: an actor, or several."""
     if isinstance(given, type):
         raise TypeError(
-            f"expected a source and a target before the class {given.__name__}, for example hold('sender', 'receiver', "
-            f"{given.__name__}); '*' means all nodes"
+            f"cannot select the messages: expected a source and a target before the class {given.__name__}, for "
+            f"example hold('sender', 'receiver', {given.__name__}); write '*' for any sender or any receiver"
         )
     if isinstance(given, set | frozenset):
         return tuple(sorted(map(name_of, given)))

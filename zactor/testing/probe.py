@@ -264,9 +264,9 @@ class Probe:
 
         The argument `retry` works as in `Actor.ask`.
 
-        A probe from `Stage.client` behaves like a `Client`: it retries requests to durable nodes automatically. Despite
-        the retries, the request takes effect only once. If the probe cannot find out whether the request took effect,
-        the request fails with `OutcomeUnknown`.
+        If you created this probe with `Stage.client`, requests to durable nodes are retried automatically, as with a
+        real `Client`. The node recognizes the retries, so the request takes effect only once. The failure
+        `OutcomeUnknown` means that the request may or may not have taken effect.
         """
         _check_message(message)
         stage = self._stage

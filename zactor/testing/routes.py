@@ -226,4 +226,6 @@ class _Exchange(httpx.SyncByteStream):
                 "the request timed out while waiting for data from the app (the timeout is measured in virtual time)"
             )
         if not condition():
-            raise httpx.RemoteProtocolError("the app, or its process, has ended before its answer was complete")
+            raise httpx.RemoteProtocolError(
+                "the HTTP response is incomplete: the web app or its process ended too early"
+            )

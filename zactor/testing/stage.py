@@ -118,7 +118,10 @@ class Stage(RunCalls):
 
     @property
     def now_ns(self) -> int:
-        """The true virtual time in nanoseconds. The simulated clock of a process may differ from it."""
+        """The current virtual time of the test, in nanoseconds.
+
+        An actor may see a different time, because the simulated clock of its process can drift or jump.
+        """
         return self._backend.heap.now_ns
 
     # --- adding actors
@@ -215,7 +218,8 @@ class Stage(RunCalls):
     def client(self, name: str) -> Probe:
         """Add a `Probe` (an actor that the test controls) that acts as a client.
 
-        `name` must begin with `@`. A fault whose target is `*` also affects this probe.
+        `name` must begin with `@`. With the fixture `simulated`, a fault that you aim at `"*"` (all nodes) also affects
+        this probe.
         """
         if name[:1] != "@":
             raise ValueError(f"the name of a client must begin with @: write '@{name}'")
@@ -226,12 +230,17 @@ class Stage(RunCalls):
 
     @also_named(node="subscriber", kind="source")
     def subscribe(self, subscriber: Any, source: Any, key: str = "*", timeout_s: TimeSpan | None = None) -> Any:
-        """Subscribe an actor or a probe to the messages that `source` publishes.
+        """Subscribe an actor, or the test itself, to the messages that a node publishes.
 
-        Write `source` as `"NODE"` or `"NODE.TOPIC"`, as under `subscribe` in a topology file.
+        To subscribe an actor or a probe, pass the subscriber and then the publisher:
 
-        To read the messages in the test itself, pass the publisher and a message class instead, as in
-        `subscribe("sensor", Reading)`. This form works like `Client.subscribe`, and returns an iterator.
+            virtual.subscribe("display", "sensor")  # `display` receives what `sensor` publishes
+            virtual.subscribe("display", "sensor.readings")  # only the topic `readings`
+
+        To receive the messages in the test itself, pass the publisher and then a message class. The call returns an
+        iterator over the messages, as `Client.subscribe` does:
+
+            readings = virtual.subscribe("sensor", Reading)
         """
         if isinstance(source, type):
             return self._as_client().subscribe(name_of(subscriber), source, key, timeout_s)
@@ -270,8 +279,10 @@ class Stage(RunCalls):
     def begin(self) -> None:
         """Start the actors that were added, and advance virtual time until their processes are running.
 
-        For keyed or replicated nodes, this also waits until each shard has a leader. Every method that advances virtual
-        time calls `begin` automatically.
+        You rarely need to call `begin`, because every method that advances virtual time calls it first.
+
+        Nodes that have one actor per key, or that use the option `copies`, elect leaders before they can answer. This
+        method also waits for those elections.
         """
         __tracebackhide__ = True
         if not self._waiting:
@@ -378,10 +389,12 @@ class Stage(RunCalls):
             virtual.add_topology("topology.yaml")
             assert virtual.asgi("web").post("/carts/ada", json={"item": "tea"}).json() == 1
 
-        In the app, `state.zactor` is a client for the actors of this test. Errors get the same HTTP statuses as in
-        production. A bug in a route results in status 500, and is logged as `app_failed`. The app's ASGI lifespan ends
-        when the test or the node's process ends. Tokens and origins are not checked, and httpx does not support
-        WebSockets.
+        Your routes reach the actors of this test through the client `state.zactor`. Errors get the same HTTP statuses
+        as in production. For example, a bug in a route results in status 500, and is logged as `app_failed`. The app
+        shuts down when the test or the node's process ends.
+
+        Unlike in production, access tokens and the `Origin` header are not checked. You cannot test WebSockets, because
+        httpx does not support them.
 
         This call sets the environment variables from the node's `env` and `env_file` for the rest of the test.
         Variables that are already set keep their values. Code that ran before this call, such as a module's import, has
@@ -390,8 +403,10 @@ class Stage(RunCalls):
         The app runs in virtual time:
 
         - asyncio's sleeps and timeouts use virtual time. So does httpx's `timeout`, which is 120 s by default.
-        - While the app runs a job in a thread pool, virtual time stands still for up to 5 real seconds.
-        - If the app has sockets or threads of its own, virtual time passes at the real pace while a request waits.
+        - If the app runs a job in a thread pool, the virtual clock stops so that the job can finish. The clock waits
+          for at most 5 real seconds.
+        - If the app opens sockets or starts threads itself, waiting cannot be skipped. During a request, one virtual
+          second then takes one real second.
 
         `time.time()` and `random` are not simulated in the app. If the app's messages depend on them, the same seed may
         give different results.
@@ -432,7 +447,10 @@ class Stage(RunCalls):
         self._as_client().send(name_of(node), message, timeout_s)
 
     def flush(self, timeout_s: TimeSpan = 10.0) -> None:
-        """Advance virtual time until entities have committed all messages sent with `send`. See `Client.flush`."""
+        """Wait until the messages that you sent to entities with `send` are handled, and their effects are stored.
+
+        Virtual time advances during the wait. See `Client.flush` for details.
+        """
         self._as_client().flush(timeout_s)
 
     def map(
@@ -477,7 +495,10 @@ class Stage(RunCalls):
         return self._as_client().erase(*entities, purge=purge, timeout_s=timeout_s)
 
     def purge_former_values(self, *entities: str | Ref[Any], timeout_s: TimeSpan = 30.0) -> Erasure:
-        """Remove the old values of entities from the disks, as `Client.purge_former_values` does."""
+        """Remove overwritten data of entities from the disks, such as a customer's former address.
+
+        The entities keep their current state. See `Client.purge_former_values` for details.
+        """
         return self._as_client().purge_former_values(*entities, timeout_s=timeout_s)
 
     def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
@@ -659,10 +680,13 @@ class Stage(RunCalls):
         return staged_entities().stored_keys(partial(self.ask, timeout_s=timeout_s), name, prefix, after)
 
     def leader(self, entity: Any) -> str:
-        """Return the name of the replica that currently serves an entity (the leader of its shard), such as `carts/1`.
+        """Return the name of the replica that currently handles an entity's messages. That replica is its leader.
 
-        You can also pass a node that is replicated with `copies`. If there is no leader at the moment, virtual time
-        advances until a leader is elected. Raises ValueError if none is elected in time.
+        For example, `leader("carts:ada")` may return `"carts/1"`. Instead of an entity, you can name a node that is
+        replicated with the option `copies`.
+
+        If there is no leader at the moment, virtual time advances until one is elected. Raises ValueError if none is
+        elected in time.
         """
         self.begin()
         name = name_of(entity)

@@ -58,8 +58,8 @@ def add_instance(
     change = change_of(kind, instance)
     if change and (is_launched or change != DURABLE_NOW):  # clients would repeat asks, or address it wrongly
         raise UserError(
-            f"{kind.__name__} is {change}; if you intend that, call `zactor up` with the topology file, because a "
-            "restart alone cannot apply this change to the class"
+            f"{kind.__name__} is {change}; if you intend that, call `zactor up` with the topology file. A restart is "
+            "not enough to change whether a class is durable or keyed (one actor per key)"
         )
     roles = describe(kind).links
     life.add(

@@ -149,7 +149,7 @@ def secret_from(source: SecretSource, environments: Environments, environment: M
 
 def _without_line_end(text: str, name: str) -> str:
     if not text.rstrip("\r\n"):
-        raise UserError(f"{name} is empty; expected the secret")
+        raise UserError(f"{name} is empty; expected the secret (such as a password or a token) as its content")
     return text.rstrip("\r\n")
 
 

@@ -343,7 +343,11 @@ class ChaosTrial:
         await self._wait(self._trial.heal_ns, lambda: name in finished)
         self._check_logs()
         if name not in finished:
-            raise TrialEnd("stuck", f"{instance.kind} did not end in {self._trial.heal_ns // 10**9} s", "progress")
+            raise TrialEnd(
+                "stuck",
+                f"the workload's last client, {instance.kind}, did not finish within {self._trial.heal_ns // 10**9} s",
+                "progress",
+            )
 
     def _add_client(self, instance: Instance) -> str:
         book = self._book()

@@ -57,7 +57,8 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
             found = f"a {type(value).__name__} with {nested.count:,} arrays has {len(body):,} bytes in its body"
             fix = "join the arrays into one, by numpy.stack or numpy.concatenate, or by torch.stack or torch.cat"
             raise TooLarge(
-                f"{found}, but the limit is {ARRAY_BYTES_MAX:,}. Each array adds a header to the body, so {fix}"
+                f"{found}, but the limit is {ARRAY_BYTES_MAX:,}. Each array in a message adds some overhead, so send "
+                f"fewer arrays: {fix}"
             )
     if nested.size:
         pieces = (*pieces, nested)  # always the last piece: `put_together` looks there
@@ -147,7 +148,10 @@ def unsplit(value: Any, blobs: tuple[bytes, ...], *, owns_blobs: bool = False) -
     if array_fields(kind):
         blobs = tuple(arrays.filled(getattr(value, name), take) for name in fields)
     elif len(fields) != len(blobs):
-        raise ValueError(f"{type(value).__name__} has {len(fields)} Bulk fields, but data for {len(blobs)} arrived")
+        raise ValueError(
+            f"cannot decode the message: {type(value).__name__} has {len(fields)} Bulk fields, but data for "
+            f"{len(blobs)} arrived"
+        )
     else:
         blobs = tuple(map(as_bytes, blobs))
     for name, blob in zip(fields, blobs, strict=True):

@@ -148,7 +148,11 @@ def check_members(value: Any, shapes: Shapes) -> None:
         names = [] if old is None or old == shape_of(kind) else _member_names(old, member.value)
         if any(name in kind.__members__ and kind[name] not in _flags(member) for name in names):
             what = f"a timer has {kind.__name__}.{names[0]}, whose value now means {member.name}"
-            raise ShapeMismatch(f"{what}: restore the enum's old values, or cancel the timer in an `upgrade`")
+            raise ShapeMismatch(
+                f"{what}. The message of a pending timer contains an enum member, and the enum's values have changed "
+                "since that message was stored. Restore the old values, or cancel that timer in the actor's "
+                "`upgrade` method"
+            )
 
 
 def _flags(member: Any) -> list[Any]:

@@ -51,7 +51,10 @@ def check_names(kind: type, left: list[str], missing: list[str]) -> None:
         return
     if unknown := [name for name in missing if name not in former_names_of(kind)]:
         hint = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
-        raise Ambiguous(f"{kind.__name__} was sent with the unknown field {left[0]}, and without {unknown[0]}: {hint}")
+        raise Ambiguous(
+            f"{kind.__name__} was sent with the unknown field {left[0]}, and without {unknown[0]}. A field may have "
+            f"been renamed, so in the receiver's class, {hint}"
+        )
 
 
 def validated(kind: Any, plain: Any) -> Any:
@@ -208,14 +211,15 @@ def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
     if _has_own_dump(kind) or kind.__private_attributes__:
         if is_trial and _has_validators(kind):
             raise ValueError(
-                "cannot send this pydantic model as a plain dump: decoding it would run its validators a second time"
+                "cannot send this pydantic model in the form that pydantic serializes: the receiver would run the "
+                "model's validators again, which could change its values"
             )
         return from_stored_dump(kind, plain)
     model, left, missing = _by_fields(kind, plain, is_trial=is_trial)
     if is_trial and missing:
         raise ValueError(
-            "cannot send this pydantic model as a plain dump: the dump omits a field, and the receiver may have a "
-            "different default for that field"
+            "cannot send this pydantic model in the form that pydantic serializes: that form omits a field, and the "
+            "receiver might fill in a different default value"
         )
     check_names(kind, left, [name for name in missing if not kind.model_fields[name].exclude])
     return model

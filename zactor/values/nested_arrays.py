@@ -91,6 +91,6 @@ class _Inliner:
         start, size = value.pop(OFFSET)
         self._left -= size
         if size < 0 or self._left < 0:
-            raise ValueError("the arrays need more bytes than the message contains")
+            raise ValueError("cannot decode the message: the arrays need more bytes than the message contains")
         self.places += 1
         return value | {"data": self._piece[start : start + size]}

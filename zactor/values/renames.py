@@ -32,11 +32,14 @@ def field(*, was: str, default: Any = msgspec.NODEFAULT, default_factory: Any = 
     """Declare a field whose name has changed: `amount: int = field(was="cents")`.
 
     zactor can then read values that were stored under the former name, and exchange messages with processes that still
-    use that name. If you remove one field and add an unrelated one, give the new field `was=""` to declare that this is
-    not a rename.
+    use that name.
 
-    `default` and `default_factory` work as in `dataclasses.field`. A parameter of a `@method` is renamed in the same
-    way.
+    You can rename a parameter of a `@method` in the same way: `def pay(self, amount: int = field(was="cents"))`.
+
+    Removing one field and adding an unrelated one can look like a rename. To tell zactor that the added field is new,
+    give it `was=""`.
+
+    `default` and `default_factory` work as in `dataclasses.field`.
     """
     renamed = Renamed(was, default, default_factory)
     body = sys._getframe(1).f_locals

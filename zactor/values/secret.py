@@ -61,19 +61,19 @@ class Secret:
         - Secrets in other encodings, such as Base64.
         - The output of subprocesses.
 
-        Recordings leave out the text of secrets, but two risks remain:
+        Recordings (the files that `zactor replay` reads) leave out the text of secrets. Keep these files private
+        anyway, for two reasons:
 
-        - Stored state may be read or sent in pieces. If a secret is split between two pieces, its second part is
-          recorded.
+        - A part of a secret can end up in a recording. This happens if stored state is read or sent in chunks, and a
+          chunk begins in the middle of the secret.
         - Recordings contain checksums of written data and of call arguments. An attacker could use these checksums to
           guess a weak password.
 
-        A replay does not have the text of a secret, which has two effects:
+        Because the text is not recorded, a replay may be unable to repeat what your actor did:
 
-        - After the actor has got `***`, its outputs may differ from the recorded ones. The replay then reports that it
-          cannot check those outputs.
-        - Secrets are blanked in the stored data that the actor reads, so that data no longer matches its checksum. This
-          applies to the actor's journal, and to data from `zactor state restore`.
+        - If the actor's outputs depend on the secret's text, the replay reports that it cannot check them.
+        - If the actor has read a secret from its journal, or from data that `zactor state restore` sent, the replay
+          finds a wrong checksum. This does not mean that your stored data is damaged.
         """
         digits = self._digits()
         if digits[0] == "*":

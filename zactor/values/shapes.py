@@ -29,10 +29,11 @@ R = TypeVar("R")
 class Ref(Generic[M_contra]):
     """The address of an actor in any process. `Ref[Greet | Bye]` declares which messages the actor takes.
 
-    You can keep any ref that you get, for example in a message or from `Actor.spawn`, and send it to other actors. This
-    includes the refs in the `Envelope` of a message. Two refs are equal if their names are equal.
+    You get refs from `Actor.spawn`, for example, or from a message or its `Envelope`. You can keep any ref for later,
+    and send it to other actors. Two refs are equal if their names are equal.
 
-    The attribute `drop` is True if the ref belongs to a link that was declared with `overflow="drop"`.
+    If the attribute `drop` is True, `tell` drops a message instead of raising an error when the receiver is overloaded.
+    You get such a ref by declaring a link with `overflow="drop"`.
     """
 
     __slots__ = ("cell", "drop", "name", "peer")

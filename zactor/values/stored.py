@@ -245,8 +245,8 @@ class ValueWriter:
             except Exception as problem:
                 hint = "let it accept the values that it has set, or use a dataclass"
                 raise Unkeepable(
-                    f"this value could not be read back, because {kind.__name__}.__post_init__ would run again and "
-                    f"raise an error ({problem}). Change that method: {hint}"
+                    f"this value could not be read back later: reading it calls {kind.__name__}.__post_init__ a "
+                    f"second time, and that call fails ({problem}). Change that method: {hint}"
                 ) from None
         more = self._attributes(value)
         if self._marks_public and (more or isinstance(value, msgspec.Struct)):
