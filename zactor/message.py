@@ -286,10 +286,13 @@ else:
         Fields are given by keyword: `Add(amount=5)`. The answer to a `Message[None]` is only an acknowledgement. A
         message may have 1 GiB of arrays and `Bulk` fields, and 8 MiB of other data. See `zactor help messages`.
 
-        `class Get(Message[str], idempotent=True)` declares that it is safe to handle the message twice, so a balancer
-        or `retry=True` may repeat it. `class Heartbeat(Message[None], repeated=True)` declares that your protocol sends
-        the message again by itself. Such a message does not count as a dead letter if the receiver cannot be reached or
-        its mailbox is full. A subclass inherits neither option.
+        You can give options in the `class` line, as in `class Get(Message[str], idempotent=True)`. A subclass does not
+        inherit these two options:
+
+        - `idempotent=True` says that it is safe to handle the message twice. A balancer, or a call with `retry=True`,
+          may then send it again.
+        - `repeated=True` is for a message that you send again and again, such as a heartbeat. Losing one is harmless,
+          so zactor does not report a loss that is caused by an unreachable receiver or a full mailbox.
         """
 
         wire: ClassVar[str] = "zactor.Message"
@@ -342,8 +345,10 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
     - `name` is the name that identifies the message's class on the wire.
     - `is_idempotent` says whether the message may safely be handled twice.
 
-    If you forward an `Opaque` with `ask`, the answer is an `Opaque`, too. The answer's field `load` says how busy the
-    answering actor is. Your handler can return this answer, and the original asker then gets the value inside it.
+    To forward a request, write `return await self.ask(worker, message)` in your handler. The original sender then gets
+    the worker's answer as usual.
+
+    Your handler sees that answer as another `Opaque`, whose field `load` says how busy the worker is.
     """
 
     name: str

@@ -175,7 +175,7 @@ def test_a_bug_in_a_judge_or_an_invariant_is_named(write: Write, source: str, sa
 
 @pytest.mark.parametrize(
     ("name", "said"),
-    [("users_rules.py:f", "is a judge"), ("kv.once", "is a judge"), ("raft.agre", "Did you mean 'raft.agree'")],
+    [("users_rules.py:f", "cannot list"), ("kv.once", "cannot list"), ("raft.agre", "Did you mean 'raft.agree'")],
 )
 def test_settles_refuses_what_it_would_never_call(write: Write, name: str, said: str) -> None:
     judge = write("def f(x) -> Verdict: pass")

@@ -404,7 +404,7 @@ def test_a_window_that_stays_full_is_an_error_that_says_so() -> None:
         await asyncio.sleep(0)
         for _ in range(WINDOW - 1):
             await client.submit(b"x")
-        with pytest.raises(Overloaded, match="await each change that you begin"):
+        with pytest.raises(Overloaded, match="await the result of each change"):
             await client.submit(b"y")
         await kept
         await client.submit(b"z")

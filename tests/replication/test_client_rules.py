@@ -93,7 +93,7 @@ def test_a_late_answer_of_a_former_group_takes_neither_origin_nor_session(caller
 def test_a_query_goes_on_in_a_new_group_and_a_watch_does_not(caller, client):
     caller.answer(other_group(8, 3), other_group(9), b"answer")
 
-    with pytest.raises(OtherGroup, match="this watch cannot continue") as refusal:
+    with pytest.raises(OtherGroup, match="cannot keep watching") as refusal:
         caller.finish(client.watch(b"w", at_least=5, wait_s=2.0))
     assert (refusal.value.detail, client.origin, client.number) == ("8 3", 8, 0)
     assert caller.finish(client.query(b"q", "session", at_least=4, bound_s=2.0)) == b"answer"
@@ -328,7 +328,7 @@ def test_a_change_waits_for_the_search_that_is_in_progress_and_begins_no_second_
     caller.run(0.02)
 
     if end == "patience":
-        with pytest.raises(Unavailable, match="until an earlier watch has started"):
+        with pytest.raises(Unavailable, match="an earlier call of `watch`"):
             change.result()
     else:
         assert change.result() == b"done"

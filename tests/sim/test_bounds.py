@@ -112,7 +112,7 @@ def test_a_constant_of_the_same_name_and_value_in_another_module_stays() -> None
     ],
 )
 def test_a_name_that_is_no_bound_is_refused(name: str) -> None:
-    with pytest.raises(UserError, match=f"cramped.yaml: sim.bounds: zactor defines no bound '{name}'; write it as"):
+    with pytest.raises(UserError, match=f"cramped.yaml: sim.bounds: '{name}' is not one of zactor's integer"):
         runner.check(topology(f"{{{name}: 1}}"))
 
 

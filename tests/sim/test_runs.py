@@ -330,7 +330,7 @@ def test_what_never_settles_is_a_violation() -> None:
     result = stage.run(stage.topology(settles="['./stage.py:never']"))
 
     assert (result.verdict, result.rule) == ("violation", "./stage.py:never")
-    assert result.because == "20 s after the last client had gone: it is never so"
+    assert result.because == "the invariant is still violated 20 s after the last client had gone: it is never so"
 
 
 def test_an_end_beyond_what_the_policy_allows_is_spared() -> None:
@@ -416,9 +416,9 @@ def test_a_failure_in_a_file_runs_again_with_the_same_trace(tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("content", "because"),
     [
-        (b"", "this is not a failure"),
-        (b'{"zactor_bundle": 1}', "this is not a failure"),
-        (b"\xff\xfe", "this is not a failure"),
+        (b"", "cannot load a failed run"),
+        (b'{"zactor_bundle": 1}', "cannot load a failed run"),
+        (b"\xff\xfe", "cannot load a failed run"),
     ],
 )
 def test_a_file_that_is_no_bundle_is_one_clear_message(tmp_path: Path, content: bytes, because: str) -> None:

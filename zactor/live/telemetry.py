@@ -60,7 +60,7 @@ def run_setup(assignment: Assignment) -> None:
         return
     function = registry.load(name, Path(folder))
     if not callable(function) or inspect.iscoroutinefunction(function):
-        raise UserError(f"setup: {name} must be a plain function without parameters")
+        raise UserError(f"setup: {name} must be a plain function (not `async def`) without parameters")
     try:
         function()
     except (Exception, SystemExit) as error:

@@ -151,7 +151,7 @@ def _is_served(code: KeptCode, folder: str) -> bool:
 def _finder_for(folder: str) -> _KeptFinder:
     code = kept_code.imported
     if code is None or not _is_served(code, folder):
-        raise ImportError("this folder is not part of the code stored with the release")
+        raise ImportError("cannot import from the deployed copy of your code: that copy does not include this folder")
     return _KeptFinder(folder, *_LOADERS)
 
 
@@ -187,7 +187,9 @@ def _path_stats(loader: SourceFileLoader, path: str) -> Any:
     with open(path, "rb") as file:
         about = os.fstat(file.fileno())
         if about.st_size != len(content) or file.read() != content:
-            raise OSError("the file differs from the copy stored with the release")
+            raise OSError(
+                "cannot use cached bytecode: the source file on disk differs from the version that was deployed"
+            )
     bytecode = importlib.util.cache_from_source(path)
     with contextlib.suppress(FileNotFoundError):
         # Python would miss a change of the same size in the same second.

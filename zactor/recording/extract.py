@@ -218,7 +218,7 @@ class ActorExtract:
         elif kind == CHECKPOINT and record[ACTOR] == self.name:
             self._checkpoint(*record[2:])
         elif kind not in (HEAD, TAKEN, CHECKPOINT, ENDED):
-            raise ValueError(f"the record has the unknown kind {kind}")
+            raise ValueError(f"the recording contains data of the unknown kind {kind}")
 
     def _checkpoint(
         self,

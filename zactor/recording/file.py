@@ -217,9 +217,7 @@ class Mapped:
         if end <= self._end_max and self._map is not None:
             self._prepare(end)
         elif size > self._end_max - _START.size - HEADER.size:
-            raise DiskFull(
-                f"cannot write a record of {size} bytes: it is larger than one segment of the recording's file"
-            )
+            raise DiskFull(f"cannot add {size} bytes to the recording: that is too large for a single write")
         else:
             self._begin_segment()
 
@@ -604,7 +602,7 @@ class _Reader:
         try:
             entries = decode_entries(payload)
             if not all(entry.__class__ is list and entry for entry in entries):
-                raise ValueError("the record is not a list of entries")
+                raise ValueError("its data does not have the expected format (a list of non-empty lists)")
         except Exception as problem:  # a damaged extension type can raise anything
             self._damaged(at, f"a record cannot be read: {problem}")
             return

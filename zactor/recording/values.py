@@ -251,11 +251,14 @@ class _Freezer:
     def _items(self, holder: Any, items: Collection[Any]) -> list[Any]:
         is_mutable = holder.__class__ not in (tuple, frozenset)
         if is_mutable and not self._may_share and id(holder) in self._seen:
-            raise NotRecordable(f"a {type(holder).__name__} that is held twice")
+            raise NotRecordable(
+                f"cannot record a value that refers to the same {type(holder).__name__} object twice: a replay would "
+                "get two separate copies"
+            )
         self._seen[id(holder)] = None
         self._left -= len(items)
         if self._left < 0:
-            raise NotRecordable("too many items")
+            raise NotRecordable("cannot record the value: it contains too many items")
         if holder.__class__ is list and {*map(type, items)} == BYTES and max(map(len, items)) <= PIECE_BYTES:
             return holder  # a list of short frames needs no conversion, and such lists are long
         if isinstance(holder, dict):
@@ -398,8 +401,8 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
         fields = dict(zip([name for name, _ in names_of(kind)], items, strict=True))
         return classes.with_attributes(kind(**fields), fields)  # undo any change by `__post_init__`
     raise NotRecordable(
-        f"cannot rebuild a recorded value: its class {kind.__qualname__} has changed since the recording to a "
-        "different kind of class (for example, from a dataclass to a plain class)"
+        f"cannot rebuild a recorded value: the definition of its class {kind.__qualname__} has changed too much (for "
+        "example, from a dataclass to a plain class); replay with the code that made the recording"
     )
 
 

@@ -351,8 +351,8 @@ class Founding(Generic[A, R]):
             leaders = [peer for peer in ours if peer.leads]
             if not leaders or self.here.leads:
                 raise Unavailable(
-                    f"{self._actor.ref.name} cannot discard its log now: it would need a new copy from the leader, "
-                    "and no other peer is the leader"
+                    f"{self._actor.ref.name} cannot replace its log with a copy from the leader: none of its peers is "
+                    "the leader at the moment"
                 )
             await self._set_aside(leaders[0], because)
         finally:
@@ -412,7 +412,11 @@ class Founding(Generic[A, R]):
             self._is_recovering = False
             self._parts.lineage_guard.enter(self._known.lineage)
         await self._end_doubt()
-        actor.log.warning("goes_on_alone", floor=floor_of(lineage), because="an operator has recovered this peer")
+        actor.log.warning(
+            "goes_on_alone",
+            floor=floor_of(lineage),
+            because="an operator has run the command `recover`, so this peer continues as the only member of its group",
+        )
         return survived
 
     def _check_alone(self, heard: Heard) -> None:

@@ -213,20 +213,22 @@ class _Session:
 class SessionClient:
     """A client for a replicated state machine. It finds the leader, and ensures that each change is applied once.
 
-    The argument `door` is the actor or the `AsyncClient` that sends the requests. The argument `targets` is one
-    replica, or a list of all replicas. The client opens a session with its first change, and opens a new one if that
-    session expires.
+    In an actor, create it with `SessionClient(self, targets)`. Outside an actor, pass an `AsyncClient` instead of
+    `self`. `targets` is one replica, or a list of all replicas.
+
+    The replicas use a session to recognize this client's retries. The client opens its session with its first change,
+    and opens a new one if that session expires.
 
     If the leader refuses a request, the client raises that error at once. If no answer comes, the client retries for
-    `give_up_s` seconds, and then raises an error:
+    `give_up_s` seconds, and then raises one of these errors:
 
-    - For a change that may have arrived, it raises `OutcomeUnknown`.
-    - For any other request, a client with several targets raises `Unavailable`. A client with one target raises the
-      error of its last attempt, such as `ConnectionLost`.
+    - `OutcomeUnknown`, if the request was a change that may have been applied.
+    - Otherwise `Unavailable`, if you gave several targets.
+    - Otherwise the error of the last attempt, such as `ConnectionLost`.
 
-    The attribute `origin` is the id of the group of replicas (its cluster id), or None before the first answer. The
-    group gets a new id when its state is deleted, for example by `zactor down --delete-state`. All indices and ids that
-    you got from the old group are then invalid.
+    The attribute `origin` is the id of the group of replicas, or None before the first answer. If it changes, the
+    group's state was deleted, for example by `zactor down --delete-state`. Discard all indices and ids that you got
+    before then.
     """
 
     origin: int | None = None
@@ -250,9 +252,10 @@ class SessionClient:
 
     @property
     def silent_s(self) -> float:
-        """Seconds since the leader last answered in this session.
+        """The number of seconds since the leader last answered a request of this client's session.
 
-        The session expires after the time in the group's setting `lease`, so call `renew` well before that.
+        An idle session expires after the time that the replicas' setting `lease` gives. Call `renew` well before
+        `silent_s` reaches that time.
         """
         return (self._door.now_ns() - self._heard_ns) / 1e9
 
@@ -283,12 +286,13 @@ class SessionClient:
     async def watch(self, body: bytes, *, at_least: int = 0, wait_s: TimeSpan = 10.0) -> bytes:
         """Wait for a change, and return the state machine's answer. Return b"" if nothing changes within `wait_s`.
 
-        `body` tells the state machine which change to wait for. Any replica can answer, once it has applied the
-        commands up to the index `at_least`.
+        `body` tells the state machine which change to wait for.
 
-        If a replica fails to answer, the client asks the next one. When all have failed, it keeps retrying for the
-        `give_up_s` seconds that you passed to the constructor. Raises `OtherGroup` if the replicas' state was deleted
-        meanwhile.
+        The answer may come from a replica that lags behind the leader. To limit the lag, set `at_least` to the index of
+        a command that the replica must have applied first.
+
+        If no replica can be reached, the client retries for `give_up_s` seconds (an argument of the constructor).
+        Raises `OtherGroup` if the replicas' state was deleted meanwhile.
         """
         wait_s = to_seconds(wait_s)
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9), origin=self.origin or 0)
@@ -304,7 +308,11 @@ class SessionClient:
             except OtherGroup as error:
                 self._meet(message.origin, error.origin)
                 if not is_first:
-                    raise OtherGroup("the group was recreated, so this watch cannot continue", error.detail) from None
+                    raise OtherGroup(
+                        "cannot keep watching for changes: the group of replicas was deleted and recreated; start a "
+                        "new watch",
+                        error.detail,
+                    ) from None
                 is_first = False
                 message = replace(message, origin=error.origin)  # type: ignore[type-var]
             except RETRIED as error:
@@ -363,8 +371,8 @@ class SessionClient:
 
         - `target` is the replica to begin with.
         - `attempt_s` overrides the timeout of each attempt.
-        - `first` is for a message that you have already sent yourself. Pass the awaitable of its answer, and the client
-          sends the message again only if your attempt fails.
+        - `first` lets you make the first attempt yourself, as in `first=self.ask(target, message)`. The client awaits
+          that attempt, and retries if it fails.
         - `budget` is a `RetryBudget`, which limits the time for retries. By default, the client makes a new one.
         """
         backoff = budget or self._new_backoff()
@@ -690,8 +698,8 @@ class _Change:
                 backoff.progress()
             elif not backoff.left_s:
                 raise Overloaded(
-                    f"cannot send another change: this client has reached its limit of {WINDOW} pending changes, and "
-                    f"the oldest got no answer in {client._give_up_s:g} s; await each change that you begin"
+                    f"cannot send another change: too many are pending (the limit is {WINDOW}), and the oldest is "
+                    f"still unanswered after {client._give_up_s:g} s; await the result of each change"
                 )
             await client._door.sleep(TURN_S)
         return session
@@ -829,8 +837,8 @@ class Mark:
         while self._is_asking and self._is_open:
             if not budget.left_s:
                 raise Unavailable(
-                    "the change was not sent, because no leader answers: this client holds back its changes until an "
-                    "earlier watch has started, and starting a watch needs the leader"
+                    "the change was not sent, because no leader answers (the change had to wait until the leader "
+                    "confirmed an earlier call of `watch`)"
                 )
             await self._client._door.sleep(TURN_S)
         if not self._is_open:

@@ -160,8 +160,8 @@ class LogFiles(Generic[H]):
     def written_format(self) -> int:
         """The version of the file format in which this member writes new files.
 
-        It is the class attribute `format`, plus 1 if the group has a cluster id. Only groups that were created by
-        zactor 0.4.0 or earlier have no such id.
+        This is normally `self.format + 1`. A group that was created by zactor 0.4.0 or earlier has no cluster id, and
+        stays with the older version `self.format`.
         """
         return self.format + 1 if self.has_origin else self.format
 
@@ -172,11 +172,10 @@ class LogFiles(Generic[H]):
     # --- after a start
     @contextmanager
     def advising(self) -> Iterator[None]:
-        """Return a context manager that corrects the advice in errors about damaged log files.
+        """Read the log files inside `with log_files.advising():`, so that errors about damage give safe advice.
 
-        Such an error normally advises the operator to remove the member's folder. If the member has no peers, this
-        would destroy the only copy of the data. In that case, the context manager changes the error to advise restoring
-        a backup.
+        Such an error normally tells the operator to remove the member's folder, because its peers have the data, too.
+        If the member has no peers, the `with` block changes the advice to restoring a backup.
         """
         try:
             yield
@@ -219,15 +218,15 @@ class LogFiles(Generic[H]):
 
     @property
     def doubt(self) -> EndDoubt:
-        """An `EndDoubt` that says whether acknowledged records may be missing from the end of the journal.
+        """Whether data may have been lost from the end of the journal file, as a value of the enum `EndDoubt`.
 
-        The member checks its journal when it starts:
+        The member checks its journal when it starts, with one of these results:
 
-        - `LOST`: The journal was shorter than expected.
-        - `TORN`: The last record was only partly written. Only a member that has peers reports this.
-        - `NONE`: Neither problem was found.
+        - `NONE`: No problem was found.
+        - `LOST`: The journal is shorter than it was at its last sync.
+        - `TORN`: The last write to the journal is incomplete. A member without peers ignores this case.
 
-        The value is stored on disk, and stays until you call `end_doubt`.
+        `LOST` and `TORN` persist across restarts. Call `end_doubt` to clear them once you have rewritten the data.
         """
         return self._length.doubt
 
@@ -428,11 +427,14 @@ class LogFiles(Generic[H]):
         return head, snapshot.hand_over()
 
     async def adopt(self) -> None:
-        """Make a snapshot that was received from the leader the one that this member loads after a restart.
+        """Accept a snapshot that the leader has sent, so that this member will load it after a restart.
 
-        Verify the snapshot with `check_taken` before this call. After the call, install the snapshot in the consensus
-        algorithm, and then call `switch` to continue in a new journal file. If `adopt` raises `DiskFull`, nothing has
-        changed.
+        When the last chunk of the snapshot has arrived, take these steps:
+
+        1. Call `check_taken` to verify the snapshot.
+        2. Call `adopt`. If it raises `DiskFull`, nothing has changed.
+        3. Install the snapshot in your consensus algorithm.
+        4. Call `switch` to continue in a new journal file.
         """
         await self.prepare()
         number = self.number + 1

@@ -169,7 +169,11 @@ class Member(Actor, Generic[C]):
         return self._member_parts.log_service.applied_index
 
     def leading(self) -> C:
-        """Return `core` if this member is the leader and is ready for clients. Otherwise raise `NotLeader`."""
+        """Check that this member is the leader and is ready for clients, and raise `NotLeader` if it is not.
+
+        Call this at the start of a handler that only the leader may run. It returns `self.core`, the object that
+        implements the consensus algorithm.
+        """
         service = self._member_parts.log_service
         core = self._core
         # An earlier message of this turn may have deposed the core. The service ends only at the end of the turn.
@@ -240,13 +244,17 @@ class Member(Actor, Generic[C]):
 
     @on
     def up(self, message: Up) -> None:
-        """Ignore the notice that a peer is up again. The peer is considered alive only once it answers the leader."""
+        """Handle zactor's notice that a peer is running again. This handler does nothing.
+
+        No action is needed, because the leader learns from the peer's own answers that it is back.
+        """
 
     @on
     def superseded(self, message: Superseded) -> None:
-        """Handle a peer's report that the group was recovered or restored without this member.
+        """Handle a peer's report that this member's log may be obsolete.
 
-        The member then asks all its peers about the state of the group.
+        This happens when an operator has recovered the group, or restored it from a backup, while this member was
+        absent. The member reacts by asking all its peers about the state of the group.
         """
         self._member_parts.lineage_guard.meet_other(message.lineage, None)
 
@@ -337,9 +345,10 @@ class Member(Actor, Generic[C]):
 
     # --- hooks, which a subclass may override; `CoreDriver` calls the first six in this order
     def order(self, body: bytes) -> tuple[int, object] | None:
-        """Propose a batch of commands as one entry of the log.
+        """Propose `body`, an encoded batch of commands, as the next entry of the log.
 
-        Return the index of the entry together with its term or ballot, or None if no entry can be proposed now.
+        Return `(index, term)` of the new entry in Raft, or `(index, ballot)` in Paxos. Return None if no entry can be
+        proposed now.
         """
         return self._member_parts.actions.order(body)
 
@@ -352,13 +361,16 @@ class Member(Actor, Generic[C]):
         raise NotImplementedError
 
     def save(self, ready: Any) -> None:
-        """Begin to write the new entries and votes to disk. `ready` is the result of `core.ready()`."""
+        """Begin to write new log entries and votes to disk.
+
+        They are listed in `ready`, the pending work that the consensus algorithm has returned from `self.core.ready()`.
+        """
         self._member_parts.actions.save(ready)
 
     def apply(self, ready: Any) -> bool:
         """Apply the newly committed entries to the state machine, and return whether there were any.
 
-        `ready` is the result of `core.ready()`.
+        `ready` is the pending work that the consensus algorithm has returned from `self.core.ready()`.
         """
         return self._member_parts.actions.apply(ready)
 
@@ -417,10 +429,10 @@ class Member(Actor, Generic[C]):
         self._member_parts.log_service.begin()
 
     def has_stopped_serving(self) -> bool:
-        """Handle a possible loss of leadership, and return whether this call made the member stop serving clients.
+        """Stop serving clients if this member has just lost its leadership. Return True if this call stopped it.
 
-        Despite its name, this method has a side effect. If the member still serves clients but has lost its leadership,
-        the method stops the service and returns True. To check without changing anything, read `is_serving`.
+        Override this method to end work that only a leader does: call the inherited method, and clean up if it returns
+        True. If you only want to know whether the member serves clients, read `is_serving`.
         """
         service = self._member_parts.log_service
         if not service.is_serving or (self._core is not None and self._core.leadership is service.leadership):
@@ -436,11 +448,13 @@ class Member(Actor, Generic[C]):
 
     @property
     def is_outdated(self) -> bool:
-        """Whether this leader is known to have lost data. The default is False.
+        """Whether this member is the leader, but knows that it has lost data. The default is False.
 
-        The command `recover` normally refuses a member that is the leader. It accepts the leader if this property is
-        True. Override the property if you can detect lost data, for example because a file server has seen a newer
-        state than the leader has.
+        Override this property if your subclass can detect such a loss, for example when another server reports newer
+        data than the leader has.
+
+        Returning True allows an operator to run the command `recover` on this member. Normally, that command cannot be
+        used on a leader.
         """
         return False
 
@@ -465,9 +479,10 @@ class ServingMember(Member[C]):
     lease: Duration = 30_000 * MS_NS
 
     def hosting(self, machine: StateMachine) -> Service:
-        """Wrap a state machine in a `Service`. Call this in your override of `service`, and return the result.
+        """Wrap a state machine in a `Service`, the object that manages the sessions of the machine's clients.
 
-        Raises `UserError` if the state machine has async methods.
+        Use it when you override the method `service`, as in `return self.hosting(MyMachine())`. Raises `UserError` if
+        the state machine has async methods.
         """
         if refusal := async_methods(type(machine)):
             raise UserError(f"machine: {refusal}")
@@ -502,11 +517,10 @@ class ServingMember(Member[C]):
 
     @on
     def rewind(self, message: Rewind) -> Later[None]:
-        """Prepare the group for loading exported data, as the command `kv restore` does.
+        """Make all future commands get an index (a sequence number) greater than `message.given`.
 
-        Each command gets a number, its index, and the indices in the exported data must not be used again.
-        `message.given` is the last index of that data. This handler makes all later commands get a greater index.
-        Raises `NotLeader` or `NoSpace`.
+        `zactor kv restore` requests this before it loads exported data, so that new commands do not reuse the indices
+        in that data. Raises `NotLeader` or `NoSpace`.
         """
         self._member_parts.log_service.check_writable()
         later: Later[None] = self.later()
@@ -558,8 +572,8 @@ class ServingMember(Member[C]):
         difference = parts.digests.comparison.difference
         if difference is not None and not difference.is_tie:
             raise Refused(
-                f"cannot repair a peer by copying the leader's state: the leader {self.own_name} has also diverged "
-                "from the majority; first transfer the leadership to a peer that has not diverged"
+                f"cannot repair the peer: a repair copies the leader's state, but the leader {self.own_name} has also "
+                "diverged from the majority; make a healthy peer the leader first"
             )
         prepared = RepairPrepared(self.own_name, self.applied, node in self.regrouping.voters)
         await parts.snapshotter.take_now(keeps_entries=False)

@@ -53,13 +53,14 @@ class OutOfWindow(Refused):
 class OtherGroup(Refused):
     """The request was meant for a different group of replicas, usually one whose state has since been deleted.
 
-    Each group has an id, called its origin. Deleting the state gives the group a new origin, and the group then refuses
-    requests that carry the old one.
+    A request can carry the id of the group that it is meant for. When a group's state is deleted, the group gets a new
+    id, and refuses requests with the old one.
 
-    A `SessionClient` handles this error for changes and queries, by switching to the new origin. A watch cannot
-    continue in the new group, so `SessionClient.watch` passes the error on to you.
+    If you use a `SessionClient`, you need to handle this error only for `watch`: start a new watch. The client sends
+    changes and queries to the new group by itself.
 
-    The properties `origin` and `index` describe the group that refused. Both are parsed from the attribute `detail`.
+    The property `origin` is the id of the group that refused, and `index` is the number of its last applied command.
+    The attribute `detail` has both as text.
     """
 
     @property
@@ -212,7 +213,8 @@ class Query(Message[bytes], repeated=True):
 class Watch(Message[bytes], repeated=True):
     """Waits for changes of the state. The answer comes as soon as there is a change, or is b"" after `wait_ns`.
 
-    Any replica can answer once it has applied the commands up to the index `at_least`.
+    You may send this to any replica, even one that lags behind the leader. To limit the lag, set `at_least` to the
+    index of a command that the replica must have applied before it answers.
 
     To make sure that you reach the right group of replicas, set the field `origin` to its cluster id. Any other group
     then raises `OtherGroup`.

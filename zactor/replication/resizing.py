@@ -28,15 +28,15 @@ ROUND_S = 0.1
 
 
 class ResizeVerdict(msgspec.Struct, frozen=True):
-    """An actor's answer to `MayGo`, `LetGo` or `Welcome`, which `zactor up` sends when it changes replicas.
+    """An actor's answer when `zactor up` asks it to add or remove replicas (with `MayGo`, `LetGo` or `Welcome`).
 
-    `word` is the decision, and `text` is a sentence for the operator:
+    The field `text` is a sentence for the operator. The field `word` is one of these decisions:
 
     - `yes`: The change is allowed, or is complete. If `text` is not empty, it is shown as a warning.
-    - `no`: The change is refused. The text gives the cause and the fix.
-    - `wait`: The change is in progress, and the text says how far it is. `up` waits for as long as the text keeps
-      changing.
-    - `pass`: Another replica has to decide, such as the leader. The text is shown if no replica decides.
+    - `no`: The change is refused. Give the cause and the fix in `text`.
+    - `wait`: The change is in progress. Report the progress in `text`, because `zactor up` gives up if the text stays
+      the same for too long.
+    - `pass`: Another replica has to decide, such as the leader. `text` is shown if no replica decides.
     """
 
     word: Literal["yes", "no", "wait", "pass"]

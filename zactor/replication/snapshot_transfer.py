@@ -324,7 +324,10 @@ class Snapshots(Generic[H]):
         chunk_size = min(CHUNK_SIZE_FIRST, CHUNK_SIZE)
         while offset < size:
             if storage.grown > 2 * JOURNAL_SIZE_MAX:
-                raise Refused("the log grows faster than the snapshot is transferred, so a new snapshot is needed")
+                raise Refused(
+                    "stopped sending the snapshot: the log has grown too much during the transfer, so a newer "
+                    "snapshot is needed"
+                )
             began_ns = actor.now_ns()
             read = partial(storage.read_chunk, number, offset, chunk_size)
             is_path_fast = chunk_size == CHUNK_SIZE

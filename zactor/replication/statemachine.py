@@ -101,11 +101,14 @@ class StateMachine(Protocol):
 def frozen_snapshot(snapshot: F) -> F:
     """Decorate a state machine's `snapshot` method, so that the machine keeps applying commands during a snapshot.
 
-    Use this for a large state: commands need not wait, and the parts of the snapshot need not all be in memory.
+    Use this for a large state: commands need not wait, and the parts of the snapshot need not all be in memory. Your
+    method must do two things:
 
-    Your method must first copy or freeze the state, so that later commands cannot change the snapshot. It must then
-    return an iterator over the parts. Do not use `yield` in the method itself: a generator would make its copy too
-    late, so the decorator has no effect on one.
+    1. Copy or freeze the state, so that later commands cannot change the snapshot.
+    2. Return an iterator that produces the parts from that copy.
+
+    If you want to use `yield`, put it in a helper function. The decorator has no effect if `snapshot` itself contains
+    `yield`, because step 1 would then run too late.
     """
     snapshot.is_frozen_snapshot = True  # type: ignore[attr-defined]
     return snapshot
@@ -115,13 +118,12 @@ def frozen_snapshot(snapshot: F) -> F:
 class Timed(Protocol):
     """A state machine that has deadlines, such as the expiry of a lease.
 
-    A state machine has no clock: it learns the time from the log entries that it applies. So it reports its next
-    deadline in the property `due_ns`, and the leader adds an entry when the deadline is reached.
+    Return your next deadline from the property `due_ns`. When it is reached, zactor calls your `apply` with an empty
+    log entry. A state machine has no clock, so read the time from `entry.time_ns`.
 
-    Deadlines can be noticed late after a restart, because a replica resumes counting from the time of its last entry,
-    which may be old. To keep the last entry recent, set `takes_early_entries = True` in your class. The leader then
-    adds an empty entry every second while a deadline is pending. Your `apply` must check each entry's time to see
-    whether a deadline has really passed.
+    A restart can delay a deadline, because the time that has passed since the last log entry is forgotten. To keep this
+    delay short, set `takes_early_entries = True` in your class. You then get an empty entry every second while a
+    deadline is pending, so compare `entry.time_ns` with the deadline before you act.
     """
 
     @property
@@ -138,8 +140,8 @@ class Timed(Protocol):
 class Watched(Protocol):
     """A state machine that lets clients wait for changes.
 
-    Such a waiting request is called a watch. Watches are not part of the replicated state, and your `restore` method
-    must discard them all.
+    Such a waiting request is called a watch. Only the replica that received a watch knows about it. So leave watches
+    out of your snapshots, and discard all waiting watches in your `restore` method.
     """
 
     def watch(self, token: int, body: bytes) -> bytes | None:
@@ -182,10 +184,14 @@ class Rewindable(Protocol):
     """A state machine that is notified when its state is rolled back, by a recovery or by restoring a backup."""
 
     def rewound(self, index: int) -> None:
-        """Called after a recovery or the restore of a backup has rolled the state back.
+        """Implement this method to adjust your state after an operator has rolled it back to an older version.
 
-        Clients may have seen changes that are now lost. To avoid reusing the numbers of those changes, zactor skips
-        ahead to the number `index`: all lost changes have lower numbers, and all future entries get higher ones.
+        A rollback happens when the operator restores a backup, or runs the command `recover`. Clients may then remember
+        changes that are lost. Your method should make that harmless:
+
+        - Release what clients may no longer know they own, such as locks.
+        - If you number your changes, continue counting from `index`, so that no number is used twice. All lost commands
+          have an index below `index`, and all future commands get one above it.
 
         zactor calls this method at every replica, at the same position in the log.
         """

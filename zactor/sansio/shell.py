@@ -126,9 +126,10 @@ class Shell:
             self._carry_out(self._waiting.popleft().effect)
 
     def is_due(self, message: Due) -> bool:
-        """Return True if the timer that sent `message` has not been cancelled or set again since then.
+        """Return whether you should act on `message`, the `Due` message of a timer.
 
-        Call this only once for each message: a second call returns False.
+        The result is False if the timer was cancelled or set again after it sent the message. The call also marks the
+        timer as handled, so a second call with the same message returns False.
         """
         timer = self._timers.get(message.name)
         if timer is None or timer.number != message.number:

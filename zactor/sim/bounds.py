@@ -49,8 +49,8 @@ def constant_of(bound: str) -> tuple[ModuleType, str]:
             if type(vars(module).get(name)) is int and name in _formulas_of(module):
                 return module, name
     raise UserError(
-        f"zactor defines no bound {bound!r}; write it as the full name of one of zactor's integer constants, for "
-        "example zactor.storage.journal.READ_SIZE"
+        f"{bound!r} is not one of zactor's integer constants; expected a full name such as "
+        "zactor.storage.journal.READ_SIZE"
     )
 
 

@@ -68,7 +68,7 @@ def read_bundle(path: Path, text: str | None = None) -> Bundle:
         bundle = msgspec.json.decode(read_text(path, SIZE_MAX) if text is None else text, type=Bundle)
     except msgspec.MsgspecError as error:
         raise UserError(
-            f"{path}: this is not a failure that `zactor sim` has saved, or it was damaged: {error}"
+            f"{path}: cannot load a failed run: the file is damaged, or was not saved by `zactor sim`: {error}"
         ) from error
     if bundle.zactor_bundle > FORMAT:
         raise UserError(

@@ -144,7 +144,10 @@ class SimOperator:
 
     def _check_patience(self, begun_ns: int, text: str) -> None:
         if self.sim.now_ns > begun_ns + SHAKEN_NS + self._patience_ns:
-            raise Stuck(f"still waiting after {self._patience_ns // SECOND_NS} s without faults: {text}")
+            raise Stuck(
+                "the simulated operator is still waiting, although no fault was injected for "
+                f"{self._patience_ns // SECOND_NS} s: {text}"
+            )
         if self.sim.now_ns > begun_ns + SHAKEN_NS:
             self.nemesis.calm()
 

@@ -196,7 +196,10 @@ def check(topology: Topology) -> None:
     links_of(kind, topology)
     if not topology.nemesis and not targets_of(topology, trial).nodes:
         fix = "spare fewer nodes, or use `without` to exclude some kinds of faults"
-        raise UserError(f"{topology.file}: sim.spare: no node is left to inject faults into; {fix}")
+        raise UserError(
+            f"{topology.file}: sim.spare: no node is left to inject faults into, because this setting protects them "
+            f"all; {fix}"
+        )
     last_client_of(topology, 0)
     try:
         model_named(model_of(topology), Path(topology.folder))
@@ -492,7 +495,11 @@ class TrialRun:
         if found is not None:
             rule, because = found
             span_s = self._trial.heal_ns // SECOND_NS
-            raise TrialEnd("violation", f"{span_s} s after the last client had gone: {because}", rule)
+            raise TrialEnd(
+                "violation",
+                f"the invariant is still violated {span_s} s after the last client had gone: {because}",
+                rule,
+            )
 
     def _fill(self, kernel: Kernel, process: Process) -> None:
         for instance in process.instances:
@@ -526,7 +533,12 @@ class TrialRun:
             raise TrialEnd("unknown", "the run was stopped at its event limit")
         self._run_until(end_ns, lambda: sim.inputs() - before > INPUTS_MAX)
         if sim.inputs() - before > INPUTS_MAX:
-            raise TrialEnd("stuck", f"more than {INPUTS_MAX} events in 0.1 s; busiest: {self._busiest()}", "storm")
+            raise TrialEnd(
+                "stuck",
+                f"the actors may be in an endless loop: more than {INPUTS_MAX} events in 0.1 s; busiest: "
+                f"{self._busiest()}",
+                "storm",
+            )
 
     def _run_until(self, end_ns: int, enough: Callable[[], bool] | None = None) -> None:
         """Do `Simulation.run_until`, and raise what has gone wrong meanwhile."""
@@ -793,8 +805,8 @@ def settles_of(topology: Topology) -> dict[str, Invariant]:
     for name in names:
         if name in registry.judges() or (registry.is_file(name) and _is_judge(name, topology)):
             raise UserError(
-                f"{name!r} is a judge of operations (a history checker), but `settles` accepts only invariants; move "
-                "it to `judges`"
+                f"cannot list {name!r} under `settles`: it checks the clients' operations, and `settles` is only for "
+                "checks of the actors' final state; move it to `judges`"
             )
     return {name: invariant_named(name, folder) for name in names}
 

@@ -136,8 +136,8 @@ def _keep(path: Path, part: FilePart, block: bytes) -> None:
     """
     if path.suffix not in SUFFIXES or len(block) != part.length:
         raise ValueError(
-            f"cannot fetch the run's files: a host sent {part.name!r}, which is not a file of a run, or has the wrong "
-            "length"
+            f"cannot fetch the run's files: another computer sent invalid data for {part.name!r} (an unexpected file "
+            "type, or the wrong number of bytes)"
         )
     if path.exists() and path.stat().st_size > part.size:
         path.unlink()  # a new file: readers of the old file must not find other content there

@@ -76,8 +76,8 @@ class ReliableStream:
             raise Garbled(f"received a line that does not follow the agent's protocol: {line[:80]!r}") from None
         if said > self.heard + 1 or confirmed > self._said:
             raise Garbled(
-                f"the connection is out of sync: the other side says that it has sent {said} lines and received "
-                f"{confirmed}, but this side has received {self.heard + 1} and sent {self._said}"
+                "the connection is out of sync: its two ends disagree on how many lines were transferred (remote "
+                f"end: {said} sent, {confirmed} received; local end: {self._said} sent, {self.heard + 1} received)"
             )
         self._forget(confirmed)
         if said <= self.heard:

@@ -39,8 +39,8 @@ def check_export(
             return [nothing]
         if discard:
             raise UserError(
-                "cannot discard state during an export for systemd; before you export, run this command in the "
-                f"current folder: {command_name()} up --discard-state"
+                f"cannot discard state during an export for systemd; first run `{command_name()} up --discard-state` "
+                "in this folder, and then export without that option"
             )
         return StateCustodian(home).plan_launch(topology, NO_CONSENT, {}).state.notes
     last = read_memory(home, _file(target))

@@ -263,7 +263,9 @@ class StateFiles:
                 durable = b"".join(pieces)
                 continue
             if not (part / path).resolve().is_relative_to(part.resolve()):
-                raise UserError(f"{path!r} points outside the state folder of {note.node}")
+                raise UserError(
+                    f"cannot write a received file: its path {path!r} points outside the state folder of {note.node}"
+                )
             (part / path).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             with open(part / path, "wb", opener=partial(os.open, mode=0o600)) as file:
                 file.writelines(pieces)

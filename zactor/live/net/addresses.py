@@ -57,7 +57,10 @@ def to_listen(address: str, *, has_keys: bool) -> str:
             "key to protect it"
         )
     if host.is_loopback and has_keys and not is_loopback(name):
-        raise UserError(f"{shown} resolves to a loopback address: give the computer's IP address instead of its name")
+        raise UserError(
+            f"{shown} resolves to a loopback address, which other computers cannot reach: give the computer's IP "
+            "address instead of its name"
+        )
     return join(str(host), port)
 
 

@@ -103,9 +103,9 @@ def check_head(version: str, headers: HeaderPairs) -> None:
 def _check_codings(version: str, codings: list[bytes]) -> None:
     """Apply RFC 9112 6.1. The parser would pass on a body of `gzip, chunked` as if it were not compressed."""
     if version == "1.0":
-        raise HttpFault("not_http", "HTTP/1.0 has no Transfer-Encoding: send Content-Length")
+        raise HttpFault("not_http", "HTTP/1.0 has no Transfer-Encoding header: send Content-Length instead")
     if codings[-1] != b"chunked" or codings.count(b"chunked") > 1:
-        raise HttpFault("not_http", "Transfer-Encoding must end with chunked, and may contain chunked only once")
+        raise HttpFault("not_http", "the header Transfer-Encoding must list 'chunked' exactly once, as its last value")
     if any(codings[:-1]):
         raise HttpFault("unknown_coding", "this server supports only the Transfer-Encoding chunked")
 
