@@ -72,7 +72,7 @@ DURABLE_CLASSES: Seam[Callable[[type[Actor], dict[str, Any]], None]] = Seam("dur
 class Down(Message[None]):
     """The message that you get when an actor that you `watch` has failed or stopped.
 
-    If `final` is true, that actor will not restart at the address `ref`.
+    `ref` is the address of that actor. If `final` is true, the actor will not restart at this address.
     """
 
     ref: Ref[Any]
@@ -87,13 +87,13 @@ class Up(Message[None]):
 
 
 class LinkChanged(Message[None]):
-    """The message that an actor gets when the targets of one of its links have changed.
+    """The message that an actor gets when one of its links points to a different set of actors (its targets).
 
-    It is sent only for a link that is declared with `link(follow=True)`. When the message arrives, the actor's
-    attribute for that link already holds the new targets. The field `link` is the name of this attribute.
+    You get this message only for a link that you have declared with `link(follow=True)`.
 
-    The field `dropping` names the targets that may lose messages under load. If the mailbox or connection of such a
-    target is full, `tell` drops the message instead of raising `Overloaded`.
+    - `link` is the name of the link's attribute. When the message arrives, that attribute is already up to date.
+    - `dropping` names the targets that may lose messages under load. If the mailbox or connection of such a target is
+      full, `tell` drops your message instead of raising `Overloaded`.
     """
 
     link: str
@@ -232,10 +232,12 @@ class Actor:
                 return f"{self.salutation}, {message.name}!"
 
     The topology file fills in the annotated attributes: each is a setting, or a link (the address of other actors).
-    Attributes without an annotation, and those whose names begin with `_`, are the actor's state. With
-    `class Counter(Actor, durable=True)` the state outlives crashes: see `zactor help durable`. If you also write
-    `keyed=True`, there is one actor for each key, called an entity. An entity has `self.key` and `self.erase()`: see
-    `zactor help entities`.
+    Attributes without an annotation, and those whose names begin with `_`, are the actor's state.
+
+    With `class Counter(Actor, durable=True)` the state outlives crashes: see `zactor help durable`.
+
+    If you also write `keyed=True`, there is one actor for each key, called an entity. An entity reads its key from
+    `self.key`, and deletes its state with `self.erase()`: see `zactor help entities`.
     """
 
     mailbox_size: ClassVar[int] = 10_000
@@ -287,7 +289,10 @@ class Actor:
         durable = durable or cls._durability is not None
         chosen = {name: options.pop(name) for name in options.keys() & DURABLE_OPTIONS if durable}
         if "keyed" in options and not any("__init_subclass__" in vars(base) for base in _bases_after_actor(cls)[:-1]):
-            raise TypeError(f"{cls.__name__} is keyed, so it has to be durable: write durable=True, keyed=True")
+            raise TypeError(
+                f"{cls.__name__} is keyed, so it has to be durable: write durable=True, keyed=True in its `class` "
+                "statement"
+            )
         try:
             super().__init_subclass__(**options)
         except TypeError as problem:
@@ -386,10 +391,10 @@ class Actor:
     def status(self) -> str:
         """Override this to describe the actor's state in `zactor top`, for example as `"leader of term 4"`.
 
-        If you return several lines, the others are shown below the first.
+        The text may have several lines, which are shown one below the other. Long lines are cut off.
 
-        zactor may call this method whenever the actor is between two batches of messages. It must be quick, and must
-        only read attributes: methods such as `self.tell` raise RuntimeError here. Long lines are cut off.
+        zactor may call this method whenever the actor is between two batches of messages. The method must be quick, and
+        must only read attributes: calls such as `self.tell` raise RuntimeError here.
         """
         return ""
 
@@ -411,8 +416,10 @@ class Actor:
     def on_given_up(self, message_id: int) -> None:
         """Override this to stop working on a request whose sender has cancelled it or has gone away.
 
-        zactor calls this method for a request whose answer you have deferred with `self.later()`. It is not called when
-        the request's deadline passes.
+        This applies to requests that you have chosen to answer later, with `self.later()`. Your method should discard
+        whatever it has saved for that request.
+
+        zactor does not call this method when a request merely reaches its deadline.
 
         Args:
             message_id: The `id` of the `Later` that `self.later()` returned for the request.
@@ -421,7 +428,8 @@ class Actor:
     def on_synced(self, write_id: int) -> None:
         """Override this to be told when a call of `self.disk.commit(write_id)` has completed.
 
-        All writes that the actor made before that call are now safely on disk.
+        All writes that the actor made before that call are now safely on disk. So your method can, for example, confirm
+        those writes to a client.
         """
 
     def on_disk_failed(self, error: Exception) -> None:
@@ -529,11 +537,11 @@ class Actor:
             price = await self.ask(self.stock, Price(item="tea"), timeout_s=0.5)
 
         Args:
-            timeout_s: How long to wait. The wait also ends at the deadline of the request that this actor is currently
-                handling.
-            later: The `Later` of an earlier request, whose answer you deferred with `self.later()`. Pass it if you are
-                asking on behalf of that request. The wait then ends at that request's deadline, and not at the
-                deadline of the current message.
+            timeout_s: How long to wait. If this actor is itself handling a request, the wait ends no later than the
+                deadline of that request.
+            later: Use this if you are asking on behalf of an earlier request, which you have not answered yet. Pass the
+                object that `self.later()` returned for that request. Its deadline then applies, instead of the deadline
+                of the current message.
             retry: Ask again within `timeout_s` while the target restarts or moves. The message must be `idempotent`.
 
         Raises:
@@ -577,8 +585,10 @@ class Actor:
         def every(self, interval: TimeSpan | Cron, message: Message[Any]) -> int:
             """Send this actor a message repeatedly: at a fixed interval, or at the times of a `Cron` schedule.
 
-            Return a timer that you can pass to `cancel`. The times do not drift. If the actor falls behind, the
-            messages do not pile up: one waits to be handled, and the others are skipped.
+            Return a timer that you can pass to `cancel`.
+
+            A late message does not shift the times of the following ones. If the actor is too busy to keep up, only one
+            of these messages waits to be handled, and the others are skipped.
 
             Raises:
                 ValueError: The interval is not above 0.
@@ -597,32 +607,37 @@ class Actor:
             return cell.kernel.waits.every(cell, span_ns, message)
 
         def step(self, function, /, *values, then, retries=0, pause_s=1.0, timeout_s=600.0, **named) -> str:
-            """Call a function with side effects (a step) from a durable actor.
+            """Call a function with side effects, such as charging a card, from a durable actor.
 
-            The function runs at least once, and only after the changes of this handler are committed.
+            Such a call is a *step*. When the step has ended, this actor gets the message that you pass as `then`.
 
                 self.step(charge, message.cents, then=Charged(order=17), retries=5)
 
-            A `def` runs in a thread, and an `async def` on the event loop of the process. The function must be defined
-            at module level, and its arguments must be storable. If it has a parameter `idempotency_key`, that parameter
-            gets a text that identifies the step.
+            The step starts only after your handler's changes to the state are committed. If the handler raises, the
+            step does not run. Otherwise it runs at least once. To recognize a repeated run, give your function a
+            parameter `idempotency_key`: it gets a text that identifies the step.
 
-            If the calling handler raises, the step does not run. Otherwise zactor stores the step's arguments in the
-            actor's attribute `_steps`.
+            The function must be defined at module level. Its arguments must be storable, since zactor saves them with
+            the actor's state, in the attribute `_steps`. A `def` runs in a thread, and an `async def` on the event loop
+            of the process.
 
-            When the step has ended, this actor gets the message that you pass as `then`. If the step has failed and
-            that message has no field `error`, the step is *parked* instead: zactor keeps it, and runs it again when you
-            call `zactor lost retry`.
+            To handle a failed step yourself, give the `then` message a field `error`. Without that field, a failed step
+            is *parked*: it is set aside until you run it again with `zactor lost retry`.
 
-            If you deploy new code while a step may be unfinished, that code must still have a handler for the `then`
-            message. The function must also keep its name, or be marked with `@renamed`. A deploy refuses code that
-            breaks these rules. In a keyed node, the deploy checks only a sample of the entities.
+            If you deploy new code while a step may be unfinished, follow two rules:
 
-            If a handler of an entity calls `self.erase()`:
+            - Keep the handler for the `then` message.
+            - Keep the name of the function, or mark the function with `@renamed`.
 
-            - Unfinished steps of earlier handlers are cancelled, and zactor logs the warning `steps_cancelled`.
-            - A step that the same handler has started still runs, with all its retries, and is parked if it fails. Its
-              `then` message is not sent.
+            The deploy refuses code that breaks these rules. For entities it checks only a sample, so it can miss a
+            mistake.
+
+            An entity can delete its own state with `self.erase()`. The effect on an unfinished step depends on which
+            handler started the step:
+
+            - An earlier handler: the step is cancelled, and zactor logs the warning `steps_cancelled`.
+            - The handler that calls `erase`: the step still runs, with all its retries, but the entity gets no `then`
+              message. If the step fails, it is parked.
 
             Args:
                 then: The message, or message class, that this actor gets once when the step has ended. zactor sets the
@@ -631,14 +646,14 @@ class Actor:
                 retries: How often to retry after an exception or a timeout. A `Refused` is not retried.
                 pause_s: The pause before the second attempt. It doubles, up to a minute.
                 timeout_s: The time for each attempt.
-                named: Keyword arguments for the function. If you pass a link of the type `Limit` as `limit=`, each
-                    attempt first waits for a permit from that limit.
+                named: Keyword arguments for the function. To throttle your steps, pass `limit=` with a link of the type
+                    `Limit`. Each attempt then waits until that `Limit` allows it to start.
 
             Returns:
                 The step's idempotency key: a string that is unique to this step, and the same in all its attempts.
 
             Raises:
-                TypeError: The actor is not durable, or the function or `then` does not fit.
+                TypeError: The actor is not durable, or the function or `then` cannot be used for a step.
             """
             if self._cell.durable is None:
                 raise TypeError(f"{type(self).__name__} is not durable, so it has no self.step; use self.call")
@@ -657,14 +672,14 @@ class Actor:
               the same `Later` to answer the original sender.
             - If you pass None, the request times out after one day.
 
-            If the target's handler fails on a forwarded request, the target restarts immediately. The usual limit on
-            the number of restarts does not apply.
+            If a forwarded request crashes the target's handler, the target restarts immediately. The usual limit on the
+            number of restarts does not apply, so bad requests cannot stop the target for good.
 
             Returns:
                 The pending request, which you can pass to `cancel` or `take_back`.
 
             Raises:
-                TooLarge: The body of the message exceeds 8 MiB with its new envelope.
+                TooLarge: The message exceeds 8 MiB, including the header that zactor adds to forward it.
                 ValueError: The `Opaque` holds no message.
             """
             cell = self._cell
@@ -685,8 +700,8 @@ class Actor:
 
             The requests that `map` sends are called tasks. Leaving the loop cancels the remaining tasks.
 
-            An overloaded load balancer drops ordinary requests that have waited too long, but it does not drop tasks
-            for that reason.
+            Tasks may wait in a load balancer's queue for a long time. Unlike ordinary requests, they are not dropped
+            for having waited too long while the balancer is overloaded.
 
             Args:
                 messages: The tasks. This input is read lazily, and may be endless. If it raises, the loop ends with
@@ -735,8 +750,8 @@ class Actor:
 
             Each item is recorded for replays. If the generator raises an exception, your `async for` raises it.
 
-            The generator is closed when you leave the loop. If your handler answers with a stream, the generator is
-            also closed when that stream ends.
+            You need not close the generator: zactor closes it when you leave the loop. If your handler streams its
+            answer to a caller, the end of that stream closes the generator too.
 
             If the actor has the setting `thread_pool_size`, a blocking generator runs in the actor's own thread pool.
             """
@@ -785,7 +800,8 @@ class Actor:
         """Like `ask`, but delay the request, so that several handlers can share it.
 
         An actor handles its waiting messages in batches, called turns. The request is built and sent at the end of the
-        current turn. Keep the returned awaitable, so that several handlers can await the same answer.
+        current turn. So one request can serve all handlers of that turn: the first handler calls `ask_soon` and saves
+        the result in an attribute, and each handler awaits that attribute.
 
         Args:
             make: A function that is called at the end of the turn. It returns the target and the message, or None if
@@ -955,12 +971,15 @@ class Actor:
     @overload
     def in_thread(self, function: Callable[P, A], /, *values: P.args, **named: P.kwargs) -> Awaitable[A]: ...
     def in_thread(self, function: Any = None, /, *values: Any, **named: Any) -> Awaitable[Any]:
-        """Run a blocking function in a thread, and wait for its result. A coroutine gets its own event loop there.
+        """Run a blocking function in a thread, and wait for its result.
 
             digest = await self.in_thread(hash_file, path)
 
-        If the actor has the setting `thread_pool_size`, it gets that many threads of its own. With 1, every call runs
-        in the same thread. The result is recorded, so a replay does not run the function again.
+        You may also pass a coroutine, which then runs on its own event loop in that thread. The result is recorded, so
+        a replay does not run the function again.
+
+        To give the actor its own threads, declare the setting `thread_pool_size`. If its value is 1, every call runs in
+        the same thread.
 
         Raises:
             Exception: Awaiting the result raises the function's exception. `StopIteration` becomes `RuntimeError`.

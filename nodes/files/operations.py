@@ -700,7 +700,8 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     - `size`: The size in bytes. It is 0 for a folder, and the length of `target` for a symbolic link.
     - `checksum`, `attributes`: Only a file has these.
     - `target`: Only a symbolic link has this.
-    - `is_implied`: True for a folder that was made only to hold a file. Such a folder disappears with its last entry.
+    - `is_implied`: True for a folder that was created automatically, as the parent of a file. Such a folder disappears
+      when it becomes empty.
     - `ctime_ns`: The time of the last change of any kind.
     - `owner`, `group`: None unless a mount has set them.
     - `folders`: The number of subfolders of a folder.
@@ -715,17 +716,17 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     - `origin` lets you detect appends. If two versions have the same `id` and `origin`, the file has only been appended
       to in between.
 
-    If a metadata server runs an old version of zactor without file ids, the fields declared from `id` to `xattrs` have
-    their default values.
+    Old versions of the metadata server have no file ids. With such a server, `id` and all fields that are declared
+    after it have their default values.
 
-    **`checksum` reliably reflects the content only if the file was stored by a single `put`**, or is a copy of such a
-    file. Among such files, equal content gives equal checksums. Files of more than one chunk must also have been stored
-    with the same `chunk_size`.
+    **Be careful when you compare checksums.** Two files with equal content are only sure to have the same `checksum` if
+    both of these are true:
 
-    For other files, even small ones, the checksum also depends on how the file was made. This applies after an
-    `append`, a `compose`, a write in place, or a restore of a file with holes. Equal bytes can then have different
-    checksums. Some patterns of writes in place even give different bytes the same checksum. So use
-    `inode` to notice that a file has changed, and compare the bytes to learn whether two files are equal.
+    - Each file was stored by a single `put`, or is a copy of such a file.
+    - The files were stored with the same `chunk_size`, or each fits in one chunk.
+
+    For other files, such as one that was appended to, the checksum proves neither equal nor different content: see
+    `zactor help file-rules`. Compare their bytes instead. To notice that a file has changed, use `inode`.
     """
 
     # `NameTree.stat` in `metaserver/tree.py` fills these fields; `metaserver/keyorder.py` does so for the groups of an

@@ -102,7 +102,8 @@ class GatewayService:
             raise GatewayError(
                 400,
                 "BadRequest",
-                f"you can only subscribe to the whole node {node}; to select messages, use the parameter `key`",
+                f"cannot subscribe to an address with a key; subscribe to the whole node {node}, and filter its "
+                "messages with the parameter `key`",
             )
         return route if right == "watch" else self._addressed(route, address)
 
@@ -120,7 +121,10 @@ class GatewayService:
         if rights is not None and not rights.allow("watch", node):
             raise forbidden(rights, "watch", node)
         if not self.catalog.serves_feed(node):
-            hint = f"to serve the feeds of a durable node, add NODE.{FEED} to `expose`; address a replica as NODE/0"
+            hint = (
+                f"the node must be durable, and you must add NODE.{FEED} to `expose` in the gateway's settings. "
+                "If the node has replicas, name one in the URL, as in NODE/0"
+            )
             raise GatewayError(404, "NotFound", f"this gateway serves no feed of {node[:100]}: {hint}")
         _check_address(node, address, "a feed", is_keyed=self.client.book.sharded.get(node, False))
 
@@ -194,7 +198,8 @@ class GatewayService:
             raise too_large() from None
         except (ActorStopped, AskTimeout, ConnectionLost):
             raise unavailable(
-                f"the fields could not be checked, since no process of {route.kind_at} has answered"
+                f"the gateway needs {route.kind_at} to validate the fields of this request, but no process of "
+                f"{route.kind_at} has answered"
             ) from None
         if result.message is None:
             raise invalid(route.name, result.path, result.because)
@@ -325,10 +330,19 @@ def _check_address(node: str, address: str, subject: str, *, is_keyed: bool) -> 
     """Raise `GatewayError` for a key at a plain node, and for a missing or invalid key at a keyed node."""
     if not is_keyed:
         if address != node:
-            raise GatewayError(400, "BadRequest", f"{node} is not keyed: write {node} without a key")
+            raise GatewayError(
+                400,
+                "BadRequest",
+                f"the address has a key, but {node} is not keyed (it does not have one actor for each key): write "
+                f"{node} without a key",
+            )
         return
     if address == node:
-        raise GatewayError(400, "BadRequest", f"{node} is keyed, so {subject} needs a key: write {node}:KEY")
+        raise GatewayError(
+            400,
+            "BadRequest",
+            f"{node} is keyed, so {subject} needs a key: write {node}:KEY to select one of the node's actors",
+        )
     try:
         check_key(node, address[len(node) + 1 :])
     except UserError as problem:

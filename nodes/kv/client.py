@@ -82,8 +82,10 @@ class KvClient:
     def revision(self) -> int:
         """The highest revision that this client has seen in an answer.
 
-        A revision is a number that the store increases with each change. If the store's state is deleted, this property
-        is reset, and the property `origin` changes.
+        A revision is a number that the store increases with each change.
+
+        If the store's data is deleted, the store starts counting again, and this property is reset. To detect that,
+        check whether the property `origin` has changed.
         """
         return self._session._seen
 
@@ -93,7 +95,10 @@ class KvClient:
 
     @property
     def origin(self) -> int | None:
-        """The cluster id of the store, or None before the first answer. It changes if the store's state is deleted."""
+        """A number that identifies the store (its cluster id), or None until the store has answered this client.
+
+        If the store's data is deleted, the store starts again with a new id.
+        """
         origin: int | None = vars(self).get("origin", self._session.origin)
         return origin
 
@@ -264,11 +269,11 @@ class KvClient:
         Each change is yielded once, and the changes of one revision always come together. To miss nothing after a read,
         set `start` to the revision of that read plus 1.
 
-        With `start=0`, the watch begins when you call this method. It leaves out the changes that were confirmed before
-        the call, and includes all changes that this client makes after the call.
+        With `start=0`, the watch yields only new changes. It leaves out every change that the store had confirmed
+        before you called `watch`. It includes every change that this client makes afterwards.
 
-        The watch continues when replicas fail. If the store has no majority, the watch keeps waiting for as long as any
-        replica answers.
+        The watch continues when replicas fail, as long as at least one replica answers. While too few replicas are up
+        to accept changes, the watch simply waits.
 
         Raises `Compacted` if the store no longer has the changes that the watch needs. That happens if `start` is too
         old, if you read too slowly, or if the store was restored, recovered or deleted.
@@ -280,8 +285,8 @@ class KvClient:
     async def changed(self, watch: op.WatchFrom, wait_s: TimeSpan) -> bool:
         """Return whether any key in a range has changed since a given revision.
 
-        The argument `watch` names a range of keys, and has the revision in `watch.start`. If no key has changed yet,
-        wait up to `wait_s` for a change.
+        Pass `WatchFrom(key, end, start)` as `watch`: `key` and `end` give the range, and `start` is the first revision
+        to check. If no key has changed yet, this method waits up to `wait_s` for a change.
 
         If the store's history no longer reaches back to `watch.start`, a change cannot be ruled out, so the result is
         True.
@@ -339,17 +344,19 @@ class KvClient:
     async def rewind(self, revision: int) -> None:
         """Prepare this store for loading the keys that were exported from another store.
 
-        Pass the last revision of the exported store as `revision`. This store's revision counter then jumps forward
-        past that number, so that no revision or fencing token of the exported store is used again.
+        Pass the other store's last revision as `revision`. Despite the name of this method, the revision counter of
+        this store then jumps forward, past that number. So clients never get a revision, or a lock's fencing token,
+        that the other store has already given out.
 
-        Any watch that is running on this store raises `Compacted`.
+        Any watch that is running on this store ends with the error `Compacted`.
         """
         await self._session.ask(Rewind(given=revision))
 
     async def renew(self) -> None:
         """Keep the client's session alive while the client is idle.
 
-        If you do not call this, the session expires, and the client opens a new session for its next write.
+        The store uses the session to recognize retried writes. Calling this method is optional: if the session expires,
+        the client opens a new one for its next write.
         """
         await self._session.renew()
 
@@ -359,10 +366,15 @@ class KvClient:
 
 
 class HeldLease:
-    """A lease that this client holds. To keep it alive, run `keep` concurrently with the work that needs the lease.
+    """A lease that this client has created with `KvClient.hold`.
 
-    lease = await client.hold(10.0)
-    keeping = asyncio.create_task(lease.keep())     # in an actor: a handler with interleave=True
+    A lease expires unless it is renewed, and the store then deletes the keys that are attached to it. To renew the
+    lease regularly, run `keep` in the background while you work:
+
+        lease = await client.hold(10.0)
+        keeping = asyncio.create_task(lease.keep())
+
+    In an actor, await `lease.keep()` in a handler that has `interleave=True`, instead of creating a task.
     """
 
     _origin: int | None = None  # of the store that has granted the lease
@@ -422,7 +434,8 @@ class HeldLease:
     async def ended(self) -> None:
         """Wait until the lease may have expired, which is when the property `left_s` reaches 0.
 
-        Use this to stop your work in time: it can return before the method `keep` raises `LeaseLost`.
+        When this method returns, stop the work that needs the lease. Do not wait for `keep` to raise `LeaseLost`, since
+        that error can come later.
         """
         while left_s := self.left_s:
             await self.client.door.sleep(left_s)

@@ -251,7 +251,10 @@ class KnownChanges:
             for change in changes:
                 if start <= change.revision <= last and (change.revision, name) not in shown:
                     raise Wrong(
-                        f"the change of {name} at revision {change.revision} is missing", watch, change.operation
+                        f"the change of {name} at revision {change.revision} is missing from the results of a watch "
+                        "that covers this revision",
+                        watch,
+                        change.operation,
                     )
 
 
@@ -336,15 +339,16 @@ def _check_beginnings(operations: Sequence[Operation], own: Mapping[tuple[str, s
         first = revision_of(each)  # a `watch_now` ends at its first changes, so this is their revision
         if newest is not None and first <= revision_of(newest):
             raise Wrong(
-                f"a watch for new changes got an old change: revision {first} was acknowledged before the watch began",
+                f"a watch that asked only for future changes got an old change: revision {first} was acknowledged "
+                "before the watch began",
                 each,
                 newest,
             )
         for change in own.get((each.client, each.call.key), ()):
             if change.invoked > each.invoked and revision_of(change) < first:
                 raise Wrong(
-                    f"a watch for new changes missed revision {revision_of(change)}, which the same client wrote after "
-                    "it had started the watch",
+                    f"a watch for new changes missed revision {revision_of(change)}, although the watching client "
+                    "itself wrote that revision after it had started the watch",
                     each,
                     change,
                 )

@@ -14,6 +14,9 @@ OLD_REFUSALS = {
     "the range has more than {} keys; pass `limit` to delete them in batches": (
         "the range has more than {} keys; delete them with a limit, until there are no more"
     ),
+    "the transaction would return more than {} bytes; ask for less at once": (
+        "the answers have more than {} bytes; ask for less at once"
+    ),
     "the store cannot decode this change: {}": "this is nothing that the store does: {}",
 }
 """Maps each present text to its old text; see `zactor.replication.old_wording`."""

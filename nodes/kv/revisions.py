@@ -31,8 +31,8 @@ def judge_revisions(operations: Sequence[Operation]) -> Verdict:
         for watch in answered:
             if watch.call.function == "watch" and revision_of(watch) - watch.call.arguments[0] > GAP_MAX:
                 raise Wrong(
-                    "a watch continued, although the store was set back to an earlier state; the watch should have "
-                    "raised `Compacted`",
+                    "a watch continued after the store was rolled back to an earlier state, but it should have "
+                    "raised `Compacted` to tell its client about the rollback",
                     watch,
                 )
     except Wrong as wrong:

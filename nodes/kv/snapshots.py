@@ -130,7 +130,8 @@ def restore(parts: Iterable[bytes]) -> SnapshotContent:
     counts = (len(restored.leases.by_id), len(changes), len(restored.items.by_key))
     if counts != (head.lease_count, head.change_count, head.item_count):
         raise Corrupt(
-            f"a snapshot is damaged: its counts of leases, changes and items are {counts}, but its header says {head}"
+            "a snapshot is damaged: its content does not match its header. The numbers of (leases, changes, items) "
+            f"in the content are {counts}, but the header is {head}"
         )
     _attach(restored)
     return restored

@@ -471,7 +471,7 @@ def _answers(store: Store, steps: tuple[op.Step, ...]) -> tuple[Any, ...]:
             answer = ANSWERS[step.__class__](store, step)
             size += size_of(answer.items if isinstance(answer, op.Page) else (answer.item,))
         if size > op.ANSWER_SIZE_MAX:
-            raise op.TooMuch(f"the answers have more than {op.ANSWER_SIZE_MAX} bytes; ask for less at once")
+            raise op.TooMuch(f"the transaction would return more than {op.ANSWER_SIZE_MAX} bytes; ask for less at once")
         answers.append(answer)
     return tuple(answers)
 

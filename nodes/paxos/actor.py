@@ -46,7 +46,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
     def service(self) -> Service:
         """Create a new, empty state machine, and return it wrapped in a `Service`.
 
-        Raises `UserError` if the state machine cannot be used.
+        The setting `machine` names the class of the state machine. Raises `UserError` if that class cannot be used.
         """
         return self.hosting(machine(self.machine)())
 
@@ -55,8 +55,8 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
         """Go on as the only acceptor of a new lineage. Raises `Refused`, `DiskFull`."""
         if not self.is_proposer:
             raise Refused(
-                f"{self.ref.name} is a learner, so it cannot become the leader of the recovered group; recover a "
-                "replica instead"
+                f"cannot recover the group from this node: {self.ref.name} is a learner, and a learner cannot become "
+                "the leader; run the recovery on a replica instead"
             )
         await self._member_parts.founding.recover(self._stand_alone)
         return Survived(self.applied_index, self._member_parts.log_service.time_of_day_ns)

@@ -457,7 +457,10 @@ class EmptyMachine:
 
     def query(self, body: bytes) -> bytes:  # noqa: ARG002
         """Refuse the query: raises `Refused`."""
-        raise Refused("an acceptor does not hold the application's state; ask a replica")
+        raise Refused(
+            "cannot answer the query: this node is only an acceptor, which does not hold the application's state; "
+            "ask a replica"
+        )
 
     def events(self) -> list[object]:
         """Return no events."""

@@ -32,9 +32,9 @@ class Quorums(msgspec.Struct, frozen=True, array_like=True):
                 raise UserError(f"{name}: expected a quorum of 1 to {count} (the number of acceptors), found {size}")
         if self.phase1 + self.phase2 <= count:
             raise UserError(
-                f"the quorums are too small: among {count} acceptors, quorums of {self.phase1} and {self.phase2} need "
-                "not intersect, so two values "
-                f"could be chosen; expected phase1 + phase2 > {count}, such as phase1 = {count + 1 - self.phase2}"
+                f"the quorums are too small: among {count} acceptors, quorums of {self.phase1} and {self.phase2} may "
+                f"have no acceptor in common, so two values could be chosen; expected phase1 + phase2 > {count}, such "
+                f"as phase1 = {count + 1 - self.phase2}"
             )
 
     def has_phase1(self, names: Iterable[str]) -> bool:

@@ -213,7 +213,7 @@ class Reconfiguring:
             if actor.now_ns() > until_ns:
                 raise Unavailable(
                     f"the acceptors were changed, but {', '.join(late)} has not saved that change yet; keep the old "
-                    "acceptors running"
+                    "acceptors running until the change is saved"
                 )
             await actor.sleep(LOOK_S)
         raise actor.not_leader()  # the client asks the next leader, which knows the progress of the replicas

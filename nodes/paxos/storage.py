@@ -198,9 +198,9 @@ class PaxosStorage(LogFiles[PaxosHead]):
             phase1, phase2 = begin.phases
             found1, found2 = self._phases
             raise UserError(
-                f"phase1, phase2: the quorum sizes cannot change: this group began with {phase1} and {phase2}, but the "
-                f"settings are now {found1} and "
-                f"{found2}; set them back, or the group could lose committed values"
+                "cannot change the quorum sizes (the settings phase1, phase2) of an existing group, since it could "
+                f"lose committed values. This group began with {phase1} and {phase2}, but the settings are now "
+                f"{found1} and {found2}; set them back"
             )
         return [self._decoded(_decode_record, payload, self._journal.file) for payload in payloads[1:]]
 

@@ -26,7 +26,10 @@ def _class_of(name: str) -> type[Message[Any]]:
         registry.class_beside(name, "message", _is_message) if registry.is_file(name) else registry.load(name, None)
     )
     if not _is_message(found) or bulk_fields(found):
-        raise UserError(f"{name} must be a message class, and must not have Bulk fields")
+        raise UserError(
+            f"{name} must be a message class, and must not have Bulk fields (large binary data), since this gateway "
+            "sends messages as JSON"
+        )
     return found
 
 

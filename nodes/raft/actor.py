@@ -147,7 +147,7 @@ class RaftPeer(ServingMember[Raft]):
     def service(self) -> Service:
         """Create a new, empty state machine, and return it wrapped in a `Service`.
 
-        Raises `UserError` if the state machine cannot be used.
+        The setting `machine` names the class of the state machine. Raises `UserError` if that class cannot be used.
         """
         return self.hosting(machine(self.machine)())
 

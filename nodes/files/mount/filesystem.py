@@ -659,8 +659,8 @@ class MountedFiles:
     def refuse_split(self, node: Node, call: str) -> OSError:
         """Print why a call on a split node fails, and return its error."""
         self.remote.say(
-            f"{node}: {call} has failed, since taking a lock has loaded a newer version of the file while an older "
-            "version is still open"
+            f"{node}: {call} has failed, since two versions of this file are open at once: an older one, and a newer "
+            "one that the mount loaded when a program locked the file"
         )
         return refusal(errno.ESTALE, node)
 

@@ -165,7 +165,11 @@ async def list_object_versions(request: S3Request) -> None:
     if version:
         check_version(version)
         if not after:
-            raise bad_argument("version-id-marker", version, "an empty value (since the request has no key-marker)")
+            raise bad_argument(
+                "version-id-marker",
+                version,
+                "an empty value (this parameter can only be used together with key-marker)",
+            )
     more = fields(VersionId="null", IsLatest=True) + group("Owner", OWNER)
     page, listed = await _list_page(request, after, "Version", more)
     about = fields(KeyMarker=encode_parameter(request, after), VersionIdMarker=version)

@@ -154,8 +154,8 @@ def check_promised(headers: Mapping[str, str]) -> None:
         code = "BadDigest" if given else "InvalidRequest"
         raise S3Error(
             code,
-            f"the checksum is missing: because of its header {SDK_ALGORITHM}, the request needs a header or trailer "
-            f"named {promised}",
+            f"the checksum is missing: the header {SDK_ALGORITHM} announces a checksum, but the request does not "
+            f"include it; send a header or trailer named {promised}",
         )
 
 

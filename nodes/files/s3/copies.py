@@ -44,7 +44,11 @@ def _source_of(request: S3Request) -> tuple[str, str]:
     written, _, query = request.head.headers[SOURCE].partition("?")
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name != "versionId":
-            raise bad_argument(SOURCE, f"?{query}", "only versionId after '?' (write %3F for a '?' in an object key)")
+            raise bad_argument(
+                SOURCE,
+                f"?{query}",
+                "only the parameter versionId after the object key (if the '?' is part of the key, write it as %3F)",
+            )
         check_version(value)
     bucket, key = place_of(written.encode("latin-1").decode(errors="replace"))
     if not key:
@@ -162,7 +166,8 @@ async def _refuse_same_file(request: S3Request, path: str, found: Stat) -> None:
         if found.links == 1 or await side.place(path, True) == await side.place(path_of(*_source_of(request)), True):
             raise S3Error(
                 "InvalidRequest",
-                "cannot copy an object onto itself: a link makes the source and the target the same file",
+                "cannot copy an object onto itself: the source and the target are the same file, which is reached "
+                "through a link in the file system",
             )
 
 
@@ -173,7 +178,9 @@ def _replaces_headers(headers: Mapping[str, str]) -> bool:
             raise bad_argument(name, headers[name], "COPY or REPLACE")
     if f"{SOURCE}-range" in headers:
         raise bad_argument(
-            f"{SOURCE}-range", headers[f"{SOURCE}-range"], "no range (only UploadPartCopy can copy a range)"
+            f"{SOURCE}-range",
+            headers[f"{SOURCE}-range"],
+            "no range in a CopyObject request (to copy a part of an object, use UploadPartCopy)",
         )
     return headers.get("x-amz-metadata-directive") == "REPLACE"
 

@@ -126,7 +126,11 @@ def _source_range(header: str | None, size: int) -> tuple[int, int]:
         begin, end = range_of(header, size) or (0, 0)
         if begin < end and header == f"bytes={begin}-{end - 1}":
             return begin, end
-    raise bad_argument(f"{objects.SOURCE}-range", header, f"bytes=FIRST-LAST within {size} bytes")
+    raise bad_argument(
+        f"{objects.SOURCE}-range",
+        header,
+        f"a range bytes=FIRST-LAST that lies within the {size} bytes of the source object",
+    )
 
 
 # --- the end of an upload

@@ -84,7 +84,10 @@ class S3Settings(msgspec.Struct, frozen=True):
         """Return the host and port to listen at. Raises `UserError` if the address is malformed, or is not safe."""
         host, port = host_and_port(self.listen, LISTEN)
         if not is_loopback(host) and not (self.has_keys and self.certificate):
-            raise UserError(f"other computers can reach {host}, so the gateway needs keys and a certificate")
+            raise UserError(
+                f"other computers can reach {host}, so the gateway needs keys and a certificate; give it S3 access "
+                "keys and a TLS certificate, or listen on 127.0.0.1"
+            )
         if not self.certificate and (self.private_key or self.listen.startswith("https:")):
             raise UserError("TLS needs a certificate")
         return host, port

@@ -91,7 +91,12 @@ def _last_id(request: WebRequest, query: Query) -> str:
     }
     for name, text in written.items():
         if text and not re.fullmatch(EVENT_ID, text):
-            raise invalid(FEED, (name,), f"expected an offset, as in the `id` of an event; found {text[:40]!r}")
+            raise invalid(
+                FEED,
+                (name,),
+                "expected an offset at which to resume the feed (the `id` of the last event that you received); "
+                f"found {text[:40]!r}",
+            )
     return written["Last-Event-ID"] or written["after"]
 
 

@@ -304,7 +304,11 @@ class WebGateway:
         if len(key) > PATTERN_LENGTH_MAX:
             raise invalid(route.name, ("key",), f"a pattern of keys may have at most {PATTERN_LENGTH_MAX} characters")
         if key != "*" and not route.contract.has_key:
-            raise invalid(route.name, ("key",), "this message has no key, so leave out the parameter `key`")
+            raise invalid(
+                route.name,
+                ("key",),
+                "cannot filter the subscription by key: this message has no key, so leave out the parameter `key`",
+            )
         exchange = request.exchange
         told = SubscriptionLosses()
         if request.scope["method"] == "HEAD":

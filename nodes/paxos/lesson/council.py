@@ -74,7 +74,8 @@ class Council:
         elif _sizes(linked) != _sizes(self.quorums):
             began = f"the decree began with {shown(self.quorums)}"
             raise UserError(
-                f"cannot change the quorums: {began}; with {shown(linked)} a second value could be chosen; {FIX}"
+                "cannot change the quorums after the first start, since a second value could be chosen. The topology "
+                f"now has {shown(linked)}, but {began}. To continue, {FIX}"
             )
 
     def on_refusal(self, acceptor: str, because: str) -> None:

@@ -157,7 +157,7 @@ def test_a_learner_keeps_the_slots_that_are_not_covered_and_cannot_go_on_alone(v
     assert (virtual.ask(MEMBER, TakeSnapshotNow()), virtual.ask(MEMBER, Status()).first_slot) == (3, 2)
     assert [virtual.actor(MEMBER).may_accept(name) for name in (MEMBER, "proposer", "acceptor")] == [False, False, True]
     assert virtual.actor(MEMBER).regrouping.voters == {"acceptor"}
-    with pytest.raises(Refused, match="kv/0 is a learner, so it cannot become the leader"):
+    with pytest.raises(Refused, match="kv/0 is a learner, and a learner cannot become the leader"):
         virtual.ask(MEMBER, Recover())
 
 
