@@ -145,8 +145,8 @@ def test_a_command_that_destroys_asks_which_topology_is_meant(
     assert done.code == 2
     assert done.err.replace(str(place.base.resolve()), "") == (
         "zactor: nothing was done: this folder has topology.yaml, "
-        "but the running topology is books, from /books/topology.yaml; "
-        "say which you mean: -t topology.yaml, or -t /books/topology.yaml\n"
+        "but the running topology is books, which was started from /books/topology.yaml; "
+        "say which topology you mean: -t topology.yaml, or -t /books/topology.yaml\n"
     )
 
 

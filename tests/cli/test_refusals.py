@@ -246,7 +246,7 @@ def test_up_changes_nothing_unless_the_new_code_takes_each_state_that_is_not_giv
 @pytest.mark.parametrize(
     ("wanted", "keeps_state", "purpose"),
     [
-        (built(node("kv", 2, asked=True), node("carts", 1, copies=1)), True, "keys or copies of carts"),
+        (built(node("kv", 2, asked=True), node("carts", 1, copies=1)), True, "replicated nodes such as carts"),
         (built(node("kv", 1, asked=True)), False, "the state of kv/1"),
         (built(node("store", was="shop")), False, "the state of shop"),
     ],

@@ -419,7 +419,9 @@ def test_a_client_says_when_it_cannot_be_used(tmp_path: Path, runtime: Path) -> 
             with pytest.raises(RuntimeError, match="not connected; use it as: async with"):
                 client.ask("server", Greet(name="x"))
             async with client:
-                with pytest.raises(RuntimeError, match=r"in the loop in which it was entered, .* thread, use a Client"):
+                with pytest.raises(
+                    RuntimeError, match=r"loop that runs its `async with` block, .* thread, use a Client"
+                ):
                     await asyncio.to_thread(client.ask, "server", Greet(name="x"))
             with pytest.raises(RuntimeError, match="the client was closed; create a new client"):
                 client.names()
@@ -623,4 +625,4 @@ def test_a_message_that_never_left_the_client_is_reported(tmp_path: Path, runtim
 
     asyncio.run(main())
 
-    assert caplog.messages == ["messages were lost, since their process could not be reached: 2 for lost"]
+    assert caplog.messages == ["messages were lost, since the receiving process could not be reached: 2 for lost"]

@@ -114,7 +114,7 @@ def test_a_topology_is_found_by_its_name_its_file_and_its_run(launched: Launched
 def test_what_is_not_running_is_said_with_what_is(launched: Launched, tmp_path: Path) -> None:
     with pytest.raises(NotRunning, match="'snyc' is not running; running topologies: sync"):
         Client("snyc")
-    with pytest.raises(UserError, match=f"{tmp_path}: there is no book.json here; expected a topology's name or file"):
+    with pytest.raises(UserError, match=f"{tmp_path}: there is no book.json here .*; expected a topology's name"):
         Client(tmp_path)
 
 

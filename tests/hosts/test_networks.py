@@ -188,7 +188,7 @@ def test_an_older_launcher_runs_a_newer_agent_and_is_refused_a_host_behind_nat(
     hosts.run("a", older, "-P", "-m", "zactor.cli.main", "up", "-d", "far.yaml")
 
     assert set(states(hosts, "a").values()) == {"ready"}
-    with pytest.raises(AssertionError, match=r"far was started by .* too old for the `listen` of host b"):
+    with pytest.raises(AssertionError, match=r"far was started by .* too old for the option `listen` of host b"):
         up(hosts, text.replace("python:", "listen: 10.0.0.2, python:"))
     hosts.zactor("a", "down")
 

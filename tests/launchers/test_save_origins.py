@@ -191,7 +191,7 @@ def test_a_rehearsal_replaces_no_real_state_and_does_not_become_real_by_a_slip(p
     assert says(restore("--dir", "real"), "will use the real clients, hosts and ports")
     assert says(restore("--rehearsal", "--dir", "real"), "must not overwrite real state")
     assert [restore("--rehearsal", "--dir", "drill").code for _ in range(2)] == [0, 0]
-    assert says(restore("--dir", "drill"), "is a rehearsal (a test restore); add --rehearsal")
+    assert says(restore("--dir", "drill"), "the state of a rehearsal (a test restore); add --rehearsal")
 
     project.zactor("save", "tried", "-t", "shop.yaml", "--dir", "drill")
     assert says(project.zactor("restore", "tried", "-t", "shop.yaml", "--yes"), "this is a backup of a rehearsal")

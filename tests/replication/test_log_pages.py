@@ -168,7 +168,7 @@ def test_a_folder_is_read_beside_a_torn_journal_and_refused_without_its_beginnin
     for file, content, because in (
         (snapshot, b"torn", "the beginning of snapshot"),
         (snapshot, identity.read_bytes(), "the beginning of snapshot"),
-        (identity, b"", "the folder has no identity"),
+        (identity, b"", "the log folder is incomplete"),
     ):
         whole = file.read_bytes()
         file.write_bytes(content)
@@ -201,5 +201,5 @@ def test_a_topology_that_is_down_is_listed_from_its_folders_and_a_missing_one_is
     assert listed(first) == (0, [first])
     with pytest.raises(UserError, match="kv/7 is not a peer of this group"):
         listed("kv/0", "kv/7")
-    with pytest.raises(UserError, match="if one argument is a log folder, all of them must be"):
+    with pytest.raises(UserError, match="give either only log folders or only names of peers"):
         listed(first, "kv/1")

@@ -131,7 +131,7 @@ def test_up_gives_an_older_launcher_no_node_with_copies(shop: Path, monkeypatch:
     topology = load(shop, file("ledger: {kind: .Ledger, copies: 3}"))
     monkeypatch.setattr(apply, "ask_launcher_of", lambda *given: given[-1](ChangePlan((), keeps_state=True)))
 
-    with pytest.raises(UserError, match="too old for the keys or copies of ledger; bring it down first"):
+    with pytest.raises(UserError, match="too old for keyed or replicated nodes such as ledger; bring it down first"):
         apply.preview(topology, SimpleNamespace(name="t"), None, 1.0, NO_CONSENT)
 
 

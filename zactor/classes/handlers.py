@@ -145,18 +145,20 @@ def on(
         @on(batch=32)
         def embed(self, messages: list[Embed]) -> list[Vector | Refused]: ...
 
-    With `concurrency` or `batch`, an exception fails only the requests of that call of the handler, and the actor keeps
-    running.
+    If a handler with `concurrency` or `batch` raises an exception, the actor keeps running. Only the request or batch
+    that the handler was working on fails.
 
-    The rules of batches:
+    With `batch`, one call of the handler gets several messages. These rules apply:
 
     - A batch consists of consecutive messages of one class from the front of the mailbox, so their order is kept.
-      Expired and cancelled messages are left out. A batch starts before `wait_s` is over if it is full, or if the next
-      message has another class.
-    - If the handler raises, or returns a list of the wrong length, all requests of the batch fail. This counts as one
-      failure. The handler may also return a numpy array with one row for each message.
-    - If the handler calls `ask`, that request inherits the latest deadline among the batch's messages. It appears in
-      the trace of the batch's first message.
+      Expired and cancelled messages are left out.
+    - A batch waits up to `wait_s` for more messages. It starts earlier if it is full, or if the next message has
+      another class.
+    - The handler returns a list with one answer for each message, or a numpy array with one row for each.
+    - If the handler raises, or returns the wrong number of answers, all requests of the batch fail. zactor counts this
+      as one failure of the handler, not one per request.
+    - The messages of a batch can have different deadlines. If the handler calls `ask`, the new request inherits the
+      latest of them. `zactor trace` shows that request under the batch's first message.
     - If the limit set by `concurrency` is reached, the next batch waits, and so do the messages behind it.
     - A batch handler cannot stream. A durable actor cannot use the options `batch` and `concurrency`.
 
@@ -167,9 +169,9 @@ def on(
             refuse one message, return a `Refused` as its answer. To answer later, write a plain `def` that returns
             nothing and has a second parameter `laters`. That parameter receives one `Later` object for each message.
         wait_s: How long a batch that is not full waits for more messages. By default it does not wait.
-        shield: Once this async handler has begun, it is not cancelled when its asker times out, cancels or goes away.
-            Its own asks do not inherit the asker's deadline. The asker still gets its `AskTimeout`, and a stop or a
-            restart of the actor still ends the handler. A handler that streams cannot be shielded.
+        shield: Let this async handler finish even if the caller times out, cancels or goes away after it has begun. A
+            caller that times out still gets `AskTimeout`, but the handler and its requests ignore that deadline.
+            Stopping or restarting the actor does cancel the handler. A handler that streams cannot use this option.
 
     Raises:
         TypeError: When the class is defined, if the options do not fit each other or the method's signature.
@@ -352,8 +354,8 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
         check(where, kind, returned)
     if inherited.takes_laters and method.is_async:
         raise TypeError(
-            f"{where} takes `laters`, so it must be a plain def that returns None: such a batch handler sends its "
-            "answers through the `Later` objects in that parameter"
+            f"{where} takes `laters`, so it must be a plain def that returns None: `laters` has one `Later` object for "
+            "each message of the batch, and the handler answers through these objects instead of returning a value"
         )
     function = _function_of(method, kind, mode)
     return msgspec.structs.replace(inherited, function=function, mode=mode | (WITH_ENVELOPE if has_envelope else 0))
@@ -398,8 +400,8 @@ def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
     takes_laters = parameters[1:] == ["laters"]
     if takes_laters and (mode != SYNC or returned.bare is not type(None)):
         raise TypeError(
-            f"{where} takes `laters`, so it must be a plain def that returns None: such a batch handler sends its "
-            "answers through the `Later` objects in that parameter"
+            f"{where} takes `laters`, so it must be a plain def that returns None: `laters` has one `Later` object for "
+            "each message of the batch, and the handler answers through these objects instead of returning a value"
         )
     envelope = WITH_ENVELOPE if parameters[1:] == ["envelope"] else 0
     handlers = []
@@ -508,8 +510,8 @@ def _checked_shield(method: ClassMethod, shield: bool) -> bool:
     check_flag(method.owner, f"{method.owner.__name__}.{method.name}", "shield", shield)
     if shield and method.yields:
         raise TypeError(
-            f"{method.where} has shield=True, but a streaming handler is always cancelled when its reader leaves; "
-            "remove shield=True"
+            f"{method.where} has shield=True, but a streaming handler is always cancelled when the caller stops "
+            "reading the stream; remove shield=True"
         )
     if shield and not method.is_async:
         raise TypeError(

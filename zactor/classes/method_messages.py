@@ -156,7 +156,8 @@ class _Signature:
         for part in (part for part, hint in self.hints.items() if names_a_member(hint)):
             fix = "write that type in quotes, or rename that method"
             raise TypeError(
-                f"{self.where}: the type of `{part}` is hidden by a method that has the same name as the type; {fix}"
+                f"{self.where}: the type of `{part}` is hidden by a method: the class defines a method with the same "
+                f"name as the type, so Python reads the annotation as that method; {fix}"
             )
 
     def _hints(self) -> dict[str, Any]:
@@ -336,7 +337,8 @@ def _inherited(
         raise TypeError(f"{first}; its parameters must have the same defaults as those of {kind.__qualname__}")
     if options not in (MessageOptions(), overridden.options):
         raise TypeError(
-            f"{first}; remove `wire`, `idempotent` and `repeated`: they are inherited from {kind.__qualname__}"
+            f"{first}; remove `wire`, `idempotent` and `repeated` from its @method: these options are inherited from "
+            f"{kind.__qualname__}"
         )
     return kind
 
@@ -440,11 +442,11 @@ def method(
         interleave: The actor handles other messages while this async handler waits. See `on`.
         concurrency: Like `interleave`, but for at most this many messages at a time. See `on`.
         idempotent: It is safe to handle the message twice. See `Message`.
-        repeated: Set this if your own code resends the message. zactor then does not report a failed delivery as a dead
-            letter. See `Message`.
-        wire: The message's name between processes and on disk. The default is the name of the class and the method,
-            such as `Counter.add`. Give the old name here when you rename one of them, or when the method replaces a
-            message class that you wrote by hand.
+        repeated: Set this if your own code resends the message when it is lost. zactor normally reports a message that
+            it cannot deliver (a "dead letter"), and this option turns that report off. See `Message`.
+        wire: The name that identifies the message when it is sent or stored. The default has the form `Counter.add`. If
+            you rename the class or the method, give the old name here, so that older messages are still recognized. Do
+            the same if the method replaces a message class that you wrote by hand.
         shield: The handler is not cancelled when its asker times out, cancels or goes away. See `on`.
 
     Raises:

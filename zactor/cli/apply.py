@@ -50,10 +50,10 @@ def preview(topology: Topology, home: Home, lock: LockFile, timeout_s: float, co
     plan = plans[-1]
     sharded = [name for name, node in topology.nodes.items() if node.sharding]
     if sharded and not plan.knows_shards:
-        raise too_old(home, f"the keys or copies of {listing(sharded)}")
+        raise too_old(home, f"keyed or replicated nodes such as {listing(sharded)}")
     behind_nat = [name for name, host in topology.hosts.items() if host.listen]
     if behind_nat and not plan.knows_listen:
-        raise too_old(home, f"the `listen` of host {listing(behind_nat)}")
+        raise too_old(home, f"the option `listen` of host {listing(behind_nat)}")
     if not plan.keeps_state:
         stopped = {change.node for change in plan.changes if change.sign == "-"}
         going = (name for resize in resizes(home.read_run(lock.run), topology).values() for name in resize.going)

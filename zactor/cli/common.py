@@ -168,8 +168,8 @@ def _check_meant(home: Home, lock: LockFile, name: str | None, folder: Path | No
         return
     word = other if Path(lock.file).is_file() else home.name
     raise UserError(
-        f"nothing was done: this folder has {listed}, but the running topology is {home.name}, from {other}; "
-        f"say which you mean: -t {own}, or -t {word}"
+        f"nothing was done: this folder has {listed}, but the running topology is {home.name}, which was started from "
+        f"{other}; say which topology you mean: -t {own}, or -t {word}"
     )
 
 

@@ -35,8 +35,8 @@ class Commands(typer.Typer):
     `flags: MyFlags = MyFlags()`. Each field becomes a separate flag on the command line, and your function receives
     their values together in `flags`.
 
-    The `command` decorator changes the function's signature. If you call the decorated function from Python, pass each
-    field as a separate argument.
+    The `command` decorator replaces the parameter `flags` with one parameter for each field. So to call a command
+    directly from Python, write `my_command(verbose=True)`, not `my_command(flags=MyFlags(verbose=True))`.
     """
 
     def command(self, *arguments: Any, **options: Any) -> Callable[[F], F]:

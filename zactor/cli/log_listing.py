@@ -99,7 +99,10 @@ def group_of(instances: Sequence[Instance], kinds: Collection[str], node: str | 
         raise UserError(f"the topology has no node of kind {' or '.join(kinds)}")
     if not groups:
         hint = did_you_mean(str(node), [*nodes, *peers]) or f" There are {', '.join(peers)}."
-        raise UserError(f"{node} is neither the name of a peer nor the path of a peer's log folder.{hint}")
+        raise UserError(
+            f"{node} is neither the name of a peer (a member of a Raft or Paxos group) nor the path of a peer's log "
+            f"folder.{hint}"
+        )
     if len(groups) > 1:
         raise UserError(
             f"the topology has several groups of peers, each with its own log; choose one with -n: {', '.join(nodes)}"
@@ -152,7 +155,10 @@ def _stored_log(folder: Path) -> StoredLog:
     journals = [_records(folder / f"{JOURNAL}{number}") for number in present if number >= first]
     identity = scan((folder / IDENTITY).read_bytes()).records
     if not any(journals) or not identity:
-        raise Corrupt("the folder has no identity file, or its journals are missing or empty")
+        raise Corrupt(
+            "the log folder is incomplete: the file that identifies the peer, or the journal files with the log's "
+            "entries, are missing or empty"
+        )
     return StoredLog(decoder(PeerMemory)(identity[0]), head, [each for each in journals if each])
 
 
@@ -215,7 +221,10 @@ def list_log(algorithm: LogAlgorithm, query: LogQuery) -> int:
     if not folders:
         return asyncio.run(_list_of_topology(algorithm, query))
     for other in (each for each in query.peers if each not in folders):
-        raise UserError(f"{other} is not a folder with a log; if one argument is a log folder, all of them must be")
+        raise UserError(
+            f"{other} is not a folder with a log; give either only log folders or only names of peers, not a mix of "
+            "both"
+        )
     logs = {each: log_in_folder(Path(each), algorithm.stored_reader, algorithm.name) for each in folders}
     asyncio.run(show_logs(algorithm, logs, query))
     return OK

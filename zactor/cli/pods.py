@@ -42,7 +42,8 @@ def run_there(target: str, words: list[str]) -> NoReturn:
     if pod is None:
         others = ", ".join(running) or "none"
         raise NotRunning(
-            f"{target} has no running launcher; running topologies: {others}; see: {' '.join(kubectl.words)} get pods"
+            f"{target} has no running launcher (the pod that manages the topology); running topologies: {others}; see: "
+            f"{' '.join(kubectl.words)} get pods"
         )
     terminal = ["--tty"] if sys.stdin.isatty() and sys.stdout.isatty() else []
     # With `--stdin`, kubectl reads all input, even the input of a shell loop around this command.

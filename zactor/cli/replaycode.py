@@ -125,8 +125,8 @@ class Project:
             return
         if not name and registry.is_by_class(instance.kind):
             raise UserError(
-                f"no code was kept for {recording.name}: zactor keeps no copy of code that ran inline, in a "
-                "simulation, in a pod, or under an older zactor"
+                f"cannot replay with the recorded code: no code was kept for {recording.name}. zactor does not save a "
+                "copy of code that ran in inline mode, in a simulation, in a pod, or under an older zactor"
             )
         if name and (kept_code.imported is None or kept_code.imported.id != name):
             self._use_code(self._kept(name, folder))
@@ -134,7 +134,10 @@ class Project:
     def _kept(self, name: str, folder: Path) -> KeptCode:
         file = ReleaseStore(Home(self._run.parent.parent, ""), say).code_file(name)
         if not file.exists():
-            raise UserError(f"the recorded code is no longer kept here: there is no {file}")
+            raise UserError(
+                f"cannot replay with the code that ran at the time: its saved copy is no longer kept here ({file} is "
+                "missing)"
+            )
         return KeptCode.read_from(file, folder)
 
     def _use_code(self, code: KeptCode | None) -> None:

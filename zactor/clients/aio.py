@@ -100,8 +100,9 @@ class AsyncClient(AsyncRunCalls):
 
     Args:
         topology: The name of a topology, or the path of its file. You can omit it if only one topology is running. To
-            connect from another computer, pass a key file made by `zactor key new`. To tie the client to a single run
-            of the topology (from `zactor up` to `zactor down`), pass that run's folder or address book.
+            connect from another computer, pass a key file made by `zactor key new`. A client normally reconnects after
+            `zactor down` and `zactor up`. To prevent that, pass the folder of the current run
+            (`.zactor/NAME/runs/RUN`), or the address book file in that folder.
 
     Raises:
         NotRunning: On entering, if the topology does not run.
@@ -160,8 +161,8 @@ class AsyncClient(AsyncRunCalls):
     async def close(self) -> None:
         """Send any queued messages, and disconnect. Unfinished requests and streams fail with `ActorStopped`.
 
-        This waits up to 10 seconds for entities to commit the messages that were sent to them. If some messages remain
-        uncommitted, it closes the client anyway, and raises `OutcomeUnknown`.
+        If you have sent messages to entities, this waits up to 10 seconds for the entities to commit them (to store
+        their effects on disk). If that time runs out, it closes the client anyway, and raises `OutcomeUnknown`.
         """
         if self._closed or self._joined is None or self._pid != os.getpid():  # after a fork, the parent closes
             return
@@ -176,7 +177,8 @@ class AsyncClient(AsyncRunCalls):
     async def flush(self, timeout_s: TimeSpan = DELIVER_S) -> None:
         """Wait until the messages that you have sent with `send` are committed by their receivers.
 
-        This applies only to messages for entities, and for nodes that are replicated with `copies`.
+        A message is committed when its effects are stored on disk. `flush` waits only for messages to entities, and to
+        nodes that are replicated with the topology option `copies`.
 
         Raises `OutcomeUnknown` if some messages remain uncommitted; the error says how many. The client keeps trying to
         deliver them, unless the topology was stopped.
@@ -247,8 +249,8 @@ class AsyncClient(AsyncRunCalls):
         Args:
             node: The name of a node, such as `store/0`; an entity, such as `carts:ada`; or a ref.
             retry: If True, ask again within `timeout_s` while the node restarts or moves. The message must be
-                `idempotent`. Durable nodes and entities do not need this option: the client always retries requests to
-                them, and they handle each request at most once.
+                `idempotent`. Requests to durable nodes and entities are always retried, even without this option. That
+                is safe, because they recognize a repeated request and do not handle it twice.
             idempotency_key: If you repeat an ask with the same key within 24 hours, a durable node returns the first
                 answer again, even after a crash. If you use the key for a different message, the ask fails with
                 `IdempotencyKeyReused`.
@@ -257,7 +259,7 @@ class AsyncClient(AsyncRunCalls):
             UserError: At once, if the topology has no such node, or if the entity's address is wrong. Also if you pass
                 `idempotency_key` where it is not supported: it requires a durable node or an `idempotent` message.
             TypeError: At once, if `message` is not a message.
-            Forbidden: At once, if the client's key does not allow the ask.
+            Forbidden: At once, if the client's key file does not permit this request.
             Failure: When you await the answer, if the request has failed. `Client.ask` lists the possible failures.
                 After `ConnectionLost`, `AskTimeout` and `OutcomeUnknown` the node may have handled the message.
         """
@@ -314,8 +316,8 @@ class AsyncClient(AsyncRunCalls):
                 async for token in tokens:
                     print(token)
 
-        Leaving the block cancels the handler that produces the items. The stream times out after `timeout_s` without
-        progress, which means that no item arrives and you read none. Its total duration has no limit.
+        Leaving the block cancels the handler that produces the items. A stream may run for any length of time. It times
+        out only if, for `timeout_s`, no new item arrives and your loop reads no item either.
 
         Raises TypeError if `message` is not a `Stream`. A stream can fail with the same errors as `ask`. The iterator
         then yields the items that arrived before the failure, and raises the error after them.
@@ -368,15 +370,18 @@ class AsyncClient(AsyncRunCalls):
     ) -> AsyncMap[Any]:
         """Send many requests to a node, and yield the answers: `async for answer in client.map("pool", tasks)`.
 
-        Each request that `map` sends is called a *task*. An overloaded load balancer drops ordinary requests that have
-        waited too long, but lets tasks keep waiting. Leaving the loop cancels the remaining tasks.
+        Each request that `map` sends is called a *task*. Leaving the loop cancels the remaining tasks.
+
+        You can send a large job to an overloaded load balancer this way. Tasks keep waiting in its queue, whereas
+        requests sent with `ask` are dropped if they wait too long.
 
         Args:
             messages: An iterable of requests. It is read lazily, and may be endless. If it raises an exception, you
                 first get the answers to the earlier requests, and then that exception. Use an async iterable if
                 producing a request involves waiting.
             window: The maximum number of tasks that have been sent but whose answers are not yet yielded.
-            ordered: With False, the loop yields `(message, answer)` as the answers come.
+            ordered: If True, the answers come in the order of the requests. If False, the loop yields a pair
+                `(message, answer)` as soon as each answer arrives.
             retries: How often to retry a task whose worker was lost. This is for `idempotent` messages only.
             return_exceptions: If True, a task's `Failure` is yielded in place of its answer. If False, it is raised.
             timeout_s: The timeout of each task, including its time in a queue.
@@ -389,8 +394,9 @@ class AsyncClient(AsyncRunCalls):
     ) -> Awaitable[A]:
         """Delay a request briefly, so that several asyncio tasks can combine their work into one message.
 
-        You pass a function `make` that builds the request. The client first lets all asyncio tasks that are ready run,
-        and then calls `make()`. The function must return `(target, message)`, or None to send nothing.
+        You pass a function `make` that builds the request. It must return `(target, message)`, or None to send nothing.
+        The client calls `make()` only after the other asyncio tasks that are ready have had their turn. For example,
+        each task can add an item to a shared list, and `make` then puts the whole list into one message.
 
         `ask_soon` returns an awaitable for the answer, which several tasks can share. Inside an actor, use
         `Actor.ask_soon`.
@@ -446,10 +452,10 @@ class AsyncClient(AsyncRunCalls):
         """Report when a node goes `Down` and is `Up` again: `async for notice in client.watch("store/1")`.
 
         Watching begins with this call. It ends when the returned iterator is garbage-collected or the client is closed.
-        The first notice is always `Down`, and comes at once if the node is already down.
+        You get no notice until the node goes down. If it is down already, you get a `Down` at once.
 
-        A `Down` notice whose `final` attribute is True applies only to the current run of the topology. If the whole
-        topology is started again, an `Up` can follow.
+        If the `final` attribute of a `Down` is True, zactor will not restart the node. You can still get an `Up` later,
+        if somebody starts the whole topology again.
 
         Raises UserError for an unknown node, and `Forbidden` if the client's key lacks the access right `watch`.
         """
@@ -460,8 +466,8 @@ class AsyncClient(AsyncRunCalls):
         if connection.book.sharded.get(sharded_node) and name not in connection.book.nodes:
             processes = ", ".join(self.names(sharded_node))
             raise UserError(
-                f"{name[:80]!r} cannot be watched, since a keyed node and its entities are not tied to one process; "
-                f"watch the node's processes instead: {processes}"
+                f"{name[:80]!r} cannot be watched, since `watch` needs an actor that stays in one process, and the "
+                f"actors of this node can move between processes; watch the node's processes instead: {processes}"
             )
         assert self._loop is not None, "it is entered"
         watch = self._watches.add(name, self._loop)
@@ -510,13 +516,13 @@ class AsyncClient(AsyncRunCalls):
 
         Args:
             prefix: Only the keys that begin with this text.
-            after: Only the keys that sort after this key, to go on with an earlier listing.
+            after: Only the keys that sort after this key. To continue an earlier listing, pass its last key.
             timeout_s: How long to wait for each page of keys.
 
         Raises:
             UserError: The node is not keyed.
             Forbidden: The client lacks the access right `ask` for the node.
-            Failure: A shard did not answer.
+            Failure: A shard (a part of the node that stores some of its entities) did not answer.
         """
         async for batch in self._key_batches(node, prefix, after, timeout_s):
             for key in batch:
@@ -525,12 +531,14 @@ class AsyncClient(AsyncRunCalls):
     async def erase(self, *entities: str | Ref[Any], purge: bool = False, timeout_s: TimeSpan = 30.0) -> Erasure:
         """Erase entities or workflow runs, without running their code: `await client.erase("carts:ada", purge=True)`.
 
-        Their data is removed from the disks within the time that the node's `erase_within` sets. After an error, some
-        of the entities may be erased already, and you can repeat the call.
+        By default, the erased data can stay in files on disk for a while: at most for the time given by the node's
+        option `erase_within`. Pass `purge=True` to remove it from the disks now.
+
+        If the call fails, some of the entities may be erased already. It is safe to repeat the call.
 
         Args:
-            entities: The addresses to erase, as `NODE:KEY`. With `purge`, pass many addresses in one call, because each
-                call rewrites the files of the affected shards once.
+            entities: The addresses to erase, as `NODE:KEY`. With `purge`, pass many addresses in one call, because
+                every call has to rewrite the files in which those entities are stored.
             purge: If True, wait until the data is gone from the disk of every replica. This also removes all recordings
                 of the affected nodes, and the entities' parked messages (failed messages that are kept for a retry).
                 You can also purge entities that were erased earlier.
@@ -541,7 +549,7 @@ class AsyncClient(AsyncRunCalls):
             Forbidden: The client's key lacks the access right `erase` for a node.
             PurgeIncomplete: The entities are erased, but a replica may still have their data on disk, for example
                 because it cannot be reached.
-            Failure: A shard did not answer.
+            Failure: A shard (a part of the node that stores some of its entities) did not answer.
         """
         return await self._platform("`erase`").erase(entities, to_seconds(timeout_s), purge=purge)
 
@@ -560,15 +568,19 @@ class AsyncClient(AsyncRunCalls):
     async def query(self, sql: str, parameters: QueryParameters = (), *, timeout_s: TimeSpan = 300.0) -> QueryResult:
         """Query the durable state with SQL: `await client.query("select key from orders where cents > ?", [500])`.
 
-        A query scans the nodes that it names. Each row is committed state, but different rows may be read at different
-        times. If the result may be misleading, you get a `QueryWarning`. `zactor help sql` describes the tables.
+        Use the name of a durable node as a table, like `orders` above. `zactor help sql` describes the tables.
+
+        A query scans each node that it names, and sees only changes that are committed. It is not a snapshot: the
+        actors keep running, so different rows may be read at different times. If zactor notices that a result may be
+        misleading, it issues a `QueryWarning` that says why.
 
         Args:
             sql: One `select` statement in the SQL of SQLite.
             parameters: A list with a value for each `?`, or a dict with one for each `:name`. The values are converted
-                in the same way as stored values, so a list becomes JSON. To use a list, write
-                `key in (select value from json_each(?))`.
-            timeout_s: The time for the whole query. A shard has at most 30 seconds for each answer.
+                in the same way as stored values. A value that is itself a list becomes JSON text. To test whether a key
+                is in such a list, write `key in (select value from json_each(?))`.
+            timeout_s: The time limit for the whole query. A node's entities are read in groups, called shards. Even
+                with a longer `timeout_s`, each request to a shard times out after 30 seconds.
 
         Raises:
             UserError: The statement is wrong, or does more than read.
@@ -613,14 +625,20 @@ class AsyncClient(AsyncRunCalls):
     def replicas(self, what: str, mark: str, is_one: Callable[[Instance], bool], node: str | None) -> list[Ref[Any]]:
         """Find the node that a command of your plugin should talk to, and return refs to all its replicas.
 
-        Use this method on the client that zactor passes to a command. It works only on a client that was created from a
-        `Home` object, which represents a topology's folder.
+        For example, this finds the load balancer of the topology:
+
+            client.replicas("balancer", "is a broker", lambda each: each.kind == "balancer.broker", None)
+
+        Use this method on the client that zactor passes to your command. It does not work on a client that you have
+        created from a name or a path.
 
         Args:
-            what: A name for the wanted node, for the error message "the topology has no {what}: no node {mark}".
-            mark: A phrase that says how the wanted node is recognized, for the same error message.
-            is_one: A function that gets the description of one replica, and returns True if it is of the wanted node.
-            node: The name of the node. Pass None to search for the node with `is_one`.
+            what: What to call the node in error messages, such as "balancer".
+            mark: The end of the error message if no node is found. The example above gives "... has no balancer: no
+                node is a broker".
+            is_one: A filter that is called with the description of each replica in the topology. It returns True for
+                the replicas that your command can talk to.
+            node: The name of the node to choose among those that pass the filter. It can be None if only one passes.
 
         Raises:
             UserError: No node matches, or several do.
@@ -717,9 +735,9 @@ class AsyncClient(AsyncRunCalls):
         if connection is None or self._closed or not is_here:
             self._usable_connection()
             raise RuntimeError(
-                "an AsyncClient must be used in the loop in which it was entered, but this call came from outside "
-                "that event loop. In another thread, use a Client. In a web app, write this route or background task "
-                "as `async def`"
+                "an AsyncClient must be used in the event loop that runs its `async with` block, but this call came "
+                "from outside that loop. In another thread, use a Client. In a web app, write this route or "
+                "background task as `async def`"
             )
         if not connection.kernel.armed and (connection.is_over or time.monotonic_ns() > self._looked_ns + STALE_NS):
             self._look_safely()
@@ -838,8 +856,8 @@ def _find(topology: str | os.PathLike[str] | Home | Books | None) -> Books:
     book = path if path.name == BOOK else path / BOOK
     if not book.is_file():
         raise UserError(
-            f"{written}: there is no {BOOK} here; expected a topology's name or file, or a run's folder "
-            "such as .zactor/NAME/runs/RUN"
+            f"cannot connect to {written}: there is no {BOOK} here (the file that lists the addresses of the nodes); "
+            "expected a topology's name or file, or a run's folder such as .zactor/NAME/runs/RUN"
         )
     run = book.resolve().parent
     home = Home(run.parent.parent, run.parent.parent.name)

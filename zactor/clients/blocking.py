@@ -76,19 +76,24 @@ class Client(RunCalls):
     module level. Streams, watches and `AsyncClient` objects do not survive a fork: using them in the child raises
     RuntimeError.
 
-    A client keeps working after `zactor down` and `zactor up`, unless you gave it the folder of one particular run of
-    the topology. When the topology stops, the methods behave as follows:
+    A client reconnects after `zactor down` and `zactor up`. The exception is a client that you created from the folder
+    of one run (`.zactor/NAME/runs/RUN`).
+
+    When the topology stops, the methods behave as follows:
 
     - For a node that is not durable, `ask`, `stream` and `map` raise `ConnectionLost`, or `ActorStopped` if the node
       stopped first.
-    - `start`, `cancel`, and an `ask` to a durable node wait for the next `up`, or until they time out. If the message
-      may already have reached a shard, they raise `OutcomeUnknown` instead.
-    - `result` raises `ConnectionLost`. The workflow run continues after `up`, so call `result` again.
+    - An `ask` to a durable node raises `OutcomeUnknown` if the node may already have received the message. Otherwise it
+      waits for the next `up`, or until it times out. So do `start` and `cancel` for a workflow.
+    - `result`, which waits for a workflow, raises `ConnectionLost`. The workflow continues after `up`, so call `result`
+      again.
     - `send` raises `ConnectionLost`. `flush` and `close` raise `OutcomeUnknown` if messages to entities are still
       unconfirmed; the error says how many.
     - `watch` and `subscribe` go on after the next `up`.
-    - A client with a key file cannot tell a stopped topology from a broken network. Its calls wait for their timeouts,
-      or end when the topology answers again.
+
+    A client that connects from another computer, with a key file, does not notice that the topology has stopped: to
+    that client, it looks like a broken network. So its calls keep waiting, until they time out or the topology answers
+    again.
 
     Args:
         topology: The name of a running topology, its file, or a key file. None means the only one that runs.
@@ -129,8 +134,8 @@ class Client(RunCalls):
     def close(self) -> None:
         """Send any queued messages, and disconnect. Threads that are waiting for an answer get `ActorStopped`.
 
-        This waits up to 10 seconds for entities to commit the messages that were sent to them. If some messages remain
-        uncommitted, it closes the client anyway, and raises `OutcomeUnknown`.
+        If you have sent messages to entities, this waits up to 10 seconds for the entities to commit them (to store
+        their effects on disk). If that time runs out, it closes the client anyway, and raises `OutcomeUnknown`.
         """
         self._closed = True
         for place, thread in list(self._threads.items()):
@@ -185,12 +190,14 @@ class Client(RunCalls):
 
         Raises:
             UserError: The topology has no such node, or the entity's key is missing or invalid.
-            Refused: The handler has refused the message. `Forbidden` means that the client's key does not allow it.
+            Refused: The handler has refused the message. You get the subclass `Forbidden` if the client's key file does
+                not permit the request.
             ActorFailed: The handler has raised an exception. Python shows its traceback as the cause.
             AskTimeout: No answer came in time. The node may have handled the message.
             ConnectionLost: The node's process has ended. The node may have handled the message, unless the error's
                 `sent` attribute is False.
-            OutcomeUnknown: A durable node did not answer in time. It handles the message at most once.
+            OutcomeUnknown: A durable node did not answer in time. The message may or may not take effect, but never
+                twice.
             Overloaded: The node's mailbox is full.
             ActorStopped: The node is stopped.
             Unhandled: The node has no handler for the message, or cannot read it.
@@ -262,17 +269,19 @@ class Client(RunCalls):
     ) -> Iterator[Any]:
         """Send many requests to a node, and yield the answers: `for answer in client.map("pool", tasks)`.
 
-        Each request is called a task. Leaving the loop cancels the remaining tasks. With `return_exceptions=True`, you
-        get an `Unhandled` error in place of the answer if a task cannot be sent. See `AsyncClient.map` for the
-        arguments that are not described here.
+        Leaving the loop cancels the remaining requests. With `return_exceptions=True`, a request that cannot be sent
+        yields an `Unhandled` error in place of its answer. See `AsyncClient.map` for the arguments that are not
+        described here.
 
         Some iterables block while they produce the next request, and others work only in the thread that created them.
         So zactor has two ways to read `messages`:
 
-        - In your own thread. zactor then reads the next request only when it has no answer to yield.
+        - In your own thread. zactor first yields the answers that are ready, and then reads the next request. While
+          that read blocks, you get no answers.
         - In a separate thread, which keeps reading requests while the body of your loop runs.
 
-        You can choose with `input_in_thread`. By default, zactor guesses from the objects that `messages` refers to:
+        You can choose with `input_in_thread`. By default, zactor guesses by inspecting the objects that `messages`
+        refers to, such as the variables of a generator:
 
         - Your thread is used if `messages` refers to a database cursor or connection, a `threading.local`, Django,
           SQLAlchemy, PyTorch or asyncio.
@@ -281,8 +290,8 @@ class Client(RunCalls):
           `map`; or a method such as `sleep`, `wait`, `poll` or `acquire`.
         - In all other cases, your thread is used.
 
-        zactor follows references only a few levels deep. `AsyncClient.map` chooses in the same way for a synchronous
-        iterable.
+        The guess can miss a deeply nested object, so pass `input_in_thread` if the choice matters to you.
+        `AsyncClient.map` makes the same guess for a synchronous iterable.
 
         Args:
             messages: An iterable of requests, which may block. Each request is sent as soon as it has been read.
@@ -378,12 +387,13 @@ class Client(RunCalls):
     ) -> Iterator[tuple[int, Any]]:
         """Read the items that a workflow run, an entity or a durable actor has emitted (its feed).
 
-        For example: `for offset, item in client.follow("chats:17")`.
+        An actor adds items to its feed with `emit`, for example to report progress. Each item comes with an offset,
+        which is its position in the feed: `for offset, item in client.follow("chats:17")`.
 
         You get each committed item once and in order, even if the actor is killed or moves. If your program cannot
         import an item's class, you get the item as a dict. Two markers can appear among the items:
 
-        - `Reset` tells you to discard the items that an earlier attempt of a workflow step has emitted.
+        - `Reset` means that a workflow step has started over. Discard the items of its earlier attempt.
         - `Missed` tells you that some items were dropped before you read them.
 
         For a workflow run, the iteration ends when the run is done. For an entity or an actor, it never ends. If the
@@ -391,16 +401,17 @@ class Client(RunCalls):
 
         Args:
             after: The offset of the last item that you have already read. Offsets increase, but are not consecutive.
-                Both None and 0 start at the oldest stored item. With 0, you first get a `Missed` if older items were
-                dropped.
+                Pass None to start at the oldest item that is still stored. Pass 0 to start there too, but to get a
+                `Missed` first if older items were dropped.
             timeout_s: The longest wait for the next item. None waits without a limit, even while the node cannot be
                 reached.
 
         Raises:
-            Refused: The workflow run has not succeeded. After the last item, you get the same error as from
-                `Client.result`. The subclass `NoSuchEntity` means that the entity was erased, or that a new run has
-                replaced this one.
-            WrongOffset: `after` is not an offset of this feed, or a restore has undone items that you have read.
+            Refused: The workflow run has not succeeded. You first get all its items, and then the error that
+                `Client.result` would raise. If the entity was erased, or the run was replaced by a new one, you get the
+                subclass `NoSuchEntity`.
+            WrongOffset: `after` is not an offset of this feed, or the feed was restored from a backup that lacks items
+                which you have already read.
             AskTimeout: No item came within `timeout_s`.
             ConnectionLost: The topology was stopped. When it runs again, call `follow` with your last offset as
                 `after`.

@@ -288,7 +288,7 @@ class RunConnection:
         if self._unsent_tells:
             counts = ", ".join(f"{count:,} for {node}" for node, count in sorted(self._unsent_tells.items()))
             logging.getLogger("zactor.client").warning(
-                "messages were lost, since their process could not be reached: %s", counts
+                "messages were lost, since the receiving process could not be reached: %s", counts
             )
             self._unsent_tells.clear()
 

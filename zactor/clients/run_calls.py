@@ -70,16 +70,17 @@ class RunCalls:
         """Start a workflow run: `client.start("checkouts:17", Place(item="tea"))`.
 
         The call returns when the start is committed. By default, it starts nothing if the run already exists, so you
-        can repeat the call after any error. The client needs only the access right `ask`, as it does for `retry`.
+        can repeat the call after any error. A client with a key file needs only the access right `ask`.
 
         To reuse the address of a run that has ended, pass `again=True`. A new run then replaces the old run and its
-        result. The steps of the new run get new idempotency keys. The replacement affects `Client.result` as follows:
+        result. The new run's steps get new idempotency keys, so other services do not mistake them for repeats of the
+        old steps. The replacement affects `Client.result` as follows:
 
         - A call made after the replacement waits for the new run.
         - A call that was already waiting returns the old result, or raises `NoSuchEntity` if that result is gone.
 
-        zactor tells the two runs apart by their start times. If the node's clock did not advance between the starts,
-        which is rare, a waiting call may confuse the runs and return the new result.
+        In the rare case that both runs have exactly the same start time, a waiting call may return the new result. If
+        each caller must get the result of its own run, give each run its own address instead of using `again`.
 
         Args:
             run: The address of the run, written as `NODE:KEY`.
@@ -92,8 +93,8 @@ class RunCalls:
             The status of the run. Its `is_new` attribute says whether this call has started the run.
 
         Raises:
-            RunParked: You passed `again=True`, but the previous run has not ended: it was cancelled, and then parked
-                (suspended).
+            RunParked: You passed `again=True`, but the previous run cannot be replaced yet. It was cancelled, but was
+                parked (suspended) before it could finish.
         """
         start = _messages().start(message, again=again)
         status: RunStatus = self.ask(run, start, timeout_s, idempotency_key=idempotency_key)
@@ -133,7 +134,7 @@ class RunCalls:
         If a failed step is waiting for its next attempt, it gets an extra attempt at once. This attempt does not count
         against the step's `retries`, and does not delay the next regular attempt.
 
-        Raises `NoSuchEntity` if the run does not exist.
+        A client with a key file needs only the access right `ask`. Raises `NoSuchEntity` if the run does not exist.
         """
         status: RunStatus = self.ask(run, _messages().retry(), timeout_s)
         return status
@@ -141,21 +142,28 @@ class RunCalls:
     def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
         """Pause the workflow steps that use a rate or concurrency limit, so that they start no new attempts.
 
-        `limit` is the name of the limit's node. A limit can count steps separately by key, for example by customer. To
-        pause only the steps of one key, pass `key`: `client.pause_limit("crm", "acme")`. Pass `key=""` to pause only
-        the steps that have no key.
+        Use this when a service that your steps call is down, so that they do not use up their retries.
+
+        `limit` is the name of the node that enforces the limit, such as `"crm"`. That node can count steps separately
+        by key, for example by customer. `key` selects the steps to pause:
+
+        - `client.pause_limit("crm")` pauses all steps that use this limit.
+        - `client.pause_limit("crm", "acme")` pauses only the steps with the key `"acme"`.
+        - `client.pause_limit("crm", "")` pauses only the steps that have no key.
 
         Attempts that are already running are not interrupted. The pause lasts until you call `resume_limit`, and
         survives restarts, `zactor up` and failovers.
 
-        The processes that run steps (the workers) may already hold permits to start further attempts. This call waits
-        until they have returned those permits. If a worker does not answer, the wait takes about 35 s. The client needs
-        the access right `ask` for the limit.
+        Once this call has returned, none of these steps starts a new attempt. To ensure that, the call waits for the
+        processes that run steps (the workers). If a worker does not answer, the wait takes about 35 s.
+
+        A client with a key file needs the access right `ask` for the node `limit`.
 
         Raises:
-            AskTimeout: The limit is paused, but a worker may still begin an attempt. Repeat the call to keep waiting.
-            Refused: 1,000 keys are paused already, somebody has resumed the limit meanwhile, or a copy of the limit
-                runs an older zactor that cannot pause.
+            AskTimeout: The pause is stored, but a worker has not confirmed it yet, and may still begin an attempt.
+                Repeat the call to keep waiting.
+            Refused: The steps are not paused. Either the maximum of 1,000 paused keys is reached, or somebody has
+                called `resume_limit` meanwhile, or a replica of the node runs a version of zactor that is too old.
         """
         until_s = self._seconds() + to_seconds(timeout_s)
         pause = self.ask(limit, _messages().pause(limit, key, self._versions_of(limit)), timeout_s)
@@ -169,7 +177,8 @@ class RunCalls:
         A limit can count steps separately by key, for example by customer. If you pass `key`, only the steps with that
         key are resumed, and other paused keys stay paused.
 
-        A step can also make all steps with its key wait, by raising `RetryAfter`. Resuming the key ends that wait too.
+        Steps may also be waiting because a step with the same key has raised `RetryAfter` to request a delay. Calling
+        `resume_limit` with that key ends the delay early.
         """
         self.ask(limit, _messages().resume(limit, key), timeout_s)
 

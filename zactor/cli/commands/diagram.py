@@ -78,8 +78,8 @@ def diagram(
     if not rows:
         times = f"from {whole.clock(whole.first_ns)} to {whole.clock(whole.last_ns)}"
         raise UserError(
-            f"no message matches; {whole.folder.name} has {len(messages):,} messages, {times}, between the nodes "
-            f"{', '.join(whole.nodes)}"
+            f"cannot draw a diagram, because no message matches; {whole.folder.name} has {len(messages):,} messages, "
+            f"{times}, between the nodes {', '.join(whole.nodes)}"
         )
     if len(rows) > MESSAGES_MAX:
         say(f"only the {which} {MESSAGES_MAX} messages are drawn; choose with --since, --until or -n")

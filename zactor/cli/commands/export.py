@@ -313,7 +313,7 @@ def _keys(made: Manifests, kubectl: Kubectl | None, kept: Path) -> Keys:
         applied = [] if kubectl is None else kubectl.get("secret", made.name(KEYS))
     except Declined as problem:
         hint = "ask for the role `edit` there, or name another --namespace, or " if problem.is_forbidden else ""
-        raise UserError(f"{problem}; {hint}export without the cluster: --offline") from None
+        raise UserError(f"{problem}; {hint}export without contacting the cluster: --offline") from None
     if applied or kept.exists():
         try:
             secret: Object = applied[0] if applied else YAML(typ="safe").load(kept)

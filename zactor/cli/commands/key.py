@@ -102,14 +102,15 @@ def new(
     if rights.may_work and not any(map(rights.concern, balancers)):
         there = f"write --node {node_name(balancers[0])}" if balancers else f"{place.home.name} has none"
         raise UserError(
-            f"the permission `work` is for external workers, and requires a balancer with the setting `listen`; {there}"
+            "the permission `work` lets an external program connect to a load balancer as a worker, so the key must "
+            f"be for a balancer with the setting `listen`; {there}"
         )
     if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
         hint = "for an HTTP gateway make a token, with --token"
         lacks = "no hosts, no gateway.zeromq, and no balancer with `listen`"
         raise UserError(
-            f"clients of {place.home.name} need no key: key files are for ZeroMQ connections from outside, and the "
-            f"topology has {lacks}; {hint}"
+            f"clients of {place.home.name} need no key: a key file lets a client connect from outside over ZeroMQ, but "
+            f"this topology accepts no such connections. It has {lacks}; {hint}"
         )
     at = client_keys.addresses_of(place.topology, place.book) if place.topology.hosts else ()
     if place.topology.hosts and not at:
@@ -230,7 +231,8 @@ def rotate(
         )
     if not home.has_curve():
         raise UserError(
-            f"{shown(home.folder)} has no key of {home.name}; run this command in the folder where `up` was called"
+            f"cannot replace the key: {shown(home.folder)} has no key of {home.name}; run this command in the folder "
+            "where you ran `zactor up`"
         )
     with home.at_rest("getting a new key", allows_agent=True):
         if place.topology.hosts:  # `up --take` would bring the old key back from a process that still runs
@@ -288,7 +290,8 @@ class _KeyStore(NamedTuple):
                 ask_launcher(self.home, RevokeRequest(wanted.name))
             hint = "`down` and `up` start a new launcher"
             raise UserError(
-                f"the launcher of {self.home.name} is too old for the permission {wanted.granted[-1]}; {hint}"
+                f"cannot create the key: the launcher (the supervising process) of {self.home.name} runs a version of "
+                f"zactor that is too old for the permission {wanted.granted[-1]}; {hint}"
             )
 
 

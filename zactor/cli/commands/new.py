@@ -58,7 +58,10 @@ def new(
         _write_topology(source, name or DEFAULT_FILE.name, http)
         return
     if not name or http is not None:
-        raise UserError("expected a NAME such as word-count, or --from FILE; --http works only with --from")
+        raise UserError(
+            "expected a NAME such as word-count for a new plugin, or --from FILE to write a topology file; --http "
+            "works only with --from"
+        )
     folder = Path(name)
     if folder.exists():
         raise UserError(f"{folder} exists already: choose another name, or remove it")
@@ -101,8 +104,8 @@ def _write_topology(source: Path, name: str, http_port: int | None) -> None:
     written = Path(name if name.endswith((".yaml", ".yml")) else f"{name}.yaml")
     if written.parent != Path() and written.parent.resolve() != file.parent.resolve():
         raise UserError(
-            f"{name}: the topology must be in the same folder as {file}, because the state of its actors is stored "
-            "there; give a file name without a folder"
+            f"{name}: the topology must be in the same folder as {file}, or it would not find the state that the "
+            "actors of that Python file have stored; give a file name without a folder"
         )
     path = file.with_name(written.name)
     if path.exists():

@@ -135,13 +135,13 @@ def replay(
         raise UserError("--set needs a message to change: give its id or its type with --from MESSAGE")
     if (attributes or message is not None) and not changes:
         raise UserError(
-            f"{attributes[0] if attributes else '--message'} can only be used to filter the list of changes: "
-            "add --changes"
+            f"{attributes[0] if attributes else '--message'} can only be used to filter the list of changes to the "
+            "actor's attributes; to get that list, add --changes"
         )
     if from_ is not None and (changes or stop_when is not None):
         raise UserError(
-            "--changes and --stop-when cannot be used with --from: they examine the run as it was recorded, while "
-            "--from is for replaying it with an altered message"
+            "--changes and --stop-when cannot be used with --from: --from replays the run with an altered message, "
+            "but the other two options work only on the unaltered run"
         )
     if stop_when is not None and message is not None:
         raise UserError("--stop-when looks at all inputs, so it cannot be used with --message")
@@ -314,8 +314,8 @@ def _is_entity(where: Path, address: str) -> bool:
         return False
     if colon and not found.keyed:
         raise UserError(
-            f"{found.node} has no keys, so its address cannot end in `:KEY`; write "
-            f"{found.node if found.sharding else found.name}"
+            f"{found.node} has no keys (it does not have one actor per key), so its address cannot end in `:KEY`; "
+            f"write {found.node if found.sharding else found.name}"
         )
     if not found.sharding:
         return False

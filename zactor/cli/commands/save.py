@@ -161,7 +161,10 @@ def _check_place_of_rehearsal(wanted: Topology, home: Home, folder: Path | None)
     """Raise `UserError` unless a home is new, or that of an earlier rehearsal."""
     fix = "name a new folder, such as --dir drill"
     if folder is None or home.folder == _usual_home(wanted).folder:
-        raise UserError(f"nothing was restored: --rehearsal needs a folder of its own; {fix}")
+        raise UserError(
+            "nothing was restored: --rehearsal needs a folder of its own, so that this test restore cannot overwrite "
+            f"real state; {fix}"
+        )
     if not home.is_rehearsal and (has_state(home) or (home.folder / MEMORY).exists()):
         raise UserError(
             f"nothing was restored: {shown(home.folder)} already holds the topology {home.name}, and --rehearsal (a "
@@ -173,8 +176,8 @@ def _check_real_place(wanted: Topology, home: Home) -> None:
     """Raise `UserError` for the home of a rehearsal. Warn if the user may have meant a rehearsal."""
     if home.is_rehearsal:
         raise UserError(
-            f"nothing was restored: {shown(home.folder)} is a rehearsal (a test restore); add --rehearsal to test "
-            "again, or delete that folder before a real restore"
+            f"nothing was restored: {shown(home.folder)} contains the state of a rehearsal (a test restore); add "
+            "--rehearsal to test again, or delete that folder before a real restore"
         )
     usual = _usual_home(wanted).folder
     if home.folder != usual and (CURRENT.get().value("--dir") or usual.exists()):

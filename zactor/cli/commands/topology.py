@@ -304,8 +304,8 @@ def _begin_hold(topology: Topology, home: Home, lock: LockFile | None, *, is_dry
         raise UserError(f"--hold works only at startup, but {topology.name} is running already; bring it down first")
     if not can_be_held(topology):
         raise UserError(
-            f"nothing would run: --hold starts only durable nodes and zactor's own services, and {topology.name} has "
-            "neither; leave out --hold"
+            f"nothing would run: --hold starts only durable nodes and zactor's own services, but {topology.name} has "
+            "no such nodes; leave out --hold"
         )
     if lock is None and not is_dry:
         note_hold(home, is_on=True)
@@ -331,7 +331,9 @@ def down(
         home_found = home_of_file(path, folder)
         if (other := home_found.running()) is not None:
             same = f"{shown(Path(other.file))} is running with the same name and state as {path}"
-            raise UserError(f"nothing was done: {same}; if you mean that topology, name it with -t") from None
+            raise UserError(
+                f"nothing was done: {same}; to delete the state of the running topology, name it with -t"
+            ) from None
         confirm_removal(home_found, yes=yes)
         _delete_state(home_found)
         return

@@ -84,7 +84,10 @@ def trace(
     """
     conditions = [WhereCondition(each) for each in fields or ()]
     if conditions and ":" in message:
-        raise UserError(f"--where works only with a message type, but {word(message)} is an entity")
+        raise UserError(
+            f"--where works only with a message type, but {word(message)} is an entity; leave out --where, or name a "
+            "message type instead"
+        )
     trace_id = trace_id_in(message)
     if conditions and (trace_id or message[:1].isdigit()):
         raise UserError(f"--where works only with a message type, but {message} is an id; leave one of them out")

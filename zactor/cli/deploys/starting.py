@@ -67,12 +67,13 @@ def check_flags(
         raise UserError(f"--inline can only run the current files, not a stored release; leave out {chosen[0]}")
     if take and (back or code):
         raise UserError(
-            f"--take cannot be combined with {chosen[0]}; use two commands: first `up --take`, and then `up "
-            f"{chosen[0]}`"
+            f"--take cannot be combined with {chosen[0]}; use two commands: first take over the running processes with "
+            f"`up --take`, and then change their code with `up {chosen[0]}`"
         )
     if dropped and (watch or inline or take) and not (accepted or code):
         raise UserError(
-            "--drop-field is only for a rollback, so it cannot be combined with --watch, --inline or --take"
+            "--drop-field is only for a rollback to older code, so it cannot be combined with --watch, --inline or "
+            "--take"
         )
     check_field_names(dropped)
 
