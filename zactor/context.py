@@ -92,9 +92,10 @@ class Later(Generic[A]):
         return ask is None or bool(ask.flags & 4)  # `zactor.kernel.formats.wire.JOB`
 
     def accept(self) -> bool:
-        """Confirm that this actor will finish a job, that is, a message whose sender does not wait for the result.
+        """Promise that this actor will finish a job in the background.
 
-        Call `reply` when the job is done. Accepting a job has these effects:
+        A job is a message whose sender does not wait for the result, such as one sent with `tell`. Call `accept` when
+        you take on the job, and `reply` when it is done. Accepting a job has these effects:
 
         - If the job came through an HTTP gateway, the gateway now answers with 202 (Accepted).
         - The job no longer has a deadline.
@@ -102,8 +103,8 @@ class Later(Generic[A]):
         - The job is reported as lost (a dead letter) if you call `fail`, or if this actor restarts or stops first.
 
         Returns:
-            True if this actor is now responsible for the job. False if the job came from a balancer, which remains
-            responsible: the balancer waits for the job to finish, and reports it if it is lost.
+            Normally True. False if the job came from a load balancer. In that case it is the balancer, and not this
+            actor, that waits for the job and reports it if it is lost.
 
         Raises:
             Overloaded: The node is stopping. Pass this exception to `fail`.
@@ -116,8 +117,8 @@ class Later(Generic[A]):
     def has_parts(self) -> bool:
         """Whether the sender has already received some items of the stream that it requested.
 
-        This matters if you have passed the request to another actor with `Actor.forward`, and that actor fails. If the
-        value is True, do not retry the request at a different actor.
+        Check this before you retry a stream request that you had passed to another actor with `Actor.forward`. If the
+        value is True, do not retry: the stream would start again, and the sender would get its first items twice.
         """
         relay = getattr(self, "relay", None)  # only a stream has one
         return relay is not None and bool(relay.reading())
@@ -135,7 +136,8 @@ class Later(Generic[A]):
     def fail(self, error: Failure) -> None:
         """Answer with an error, such as a `Refused`. The asker gets it as an exception.
 
-        If nobody waits for an answer, a `Refused` is logged, and any other error makes the message a dead letter.
+        If the message was sent with `tell`, there is no asker to get the error. A `Refused` is then only logged. With
+        any other error, zactor reports the message as lost (a dead letter).
 
         Raises:
             ReplyDropped: This `Later` was answered before.
@@ -174,8 +176,10 @@ class ZeroMQPort:
     def listen(self, address: str, socket: Literal["ROUTER", "PUB", "SUB"] = "ROUTER") -> Awaitable[str]:
         """Bind the socket to `tcp://127.0.0.1:PORT` or `ipc://PATH`. The result is the bound address.
 
-        With the default socket type, `ROUTER`, each message of `recv` and `send` begins with the name of a connection.
-        With `PUB` or `SUB`, the messages have no such name.
+        The socket type decides the form of the messages in `recv` and `send`:
+
+        - With `ROUTER`, the default, a message is `[connection_name, frame, ...]`. The name identifies the peer.
+        - With `PUB` or `SUB`, a message is just `[frame, ...]`.
 
         Raises:
             Refused: At the await, if the address cannot be bound.
@@ -230,7 +234,10 @@ class Datagram(NamedTuple):
 
 
 class Udp:
-    """`self.udp`: a UDP socket of an actor. In a simulation it exchanges datagrams with other actors."""
+    """An actor's UDP socket, which is available as `self.udp`.
+
+    In a simulation, the socket exchanges datagrams with the other simulated actors.
+    """
 
     __slots__ = ("_port",)
 
@@ -247,8 +254,8 @@ class Udp:
         interface is removed and created again, the socket receives nothing until you call `listen` again.
 
         Args:
-            has_stamps: With False, a datagram's timestamp is taken when this process reads it, and not by the operating
-                system.
+            has_stamps: Whether the operating system timestamps each datagram. With False, the timestamp is taken later,
+                when this process reads the datagram.
 
         Raises:
             Refused: At the await, if the address cannot be bound.
@@ -256,18 +263,21 @@ class Udp:
         return self._port.open(address, has_stamps=has_stamps)
 
     def recv(self) -> Awaitable[Sequence[Sequence[bytes]]]:
-        """Wait for datagrams. Pass the result to the function `datagrams` to decode it.
+        """Wait until datagrams arrive, and return them in an encoded form.
 
-        The result also lists the datagrams that this socket has sent meanwhile, each with its time of sending.
+        To get `Datagram` objects, write `datagrams(await self.udp.recv())`.
+
+        Besides the received datagrams, that list has the ones that you have sent meanwhile, so that you can learn
+        exactly when they left. These have `is_sent=True`; skip them if you do not need their timestamps.
         """
         return self._port.recv()
 
     def send(self, datagrams: Sequence[tuple[str, bytes]], *, is_urgent: bool = False) -> None:
         """Send datagrams, given as pairs such as `("127.0.0.1:123", content)`. They may be lost.
 
-        To learn exactly when a datagram was sent, call `recv`: its result also lists the sent datagrams, with
-        timestamps. By default, `recv` still waits until a datagram arrives. If you send with `is_urgent=True`, `recv`
-        returns the timestamps at once.
+        `is_urgent` matters only if you need to know exactly when each datagram was sent. The method `recv` reports
+        these times. By default, it reports them together with the next incoming datagram. With `is_urgent=True`, it
+        reports them at once.
         """
         urgent = [b"urgent"] if is_urgent else []
         self._port.send([[address.encode(), content, *urgent] for address, content in datagrams])
@@ -355,10 +365,13 @@ class ClusterClock(msgspec.Struct):
         return raw_ns, wall_ns
 
     def lease(self, ttl_s: TimeSpan) -> Lease:
-        """Start timing a lease, that is, a right that another node grants for `ttl_s` seconds.
+        """Start a countdown for a lease: a right, such as a lock, that another node grants for `ttl_s` seconds.
 
-        Call this before you request the lease from that node. The returned `Lease` tells how much longer you can rely
-        on the lease. It measures time only with this machine's unadjusted clock, `raw_ns`.
+        This method does not contact that node. Call it just before you send your request, so that your countdown starts
+        before the other node's does.
+
+        Afterwards, `lease.left_ns(self.clock.raw_ns())` tells how much longer you can rely on the lease. The clocks of
+        the two nodes need not be synchronized.
         """
         return Lease(self.raw_ns(), to_ns(ttl_s))
 
@@ -383,25 +396,27 @@ _UNNAMED: Any = ...
 
 
 class Log:
-    """`self.log`: writes events with fields, such as `self.log.info("became_leader", term=4)`.
+    """An actor's log, `self.log`. Each event has a name and fields: `self.log.info("became_leader", term=4)`.
 
-    Your fields never replace the built-in fields of an event. If you pass `level`, `node`, `cause` or the like, it is
-    renamed to `level_`, and so on.
+    zactor adds its own fields to each event, such as `level`, `node` and `cause`. If one of your fields has such a
+    name, it gets a trailing underscore: your `level` is logged as `level_`.
 
-    Events of structlog and `logging` go into the same log. If you configure these libraries, that applies to the whole
-    process:
+    You can also log with structlog or Python's `logging`. What they would print to the console goes into zactor's log
+    instead. If you configure these libraries, the configuration applies to the whole process:
 
-    - Processors of structlog also apply to `self.log`, except in tests and simulations.
-    - Output that a structlog renderer or a `logging` handler would print to the console becomes an event in zactor's
-      log instead. Your level, filters and processors still apply. If your formatter writes JSON, that JSON becomes the
-      event's fields. If your formatter changes the message, the new message becomes the event's name.
-    - Other handlers, such as one for a file, work as in any script. They do not get the events of `self.log`.
-    - A logger with `propagate=False` and no handler for the console stays out of the log.
-    - The level CRITICAL becomes `error`, with `critical=true`.
-    - Each line that loguru, `warnings` or another library prints is logged as an event named `printed`.
+    - Your log level, filters and structlog processors work as usual.
+    - Your structlog processors also process the events of `self.log`, except in tests and simulations.
+    - If your formatter writes JSON, that JSON becomes the event's fields.
+    - If your formatter changes the logged text, the new text becomes the event's name.
+    - A `logging` handler that writes elsewhere, such as to a file, works as usual. It gets nothing from `self.log`.
+    - To keep a logger out of zactor's log, set `propagate=False` and give it no console handler.
+    - An event of the level CRITICAL is logged with the level `error` and the field `critical=true`.
 
-    If a library logs from a thread that it has started itself, zactor cannot attribute the event to a message. It
-    attributes the event to a node only if the process has just one node.
+    Each line that loguru, `warnings` or another library prints is logged as an event named `printed`.
+
+    An event normally says which node logged it, and which message that node was handling. If a library logs from a
+    thread of its own, the event does not name the message. If the process has several nodes, such an event does not
+    name the node either.
 
     Each call of an actor's handler has its own context variables. So fields that you bind with `bind_contextvars` apply
     only while that one message is handled.

@@ -73,9 +73,8 @@ HOST_ZONE = "the zone of the host"
 Zone: TypeAlias = Annotated[str, HOST_ZONE]
 """The type for an actor's setting that holds the name of an availability zone.
 
-If the topology has hosts, the default is the zone of the host on which the actor runs.
-
-If the host has no zone, the default is the name of the host.
+If the topology file lists computers under `hosts`, zactor gives such a setting a default value. That value is the zone
+of the host on which the actor runs, or the name of that host if it has no zone.
 """
 
 
@@ -116,10 +115,12 @@ class Description(msgspec.Struct, frozen=True):
 class NodeConfig(msgspec.Struct):
     """The configuration of one node of a topology. zactor passes it to `Actor.check_config`.
 
-    Two attributes describe where the node's links lead. Both are dicts, keyed by the name of the link:
+    Two dicts describe where the node's links lead. For example, for a link named `workers`:
 
-    - `links` holds the names of the target actors. If the node has replicas, these are the first replica's targets.
-    - `linked` holds the `NodeConfig` of each target node.
+    - `linked["workers"]` has the `NodeConfig` of each node to which the link leads.
+    - `links["workers"]` has only names: those of the actors to which the link leads.
+
+    If this node has several replicas, `links` describes the links of the first replica.
     """
 
     name: str
@@ -163,9 +164,11 @@ def link(*, overflow: Literal["fail", "drop"] = "fail", own: bool = False, follo
     Args:
         overflow: What `tell` does when the target's mailbox or the connection is full. "fail" raises `Overloaded`, and
             "drop" drops the message and counts it.
-        own: If true, and the topology names no target, the link leads to the other replicas of the same node.
-        follow: If true, the actor is not restarted when `zactor up` changes the link's targets. Instead, zactor updates
-            the attribute, and sends the actor a `LinkChanged` message.
+        own: If true, the link leads to the other replicas of this actor's node by default. The topology file can still
+            name a different target.
+        follow: What happens when `zactor up` changes the link's targets in a running topology. By default, the actor is
+            restarted. With True, it keeps running: zactor updates the link, and sends the actor a `LinkChanged`
+            message.
     """
     return _LinkOptions(overflow == "drop", own, follow)
 
@@ -342,7 +345,10 @@ def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
     sort = typing.get_origin(ref) or ref
     if isinstance(sort, type) and issubclass(sort, Ref) and sort._is_limit:
         if many or isinstance(default, _LinkOptions):
-            raise TypeError(f"the link {name} is a Limit, which takes no options: write `{name}: Limit`")
+            raise TypeError(
+                f"the link {name} is a Limit, which takes no options from `link(...)` and cannot have several "
+                f"targets: write `{name}: Limit`"
+            )
         return ActorLink(name, (), many, optional, drop=False, limit_class=sort)
     if sort is not Ref and sort is not Keyed:
         return None

@@ -243,7 +243,8 @@ class Overloaded(Failure):
 class TooLarge(Failure):
     """A message, an answer or a durable value is too large.
 
-    A message or an answer may have 1 GiB of arrays and `Bulk` fields, and 8 MiB of other data.
+    A message or an answer may contain up to 8 MiB of ordinary data. Arrays and fields of the type `Bulk`, which is
+    meant for large data, are counted separately: together they may have up to 1 GiB.
     """
 
 

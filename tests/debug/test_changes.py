@@ -345,9 +345,9 @@ class Owner:
         (Placeholder("a connection"), "its type Placeholder cannot be copied"),
         (np.array([[], 1], object), "its type ndarray cannot be copied"),
         (np.zeros((8 << 20) + 1, np.uint8), "it is larger than 8 MiB"),
-        (range(100_001), "its attribute has more than 100,000 values"),
+        (range(100_001), "the attribute is too large to track: it has more than 100,000 values in total"),
         (lambda: 0, "a replay does not look inside <<lambda>>"),
-        ({Room("a")}, "its keys or members are mutable objects"),
+        ({Room("a")}, "it is a dict with mutable keys, or a set with mutable members"),
     ],
 )
 def test_a_value_that_cannot_be_followed_is_named_and_its_neighbours_are_followed(value, because):

@@ -146,7 +146,7 @@ def test_no_secret_is_kept_and_each_is_read_anew(tmp_path: Path) -> None:
 
     (tmp_path / "t.yaml").write_text("name: [")
     assert with_secrets(kept, running, ["vault.keys.a=given"]).nodes["vault"].settings["keys"] == {"a": "given"}
-    with pytest.raises(UserError, match=r"no longer has env\.API_TOKEN, which this release needs"):
+    with pytest.raises(UserError, match=r"no longer has env\.API_TOKEN, which this release .* needs"):
         with_secrets(kept, None)
 
 

@@ -89,7 +89,7 @@ OK = INVOKE.replace("invoke", "ok")
         (INVOKE + "\n\n7\n", "h:4: found 7; expected an operation"),
         (INVOKE + OK.replace("ok", "done"), 'h:2: found {"type": "done"'),
         (INVOKE + OK.replace("null", "[NaN]"), "h:2: a history cannot hold nan"),
-        (INVOKE + "[" * 100_000, "h:2: a number is too long, or lists are nested too deeply"),
+        (INVOKE + "[" * 100_000, "h:2: cannot read this JSON: a number is too long, or lists are nested too deeply"),
         ("{:type :invoke, :value [[:r 1 nil]]}\n", "convert a history in EDN to JSON first"),
         ('{"model": "register"}\n', "h:1: this is not a history"),
         ("", "h:1: this is not a history"),

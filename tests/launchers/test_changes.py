@@ -113,7 +113,7 @@ def test_when_all_numbers_were_given_the_mend_is_said() -> None:
     given = {f"p{number}": number for number in range(1, CLIENT_NUMBER)}
 
     with pytest.raises(
-        UserError, match=r"this run has reached its limit of 1022 processes.* bring the topology down and up"
+        UserError, match=r"the topology has reached its limit of 1022 processes.* bring the topology down and up"
     ):
         renumbered(topology(instance("a")), given)
 
@@ -159,7 +159,9 @@ def test_who_gets_another_host_is_restarted_as_who_is_reached_or_run_otherwise_t
 def test_a_node_leaves_its_host_only_if_it_keeps_nothing_there() -> None:
     check_moves(on("a"), on("b"), [])
 
-    with pytest.raises(UserError, match=r"would stay behind: n \(a -> b\); leave it where it is, or bring t down"):
+    with pytest.raises(
+        UserError, match=r"would stay behind: n \(a -> b\); leave the node where it is, or bring t down"
+    ):
         check_moves(on("a"), on("b"), ["n"])
     with pytest.raises(UserError, match=r"would stay behind: n \(a -> a\)"):  # to another folder there
         check_moves(on("a"), on("a", a=Host("10.0.0.1", folder="/x")), ["n"])

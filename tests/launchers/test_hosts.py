@@ -136,7 +136,10 @@ def test_a_hand_says_that_it_cannot_keep_the_sources(tmp_path: Path) -> None:
         await asyncio.wait(hand._starting.values())
 
         (said,) = hand.state.session.repeat(0)
-        assert b'"failed":"../../mine.py points outside the source folder"' in said
+        assert (
+            b'"failed":"cannot copy a source file to the host: the path ../../mine.py points outside the source folder"'
+            in said
+        )
 
     asyncio.run(main())
 

@@ -51,7 +51,7 @@ def test_a_host_replaces_its_state_only_after_all_files_and_uses_it_only_after_a
         assert not list(home.folder.glob("restored*"))
 
     serve(home, io.BytesIO(request(task, NEW, orders=1)), io.BytesIO())
-    with pytest.raises(UserError, match="the last restore has reached only some hosts of t"):
+    with pytest.raises(UserError, match="the last restore was completed on only some hosts of t"):
         home.make()
 
     serve(home, io.BytesIO(request(task, NEW, orders=2)), io.BytesIO())

@@ -353,7 +353,7 @@ def test_a_host_sends_the_sizes_of_its_files_to_who_asks(monkeypatch) -> None:
     [
         ("gs://nightly/monday", "needs gcsfs, .* install gcsfs"),
         ("s4://nightly/monday", "fsspec does not know the protocol s4://"),
-        ("memory://monday", "is only in memory, and is lost when this command"),
+        ("memory://monday", "would exist only in memory, and would be lost when this command"),
         ("s3:/nightly/monday", "write s3:// to begin a URL"),
     ],
 )

@@ -313,7 +313,9 @@ async def test_a_save_is_restored_after_a_class_was_renamed_and_nodes_are_told(o
     await operator.down()
 
     file.write_text(operator.text(BOTH | {"shop": "Stranger"}))
-    with pytest.raises(UserError, match="to load that state, set version=2 on the durable class"):
+    with pytest.raises(
+        UserError, match="to load the saved state into the new class, set version=2 on the durable class"
+    ):
         restore(saved, str(file), yes=True)
     file.write_text(operator.text(BOTH | {"shop": "Tally"}))
     restore(saved, str(file), yes=True)

@@ -104,7 +104,9 @@ async def test_nothing_starts_if_two_hosts_lead_to_one_agent(tmp_path: Path) -> 
     async with computers(tmp_path, "ab") as hosts:
         hosts["b"].agent.state._agent = hosts["a"].agent.state._agent
 
-        with pytest.raises(UserError, match="hosts a and b share one folder; give each host a folder of its own"):
+        with pytest.raises(
+            UserError, match="hosts a and b share one folder on the same computer; give each host a folder of its own"
+        ):
             async with launched(tmp_path / "one", spread(hosts)):
                 pass
 

@@ -90,7 +90,7 @@ def test_a_state_that_only_some_hosts_have_is_not_used(tmp_path: Path) -> None:
         assert state.has_state
         replace(state, NEW)
         state.commit(is_part=True)
-    with pytest.raises(UserError, match="the last restore has reached only some hosts of t; run `restore` again"):
+    with pytest.raises(UserError, match="the last restore was completed on only some hosts of t; run `restore` again"):
         home.make()
 
     with there(home, TransferRequest(replace=True)) as state:

@@ -78,8 +78,8 @@ class AsyncStream(StreamItems[A]):
         Return an empty list if the stream has ended. If the stream has failed, raise its `Failure`. Cancelling this
         call loses no items.
 
-        The returned items are acknowledged to the producer only when you call this method again. This slows the
-        producer down while you are still processing them (backpressure).
+        The actor that produces the items slows down if you read them slowly (backpressure). The items that this call
+        returns count as read only when you call this method again.
         """
         await self._has_items()
         return self.take() or []
@@ -100,7 +100,7 @@ class AsyncStream(StreamItems[A]):
     def on_news(self) -> Callable[[], None] | None:
         """A callback that is called when items arrive or the stream ends.
 
-        It runs inside the client, and must not raise.
+        Set this property to a function without arguments. The client calls it directly, so it must not raise.
         """
         return self._waiters.callback
 

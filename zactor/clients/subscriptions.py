@@ -45,9 +45,14 @@ class AsyncSubscription(Generic[M]):
     def __init__(self, publishers: list[str], kind: type[M], key: str, node: str = "") -> None:
         given: object = kind
         if not (isinstance(given, type) and issubclass(given, Message)):
-            raise TypeError(f"{kind!r} is not a message class; name one, as in subscribe('sensor', Reading)")
+            raise TypeError(
+                f"cannot subscribe: {kind!r} is not a message class; name one, as in subscribe('sensor', Reading)"
+            )
         if len(key) > PATTERN_LENGTH_MAX:
-            raise UserError(f"a key pattern may have at most {PATTERN_LENGTH_MAX} characters, not {len(key)}")
+            raise UserError(
+                "cannot subscribe, because the argument `key` is too long: a key pattern may have at most "
+                f"{PATTERN_LENGTH_MAX} characters, not {len(key)}"
+            )
         if key != "*" and not hasattr(kind, "key"):
             raise UserError(f"cannot filter the subscription by the key {key!r}: {kind.__name__} has no field `key`")
         self._publishers = publishers

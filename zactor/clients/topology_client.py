@@ -51,12 +51,12 @@ class TopologyClient(AsyncClient):
     async def reach_process(self, process: str) -> str:
         """Wait until the client has connected to a process that runs on a remote host.
 
-        Remote hosts are the computers that the topology file lists under `hosts`. The result is:
+        Remote hosts are the computers that the topology file lists under `hosts`.
 
-        - An error message, if the client could not connect.
-        - "", if the client has connected.
-        - "" without any check, if the process is not running or is not on such a host. Any problem then shows up when
-          you send a request to the process.
+        Return "" on success, or an error message if the client could not connect.
+
+        If the process is not running, or is not on a remote host, this method does nothing and also returns "". Any
+        problem then shows up when you send a request to the process.
         """
         entry = self.book.processes.get(process)
         if entry is None or not entry.host or entry.endpoint is None or entry.host in self.book.away:
@@ -108,10 +108,11 @@ class TopologyClient(AsyncClient):
     async def blocked_hosts(self, *, has_failed: bool) -> list[str]:
         """Return an error message for each host that this client has tried to connect to, but cannot reach.
 
-        Pass `has_failed=True` to find out why a request has failed. The client then first tests each host that has left
-        an attempt to connect unanswered, by trying one of the host's ports.
+        `has_failed` says whether one of your requests has just failed:
 
-        With `has_failed=False`, the client tests nothing, and reports only the hosts that it knows to be unreachable.
+        - With False, the result covers only the hosts that are already known to be unreachable.
+        - With True, the client also examines the hosts to which it is still trying to connect. It tests one port of
+          each, to find out whether that host is reachable.
         """
         book = self.book
         links = self._usable_connection().kernel.peers.links if has_failed else {}

@@ -18,8 +18,8 @@ NOTICES_MAX = 100
 class AsyncWatch:
     """An async iterator that tells you when a node goes down (`Down`) and when it is up again (`Up`).
 
-    These notices normally alternate. A second `Down` can follow the first to say that the node will not restart; its
-    field `final` is then true.
+    A `Down` is normally followed by an `Up`, once the node has restarted. If it turns out that the node will not
+    restart, you can get a second `Down` instead, with `final=True`.
 
     If too many notices are unread, the oldest are dropped, and counted in the attribute `missed`. The iteration ends
     when the client is closed.

@@ -244,7 +244,8 @@ class _SchemaWriter:
             if rules.is_checked_dataclass(self._open[-1]):
                 return schema
             raise TypeError(
-                f"pydantic's Field cannot be a default outside a model: write {field.name}: Annotated[..., Field(...)]"
+                "pydantic's Field cannot be a default outside a model (a subclass of BaseModel); move the Field into "
+                f"the annotation: write {field.name}: Annotated[..., Field(...)]"
             )
         # Another factory may give a new value each time, so only the node can fill in its default.
         default = field.factory() if field.factory in _EMPTY_FACTORIES else field.default

@@ -116,8 +116,8 @@ class RecordedInputs(deque[Any]):
             name = format_id(number) if number >> 42 else str(number)
             raise Differs(
                 f"the result of {name}",
-                "the actor receives the result for this id",
-                "the actor does not wait for that id",
+                "the actor receives the result of this request or call",
+                "the actor is not waiting for that result",
             )
         wait.cell.outstanding -= 1
         if self._on_take is not None:
@@ -137,8 +137,8 @@ def check_given(name: str, kind: type[Actor], given: dict[str, Any]) -> None:
         )
     if missing := ", ".join(sorted(needed - given.keys())):
         raise UserError(
-            f"the class has a new setting or link: {kind.__name__} needs {missing}, which the recording does not have; "
-            f"{fix}"
+            f"the class has a new setting or link since the recording was made: {kind.__name__} needs {missing}, "
+            f"which the recording does not have; {fix}"
         )
 
 

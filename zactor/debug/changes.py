@@ -256,7 +256,9 @@ class ChangeFinder:
         kind = type(live)
         if kind in (list, dict, set, Table):
             if len(live) > self._values_left:
-                raise _NotFollowed(f"its attribute has more than {VALUES_MAX:,} values")
+                raise _NotFollowed(
+                    f"the attribute is too large to track: it has more than {VALUES_MAX:,} values in total"
+                )
             self._values_left -= len(live)
             if kind is Table:
                 return _as_object(live, {ITEMS: dict(fields_of(live)[ITEMS])})
@@ -298,7 +300,7 @@ def _is_copy_of(snapshot: Any, kind: type) -> bool:
 
 def _check_keys(keys: Iterable[Any]) -> None:
     if not _SCALARS.issuperset(map(type, keys)) and not all(map(_is_constant, keys)):
-        raise _NotFollowed("its keys or members are mutable objects")
+        raise _NotFollowed("it is a dict with mutable keys, or a set with mutable members")
 
 
 def _is_constant(value: Any) -> bool:

@@ -110,7 +110,7 @@ def batch_commands(body: bytes, machine: MachineShapes) -> EntryCommands:
         case [int(time_ns), list(records), int(behind_ns), *_]:
             pass
         case _:
-            raise ValueError("the log entry is not a batch of commands")
+            raise ValueError("cannot decode the log entry: expected a timestamp and a list of commands")
     commands = [each for record in records for each in _record_commands(record, machine)]
     return EntryCommands(time_ns + behind_ns, commands)
 
@@ -134,7 +134,7 @@ def _record_commands(record: bytes, machine: MachineShapes) -> list[Any]:
             return [NamedValue("FoundGroup", {"origin": origin})]
         case [6, sure, floor, *_]:
             return [NamedValue("Renumber", {"after": sure, "first": floor})]
-    raise ValueError("the log entry has a record of an unknown form")
+    raise ValueError("cannot decode the log entry: a part of it has a format that this zactor does not know")
 
 
 def raft_commands(kind: int, body: Any, machine: MachineShapes) -> EntryCommands:

@@ -81,8 +81,8 @@ class OutputComparison:
             raise Differs(output, recorded_text(known), f"{wire} to {target.name}: {text_of(message)}")
         self._compare(output, known, body, blobs, message, message.__class__)
         if (mail.cause, mail.root) != (known.cause, known.root):
-            text = f"while it handled {format_id(known.cause)}"
-            raise Differs(output, text, f"while it handles {format_id(handling)}")
+            text = f"sent while the actor handled message {format_id(known.cause)}"
+            raise Differs(output, text, f"sent while the actor handles message {format_id(handling)}")
 
     def _compare(
         self, output: str, known: RecordedOutput, body: Any, blobs: tuple[Piece, ...], value: Any, kind: Any

@@ -64,7 +64,11 @@ class InputDecoder:
             # A shipped message that has grown by a field with a default names the marks that it had before.
             if mark and mark not in (own.mark, *getattr(handler.message, "_former_mark", "").split()):
                 recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"
-                raise Differs("an input", recorded, f"{own} in the present code; replay with the recorded code")
+                raise Differs(
+                    "an input",
+                    recorded,
+                    f"{own} in the present code, so the message's class has changed; replay with the recorded code",
+                )
             return read_for(handler, fed.body, blobs)
         except Exception as problem:
             raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", f"it cannot be decoded: {problem}") from None
@@ -119,7 +123,9 @@ class InputDecoder:
             return thaw(value)
         except NotRecordable as problem:
             self.unkept = self.unkept or f"the result of a call cannot be made again: {problem}"
-            raise Differs("an input", "the result of a call", "nothing") from None
+            raise Differs(
+                "an input", "the result of a call", "that result cannot be rebuilt from the recording"
+            ) from None
 
     def _pieces(self, what: str, recorded: Sequence[bytes]) -> tuple[bytes, ...]:
         """Return the pieces of bulk of a message, and note the first one that the recording lacks."""

@@ -433,7 +433,7 @@ class Replay(IdleTap):
                 )
                 # A replay can go on without the result of a call: a stand-in raises only if the handler uses it.
                 if what != "settle" or named(ResultRow, values).how != "value":
-                    raise Differs("an input", what, "nothing")
+                    raise Differs("an input", what, "the value of that input is missing from the recording")
         if what == "timer":
             timer = named(TimerRow, values)
             if cell.due is None:
@@ -451,7 +451,9 @@ class Replay(IdleTap):
             for number in values:
                 if cell.dispatcher is None or cell.dispatcher.queued(number) is None:
                     raise Differs(
-                        f"the place of message {format_id(number)}", "in the queue of its handler", "not in that queue"
+                        f"the place of message {format_id(number)}",
+                        "the message waits in the queue of its handler",
+                        "the message is not in that queue",
                     )
                 cell.dispatcher.unqueue(number)
         else:
@@ -482,7 +484,7 @@ class Replay(IdleTap):
             self._decoder.unkept = (
                 self._decoder.unkept or f"a message is missing from the recording: {fed.body.because}"
             )
-            raise Differs("an input", "a message", "nothing")
+            raise Differs("an input", "a message", "the content of that message is missing from the recording")
         return self._decoder.message(self._cell, fed)
 
     # --- the report

@@ -113,9 +113,9 @@ def require_files(home: Home, lock: LockFile) -> None:
     # Nobody listens before the first book is written, so the topology is being started then.
     if knock(home.sockets, are_there, REWRITE_S) and not are_there():
         raise Unreachable(
-            f"{run} was removed while {home.name} was running, and the launcher (pid {lock.pid}) has not recreated it. "
-            "The disk may be full, or the launcher may be paused or run an older zactor. Stop the topology with: "
-            f"{command_name()} down -t {home.name}"
+            f"cannot reach the topology: the folder {run} was removed while {home.name} was running, and the launcher "
+            f"(pid {lock.pid}) has not recreated it. The disk may be full, or the launcher may be paused or run an "
+            f"older zactor. Stop the topology with: {command_name()} down -t {home.name}"
         )
 
 

@@ -208,8 +208,8 @@ class Home:
             hide_from_git(self.folder)
         if (self.state / UNFINISHED).exists():
             raise UserError(
-                f"{self.folder}: the state is incomplete, because the last restore has reached only some hosts of "
-                f"{self.name}; run `restore` again"
+                f"{self.folder}: the state is incomplete, because the last restore was completed on only some hosts "
+                f"of {self.name}; run `restore` again"
             )
 
     def has_free_space(self) -> bool:

@@ -66,7 +66,8 @@ class KeyHome(Home):
         if not self._key.addresses:
             raise UserError(
                 f"{path}: zactor's clients cannot connect with this key file, because the topology "
-                f"{self._key.topology} has no hosts; the key works only with plain ZeroMQ sockets"
+                f"{self._key.topology} has no hosts (no `hosts` section in its file); the key works only with plain "
+                "ZeroMQ sockets"
             )
         self.name = self._key.topology
         self._book: Book | None = None

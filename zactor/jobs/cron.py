@@ -60,25 +60,34 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         self.every(Cron("0 6 * * *", "Europe/Berlin"), Report())
 
     The five fields of `line` are the minute, hour, day of the month, month and day of the week. To give seconds, put a
-    sixth field in front. If the message has a field `due: datetime | None = None`, that field gets the scheduled time,
-    in this time zone. If several times were missed, the schedule fires only once for them. It also fires once for a
-    time that daylight saving time skips or repeats.
+    sixth field in front. Names such as `@daily` work too; the library cronsim parses the line. As in any cron, `*/45`
+    means the minutes 0 and 45 of each hour, and not every 45 minutes. `*/90` is an error.
 
-    - The library cronsim reads the line, and names such as `@daily` work. A `Cron` can be a setting, which
-      `zactor check` then checks. In the topology file, write `{line: "0 6 * * *", zone: Europe/Berlin}`.
-    - As in any cron, `*/45` begins again in each hour, and so means the minutes 0 and 45. `*/90` is refused.
-    - Do not set `due` yourself, or you get a ValueError. If times were missed, `due` gets the last of them.
-    - Suppose that the line says 02:30. When daylight saving time begins and skips that time, the schedule fires at
-      03:00. When daylight saving time ends, 02:30 occurs twice, and the schedule fires only the first time. A line that
-      matches every hour, such as `*/5 * * * *`, just goes on through both changes. The library croniter would fire both
-      times at 02:30. Apart from that, it gives the same times as zactor in the time zones of Berlin, New York and Lord
-      Howe.
-    - When somebody sets the system clock, a schedule adapts within an hour. If the clock goes back by up to three
-      hours, no time fires twice. If it goes back further, restart your durable actors, because their time cannot go
-      back while their process runs. Actors that are replicated with `copies` need no restart.
-    - An actor that is replicated with `copies` still gets one message for each scheduled time. The schedule of an
-      entity begins when the entity is first stored. If you change `line`, the entity switches to the new schedule when
-      it next handles a message or a timer.
+    A `Cron` can be a setting of an actor, which `zactor check` then validates. In the topology file, write
+    `{line: "0 6 * * *", zone: Europe/Berlin}`.
+
+    To learn for which time a message was scheduled, give its class the field `due: datetime | None = None`. zactor
+    fills in that time, in the schedule's time zone. Setting `due` yourself raises ValueError. If the actor has missed
+    several scheduled times, it gets only one message, for the last of them.
+
+    Daylight saving time neither drops nor doubles a daily message. Suppose that the line says 02:30:
+
+    - On the day that skips 02:30, the schedule fires at 03:00.
+    - On the day that has 02:30 twice, the schedule fires only the first time. (The library croniter fires twice. Tests
+      in the time zones of Berlin, New York and Lord Howe show no other difference from croniter.)
+
+    A line that matches every hour, such as `*/5 * * * *`, keeps its usual interval on both days.
+
+    If somebody changes the system clock, the schedule follows the new time within an hour:
+
+    - If the clock was set back by up to three hours, no message is repeated.
+    - If it was set back by more, restart your durable actors, because their clock cannot go back without a restart.
+      This is not necessary for replicated actors (those with `copies` in the topology file).
+
+    A replicated actor gets one message for each scheduled time, however many copies it has.
+
+    An entity's schedule begins when the entity's state is first stored. If you change `line`, the entity switches to
+    the new schedule when it next handles a message or a timer.
 
     Raises:
         ValueError: The line or the zone is wrong, or the line never fires.

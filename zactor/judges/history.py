@@ -65,12 +65,14 @@ class Call(msgspec.Struct, frozen=True):
 class Operation(msgspec.Struct, frozen=True):
     """One call by one client in a test, with its start, its end and its outcome.
 
-    The start and the answer of each call are events, which the test's `History` numbers in order. These fields say when
-    the operation ran:
+    The test's `History` numbers all starts and answers of calls in the order in which they happen. Compare these
+    numbers to see whether one operation ended before another began:
 
-    - `invoked` is the event number of its start.
-    - `completed` is the event number of its answer, or None if there was no answer.
-    - `ended_ns` is the time at which its outcome was recorded, or None while the outcome is `"pending"`.
+    - `invoked` is the number of this operation's start.
+    - `completed` is the number of its answer, or None if there was no answer.
+
+    `ended_ns` is the time, in nanoseconds, at which the outcome was recorded. It is None while the outcome is
+    `"pending"`.
     """
 
     id: int
@@ -176,8 +178,8 @@ class _OperationLog:
 class History:
     """Records the operations of all clients of one run, for the checkers (judges).
 
-    The arguments and results of operations must be JSON values. They are stored in an immutable form, so `operations()`
-    returns a list as a tuple, and a dict as a sorted tuple of `(key, value)` pairs.
+    The arguments and results of operations must be JSON values. The history makes them immutable: each list becomes a
+    tuple, and each dict becomes a sorted tuple of `(key, value)` pairs. `operations()` returns them in that form.
 
     Args:
         now_ns: A clock that is the same for all clients, and never goes back.
@@ -307,8 +309,8 @@ def frozen(value: Any) -> Any:
     if isinstance(value, dict):
         return tuple(sorted((str(key), frozen(each)) for key, each in value.items()))
     raise UserError(
-        f"a history cannot hold {_shown(value)}, a {type(value).__name__}: convert the value to a string, or record "
-        "its hash"
+        f"a history cannot hold {_shown(value)}, a {type(value).__name__}, because it stores the operations of a test "
+        "as JSON: convert the value to a string, or record its hash"
     )
 
 

@@ -70,7 +70,9 @@ def _entries(text: str, name: str) -> Iterator[tuple[int, Any]]:
             fix = "convert a history in EDN to JSON first" if text.startswith("{:", start) else _FORM
             raise UserError(f"{name}:{error.lineno}: this is not JSON ({error.msg}); {fix}") from None
         except (ValueError, RecursionError):
-            raise UserError(f"{name}:{line}: a number is too long, or lists are nested too deeply; {_FORM}") from None
+            raise UserError(
+                f"{name}:{line}: cannot read this JSON: a number is too long, or lists are nested too deeply; {_FORM}"
+            ) from None
         yield line, entry
         start = _skip(text, start)
     if is_array and start >= end:
@@ -91,8 +93,8 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
     word = _word(entry["type"])
     if word == "invoke" and process in running:
         raise UserError(
-            f"process {process} has an open transaction, so it cannot begin another; the history must first end the "
-            "open one (with an 'info' event, if the outcome is unknown)"
+            f"process {process} has an open transaction, but the history shows it beginning another. Add an event "
+            "that ends the first transaction; use the type 'info' if its outcome is unknown"
         )
     if process not in running:
         number = index if isinstance(index := entry.get("index"), int) else position

@@ -73,7 +73,7 @@ def is_judge(name: str, base: Path | None, actors: Sequence[str] = ()) -> bool:
     """
     found = roles.made(registry.load(name, base), repr(name))
     if not callable(found):
-        raise UserError(f"{name!r} cannot be called; {roles.FORMS}")
+        raise UserError(f"{name!r} cannot be called, so it cannot be used to check a test; {roles.FORMS}")
     roles.check_plain(found, repr(name))
     role = roles.declared_role(found, name)
     if role is None and not roles.looks_up_actors(found, actors):
@@ -125,7 +125,7 @@ def _users_judge(found: Any, name: str) -> Any:
     """Return the callable for a user's function or class. Raises `UserError` if the code cannot be a judge."""
     found = roles.made(found, f"the judge {name}")
     if not callable(found):
-        raise UserError(f"{name!r} cannot be called; {roles.FORMS}")
+        raise UserError(f"{name!r} cannot be called, so it cannot be used to check a test; {roles.FORMS}")
     roles.check_plain(found, f"the judge {name}")
     if roles.declared_role(found, name) == "invariant":
         raise UserError(_invariant_is_no_judge(name))
@@ -189,5 +189,7 @@ def _checked_model(found: Any, name: str) -> Model:
         roles.check_plain(getattr(model, method, None), f"`{method}` of the model {name!r}")
     for part in ("reads", "writes"):
         if not isinstance(functions := getattr(model, part), AbstractSet):
-            raise UserError(f"`{part}` of the model {name!r} is {roles.discard(functions)}; expected a set of names")
+            raise UserError(
+                f"`{part}` of the model {name!r} is {roles.discard(functions)}; expected a set of names of operations"
+            )
     return model

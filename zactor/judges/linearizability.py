@@ -119,10 +119,16 @@ def _check_results(model: Model, operations: Sequence[Operation]) -> None:
         except Exception:  # noqa: S112 - the search reports the error, if it ever makes this call in this state
             continue
         if inspect.isgenerator(part) or inspect.iscoroutine(part):
-            raise UserError(f"`partition` of {type(model).__name__} returned {roles.discard(part)}; expected a key")
+            raise UserError(
+                f"`partition` of {type(model).__name__} returned {roles.discard(part)}; expected a key that says "
+                "which part of the state the call uses, such as `call.key`"
+            )
         if not isinstance(result, tuple | list) or len(result) != 2 or _is_swapped(result, model.initial):
             found = f"`step` of {type(model).__name__} returned {roles.discard(result)} for '{call}'"
-            raise UserError(f"{found}; expected a pair: whether the answer is possible, and the next state")
+            raise UserError(
+                f"{found}; expected a pair: whether the answer is possible, and the next state, as in `return True, "
+                "state`"
+            )
 
 
 def _is_swapped(result: Sequence[object], initial: object) -> bool:

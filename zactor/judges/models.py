@@ -36,14 +36,22 @@ class Model(Protocol):
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
         """Apply `call` to `state`, and return the pair `(is_possible, next_state)`.
 
-        `is_possible` says whether a correct system in `state` could have given the call's recorded answer. An unknown
-        answer is always possible, because `call.answered` then returns True for any value. `next_state` is the state
-        after the call has taken effect.
+        Implement this method to tell the checker how a correct system behaves:
+
+        - `is_possible` says whether a correct system in `state` could have given the call's recorded answer.
+        - `next_state` is the state after the call has taken effect.
+
+        To get `is_possible`, compute the correct answer and pass it to `call.answered`. That method also returns True
+        for a call that never got an answer, so you need no special case for timeouts.
         """
         ...
 
     def partition(self, call: Call) -> Hashable:
-        """Return a value that identifies which independent part of the state the call uses, usually `call.key`."""
+        """Return the group to which this call belongs, usually `call.key`.
+
+        The checker judges each group of calls separately, with a state of its own. So calls that can affect each other
+        must be in the same group.
+        """
         ...
 
 
@@ -104,7 +112,10 @@ class Register(Keyed):
         return True, call.arguments[0]
 
     def states(self, call: Call) -> tuple[Any, ...] | None:
-        """Return `(value,)`, where `value` is what the register holds after this call."""
+        """Return the register's value after this call, as a tuple with one item.
+
+        This is the value that the call has read or written. The checker uses it to speed up its search.
+        """
         return (call.result if call.function == "read" else call.arguments[-1],)
 
     def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order

@@ -35,7 +35,10 @@ from zactor.judges.history import Call
 from zactor.plugins import registry
 
 NEVER = 1 << 62
-"""A timestamp later than all others. `SearchItem.end` has this value if it is unknown whether the call took effect."""
+"""A timestamp that is later than all others.
+
+It serves as the end time (`SearchItem.end`) of a call whose outcome is unknown, for example after a timeout.
+"""
 
 SLICE_STEPS = 1_000
 """The number of calls that a search tries between two pauses."""
@@ -57,19 +60,24 @@ Guard = Callable[[Any, AbstractSet[int]], bool]
 
 
 class CallFacts(NamedTuple):
-    """Hints from a model that help the checker to find a valid order of the recorded calls faster.
+    """Optional hints that make the check of a test's recorded calls faster. A model's method `shown` returns them.
 
-    The model derives the hints from the whole history. `contrary` and `absent` contain call ids. The other fields are
-    mappings whose keys are call ids.
+    The checker searches for an order of the calls that explains all their answers. It builds that order one call at a
+    time. Each hint saves it some attempts.
 
-    - `contrary` lists calls whose answers contradict each other. If there are any, the search fails at once.
-    - `absent` lists calls with an unknown outcome that the search can skip, because no valid order needs them.
-    - `guards` maps a call to a function that returns whether the call may come next. The function gets the current
+    Two fields are collections of call ids:
+
+    - `contrary`: calls whose answers contradict each other. If there are any, the search fails at once.
+    - `absent`: calls that the checker can skip, because their outcome is unknown and no valid order needs them.
+
+    The other fields are dicts, whose keys are call ids:
+
+    - `guards[id]` is a function that returns whether this call may come next. Its arguments are the model's current
       state, and the ids of the calls that are already in the order.
-    - `needs` maps a write to the state that must hold just before it.
-    - `makes` maps a write to the states that it can produce. States that no call has observed are left out. The search
-      uses these states instead of the result of the model's `states` method.
-    - `alike` maps a call to a substitute with the same visible effect, which the search uses instead.
+    - `needs[id]` is the state in which the model must be just before this write.
+    - `makes[id]` lists the states that this write can produce. List only states that some call has observed. For this
+      write, the checker uses your list instead of the model's method `states`.
+    - `alike[id]` is another `Call` with the same visible effect. The checker uses it in place of the recorded call.
     """
 
     contrary: Sequence[int] = ()
@@ -93,7 +101,8 @@ class SearchItem(NamedTuple):
     - `end` is the latest such time, or `NEVER` if the call may not have happened at all.
     - `only_reads` is true if the call never changes the state.
 
-    No two times in a history are equal. Only the special values `start=-1` and `end=NEVER` may occur more than once.
+    When you compare items, you can rely on all their start and end times being different. There are two exceptions:
+    several items may have `end=NEVER`, and several may have `start=-1`, which means before all other times.
     """
 
     id: int

@@ -50,8 +50,8 @@ def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str])
             )
         if operation.call.function in ("write", "put") and not operation.call.arguments:
             raise UserError(
-                f"operation {operation.id} is '{operation.call}', a write without a value; "
-                "pass the written value as its argument"
+                f"operation {operation.id} is '{operation.call}', a write without a value; pass the written value to "
+                "`invoke` when you record the operation"
             )
     sources: dict[int, int] = {}  # by the id of a read
     doubtful = 0

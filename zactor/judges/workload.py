@@ -74,7 +74,10 @@ class Workload(Actor):
 
     @on(interleave=True)
     async def work(self, message: Work) -> None:  # noqa: ARG002 - the message has no fields
-        """Call `run`. If `run` returns, log that the workload has finished."""
+        """Run your method `run`, and log that the workload has finished if that method returns.
+
+        The workload triggers this handler itself when it starts, so you do not need to call it.
+        """
         await self.run()
         _record(self, "info", FINISHED)
 

@@ -63,7 +63,8 @@ def add_cron_job(
     """
     if schedule.url.startswith(("file://", "local://")):
         raise UserError(
-            "--save-to: local files are lost when the launcher's pod ends; name a URL such as s3://backups/shop/"
+            "--save-to: cannot store backups in a local folder on Kubernetes: local files are lost when the "
+            "launcher's pod ends; name a URL such as s3://backups/shop/"
         )
     launcher = next(each for objects in files.values() for each in objects if each["kind"] == "Deployment")
     service = launcher["metadata"]["name"]

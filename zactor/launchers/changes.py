@@ -154,8 +154,9 @@ def check_moves(running: Topology, wanted: Topology, keeping: Collection[str]) -
     }
     if moves:
         raise UserError(
-            f"a node cannot be moved, since its state would stay behind: {', '.join(moves.values())}; "
-            f"leave it where it is, or bring {running.name} down and move its state folder first"
+            "a node cannot be moved to another host or folder, since its state would stay behind: "
+            f"{', '.join(moves.values())}; leave the node where it is, or bring {running.name} down and move the "
+            "node's state folder first"
         )
 
 
@@ -182,8 +183,8 @@ def renumbered(topology: Topology, numbers: Mapping[str, int]) -> Topology:
         number = numbers.get(process.name) or next(free, None)
         if number is None:
             raise UserError(
-                f"cannot add a process: this run has reached its limit of {len(used)} processes, including those that "
-                "were removed; bring the topology down and up"
+                f"cannot add a process: the topology has reached its limit of {len(used)} processes. Processes that "
+                "you have removed still count until the topology is restarted, so bring the topology down and up"
             )
         processes.append(msgspec.structs.replace(process, number=number))
     return topology.with_processes(processes)

@@ -320,8 +320,8 @@ class Control:
         consent = request.consent or NO_CONSENT
         if wanted.name != run.topology.name:
             raise UserError(
-                f"cannot apply the change to a different topology: this launcher runs {run.topology.name}, not "
-                f"{wanted.name}"
+                "cannot apply the change, because it is meant for a different topology: this launcher runs "
+                f"{run.topology.name}, not {wanted.name}"
             )
         if keeps_code(run.topology) and not keeps_code(wanted):  # from an older command
             wanted = with_code(wanted, "")

@@ -71,14 +71,19 @@ def launch(
         with zactor.launch("configs/quickstart.yaml") as client:
             print(client.ask("greeter", Greet(name="world")))
 
-    What your actors print, log and raise goes to standard error. With `inline`, `print` writes to its usual place. When
-    a node restarts, or has failed too often to be restarted, the logger `zactor.launch` logs a warning.
+    Everything that your actors print, log or raise appears on standard error. The exception is `inline=True`, with
+    which `print` still writes to standard output.
+
+    When a node restarts, or has failed too often to be restarted, the logger `zactor.launch` logs a warning.
 
     Args:
-        topology: A topology's file; a Python file with actors, such as `__file__`; one actor class; or a
-            `zactor.Topology`. A script that has its own actors calls `launch` under `if __name__ == "__main__":`.
-        inline: Run all nodes in a thread of this program: for a debugger, and for the classes of a notebook.
-        overrides: Changes such as `greeter.salutation=Hi`, as `--set` takes them.
+        topology: What to run: a topology file, a Python file with actors, one actor class, or a `zactor.Topology`. If
+            the actors are defined in the calling script, put the call under `if __name__ == "__main__":`. Pass
+            `__file__` to run all of them.
+        inline: Run all nodes in a thread of this program, instead of in separate processes. Use this with a debugger,
+            or if your actor classes are defined in a notebook.
+        overrides: A list of changes to the topology, such as `["greeter.salutation=Hi"]`. Each has the same form as a
+            value of the command-line option `--set`.
         folder: The folder for stored state, logs and recordings. By default it is `.zactor` beside the file, or in the
             current folder.
         timeout_s: The time in which all nodes must be ready.

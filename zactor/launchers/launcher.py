@@ -86,8 +86,9 @@ class Launcher:
         if topology.hosts and not is_inline(topology):
             if home.is_rehearsal:
                 raise UserError(
-                    "this state comes from `restore --rehearsal`, and a rehearsal cannot use the hosts of "
-                    f"{home.name}; start the rehearsal from its topology file"
+                    "this state was restored only as a test (`restore --rehearsal`), and such a rehearsal cannot use "
+                    f"the hosts of {home.name}; start the rehearsal from its topology file, which runs all nodes on "
+                    "this computer"
                 )
             engine = self._hosts = Hosts(topology, home.folder.parent, self._on_hosts, self._warn)
         self._custodian = StateCustodian(home)

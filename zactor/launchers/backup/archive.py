@@ -241,7 +241,7 @@ def read_save(folder: Path) -> tuple[SaveHead, list[SavedFile]]:
     files = [msgspec.convert(json.loads(line), SavedFile) for line in lines]
     for file in files:
         if leads_outside(file.path):
-            raise UserError(f"{path}: {file.path!r} points outside the backup")
+            raise UserError(f"{path}: cannot use this backup: the file path {file.path!r} points outside the backup")
     return head, files
 
 
@@ -303,7 +303,7 @@ class Replacement:
                 if path.is_symlink() or path.is_mount():
                     raise UserError(
                         f"{path} is a symbolic link or a mount point, so `restore` does not replace it; copy the "
-                        "files yourself"
+                        "backup's files into the state folder yourself"
                     )
         make_folder(self._home.folder)
         self._opened.enter_context(self._home.at_rest("being restored"))

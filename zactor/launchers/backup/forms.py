@@ -126,7 +126,10 @@ def check_kinds(head: SaveHead, state: Path, wanted: Topology) -> None:
             if stored is not None:
                 stored_class, version = stored
                 if not _can_take(instance, stored_class, version):
-                    raise UserError(f"{text}; to load that state, set version={version + 1} on the durable class")
+                    raise UserError(
+                        f"{text}; to load the saved state into the new class, set version={version + 1} on the "
+                        "durable class"
+                    )
         elif (state / name).exists():
             raise UserError(text)
 

@@ -316,8 +316,8 @@ def check_packages(url: str) -> None:
         return
     if url.rpartition("::")[2].startswith("memory://"):
         raise UserError(
-            f"a backup at {masked(url)} is only in memory, and is lost when this command ends; name a folder, or the "
-            "URL of permanent storage"
+            f"a backup at {masked(url)} would exist only in memory, and would be lost when this command ends; name a "
+            "folder, or the URL of permanent storage"
         )
     require_libraries(masked(url), "fsspec")
     import fsspec
@@ -370,8 +370,8 @@ def _reaching(what: str, url: str) -> Iterator[None]:
         raise Refused(f"{what}: {masked(str(problem), url)}") from None
     except NotImplementedError:
         raise Refused(
-            f"{what}: this kind of storage does not support streaming; give `-` instead of the URL, and pipe the "
-            "backup to or from another program"
+            f"{what}: this kind of storage does not support streaming, which zactor needs to transfer a backup; give "
+            "`-` instead of the URL, and pipe the backup to or from a program that can access this storage"
         ) from None
     except Exception as problem:
         reason = getattr(problem, "strerror", None) or f"{type(problem).__name__}: {problem}"

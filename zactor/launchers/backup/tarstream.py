@@ -143,7 +143,7 @@ def _unpack_member(member: tarfile.TarInfo, pieces: Iterator[bytes], name: str, 
     try:
         write_new(folder / member.name, pieces)
     except (FileExistsError, NotADirectoryError, IsADirectoryError):
-        raise UserError(f"{name} is not a backup: it has {member.name!r} twice") from None
+        raise UserError(f"{name} is not a backup: the archive contains the path {member.name!r} twice") from None
 
 
 def write_new(path: Path, pieces: Iterator[bytes]) -> None:

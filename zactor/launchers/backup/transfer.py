@@ -238,7 +238,10 @@ class RemoteState:
     def begin_job(self) -> None:
         """Wait until the host has accepted the request's `StateJob`. Raises `UserError` if its zactor is too old."""
         if self._begun() != TAKES_JOBS:
-            raise UserError(f"host {self._name}: its zactor is too old to move state; upgrade it")
+            raise UserError(
+                f"host {self._name}: its zactor is too old to move state (the stored data of a node); upgrade zactor "
+                "on that host"
+            )
 
     def end_job(self) -> StateJobResult:
         """Tell the host that no more files follow, and wait for the result of the `StateJob`."""

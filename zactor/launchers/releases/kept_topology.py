@@ -175,8 +175,8 @@ class _PresentSecrets:
                 return reader.value_of(tree, steps, environment)
         hint = f"pass it with --set {name}=@FILE"
         raise UserError(
-            f"cannot find the value of the secret {name}: releases do not store secrets, and the topology file no "
-            f"longer has this one; {hint}"
+            f"cannot find the value of the secret {name}: the topology file no longer has it, and releases (saved "
+            f"versions of the topology) do not store secrets; {hint}"
         )
 
     def _variable(self, process: Process, name: str) -> str:
@@ -190,8 +190,9 @@ class _PresentSecrets:
                 return str(tree.plain())
         if (value := self.environments.take(name)) is None:
             raise UserError(
-                f"the topology file no longer has env.{name}, which this release needs. The release did not store the "
-                f"value, since it may be a secret. Set the variable in your shell: export {name}=VALUE"
+                f"the topology file no longer has env.{name}, which this release (a saved version of the topology) "
+                "needs. The release did not store the value, since it may be a secret. Set the variable in your "
+                f"shell: export {name}=VALUE"
             )
         return value
 

@@ -386,7 +386,9 @@ class Agent:
         for name, content in order.files.items():
             path = (folder / name).resolve()
             if not path.is_relative_to(folder.resolve()):
-                raise UserError(f"{name} points outside the source folder")
+                raise UserError(
+                    f"cannot copy a source file to the host: the path {name} points outside the source folder"
+                )
             make_folders(path.parent)
             write_whole(path, content, durable=False, mode=0o700 if name in order.programs else 0o600)
         code = {name: content for name, content in order.files.items() if name.endswith(".py")}
@@ -411,6 +413,6 @@ def _check_fixed(fixed: Mapping[str, str]) -> None:
         if not os.path.isfile(name) or checksum(Path(name).read_bytes()) != wanted:
             found = "a different version of" if os.path.isfile(name) else "no"
             raise UserError(
-                f"its host has {found} {name}; use a path relative to the topology file, "
-                "so that zactor copies the file to the host"
+                f"the process cannot start, because its host has {found} {name}; use a path relative to the topology "
+                "file, so that zactor copies the file to the host"
             )

@@ -130,7 +130,7 @@ def check_apart(found: HostSurvey) -> None:
         other = first.setdefault(met.hand, name)
         if other != name:
             hint = "give each host a folder of its own, or set `ssh` for a host that is another computer"
-            raise UserError(f"hosts {other} and {name} share one folder; {hint}")
+            raise UserError(f"hosts {other} and {name} share one folder on the same computer; {hint}")
 
 
 def check_same(topology: Topology, found: HostSurvey, cluster: str) -> None:
@@ -151,7 +151,7 @@ def check_unswapped(topology: Topology, found: HostSurvey, with_state: Collectio
             host = topology.hosts[name]
             file = f"{host.folder or '~/.zactor'}/{topology.name}/{HOST_FILE}"
             raise UserError(
-                f"host {name}: {_swapped(host, met.host)}; if this really is host {name}, remove {file} there"
+                f"host {name}: {_swapped(host, met.host)}; if that computer really is host {name}, remove {file} there"
             )
 
 
