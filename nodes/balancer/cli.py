@@ -117,7 +117,9 @@ def _drain(worker: str, node: str | None, timeout: str, flags: TopologyFlags, *,
             if status.state != "draining":
                 raise
             late = f"{worker} has not finished {status.held} of its requests after {timeout}"
-            raise AskTimeout(f"{late}; the worker stays draining, and gets no new requests") from None
+            raise AskTimeout(
+                f"{late}; the worker stays draining: it can finish those requests, and gets no new requests"
+            ) from None
         return _outcome(await _status_of(client, broker, worker), is_draining=is_draining)
 
     async def work(client: AsyncClient, brokers: list[Ref[Any]]) -> None:
@@ -149,8 +151,8 @@ def _outcome(worker: WorkerStatus, *, is_draining: bool) -> str:
         return f"undrained, but gets no requests now: {reason}"
     if worker.state not in ("draining", "starting"):
         raise Refused(
-            f"{worker.name} disconnected while it was being drained; the worker will get requests again once it is "
-            "restarted"
+            f"cannot finish draining {worker.name}: it disconnected while it was being drained. If you restart this "
+            "worker, the balancer will send it requests again"
         )
     if not has_routing_id(worker.name):
         return "drained, but only until the worker or the balancer restarts: the worker has no routing id"

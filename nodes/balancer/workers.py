@@ -64,13 +64,14 @@ class Request(msgspec.Struct, eq=False):
     `Policy.pick` gets this object, which has these attributes:
 
     - `deadline_ns` is the time at which the client gives up, or 0 for never.
-    - `key` is a 64-bit hash of the message's first field. It is set only if the policy's `has_keys` is True.
-    - `is_patient` is true if the request is never dropped because of overload.
-    - `is_task` is true if the client has sent the request with its method `map`. Such a request is not dropped under
-      overload, and waits behind all other requests. If it fails, the balancer leaves the retry to the client.
-    - `is_job` is true if the balancer has accepted the request as a job, whose sender does not wait for the result.
-    - `is_declined` is true if a custom policy has picked no worker for the request, although all workers were idle.
-    - `is_late` is true if no available worker could have met the deadline. The request then waits for an idle worker.
+    - `key` is a 64-bit hash of the message's first field. To get it, set `has_keys = True` in your policy class.
+    - `is_patient` is true if the request may stay in the queue even when the balancer is overloaded.
+    - `is_task` is true if the request comes from `client.map`. Such a request waits behind all others, and is not
+      dropped under overload. If it fails, the client retries it, and the balancer does not.
+    - `is_job` is true if the request is a background job, whose sender does not wait for the result.
+    - `is_declined` is true if your `pick` has returned None for the request, although all workers were idle.
+    - `is_late` is true if the request would probably miss its deadline on every available worker. The balancer then
+      sends it only to a worker that is idle.
     - `tried` names the workers that have failed to handle the request, and `error` is the error to report.
     - `holders` is the number of workers that have the request now. `worker` is the last worker that it was sent to.
     - `asker`, `message` and `service` are for the balancer's own use.
@@ -107,21 +108,23 @@ class PoolWorker:
 
     - `name` is the worker's name, and `weight` is its value in the balancer's setting `weights`.
     - `held` is a dict of the unanswered requests, oldest first. It maps a request's id to `(request, sent_ns)`.
-    - `credit` is the maximum number of requests that the worker may have in flight. `says_credit` is true if the worker
-      or a setting has fixed that number.
-    - `execution_ns` is the estimated service time of a request, and is reliable once `is_measured` is true. The
-      estimate ignores errors and refusals.
-    - `answered`, `refusals` and `errors` count the requests that ended in each of these ways. `answered` includes the
-      refusals. `rate` is the number of answers in the last second, and `latencies` is a histogram in which each bucket
-      covers twice the time of the previous bucket.
-    - `failures_in_a_row` counts the errors, refusals and timeouts since the last real answer. `is_failing` is true if
-      this worker fails so much more often than the others that the fault must lie with the worker.
-    - `busy_ns` and `others` come from the worker's load reports. `busy_ns` is the time that the worker spends on one
-      message. `others` is the number of messages from other senders that wait at the worker.
+    - `credit` is the maximum number of unanswered requests that the worker may have.
+    - `says_credit` is true if `credit` was set by the worker or by a setting, rather than by the policy.
+    - `execution_ns` estimates how long the worker needs for one successful request. The estimate is reliable once
+      `is_measured` is true.
+    - `answered` counts the worker's answers, and `refusals` counts how many of those answers were refusals.
+    - `errors` counts the requests that ended with an error instead of an answer.
+    - `rate` is the number of answers in the last second.
+    - `latencies` is a histogram of the response times. Each bucket is twice as wide as the previous bucket.
+    - `failures_in_a_row` counts the errors, refusals and timeouts since the last successful request.
+    - `is_failing` is true if this worker fails far more often than the other workers.
+    - `busy_ns` is the time that the worker spends on one message, as reported by the worker itself.
+    - `others` is the number of messages in the worker's mailbox that did not come from this balancer.
     - `is_parallel` is true if the worker handles its requests concurrently, or in batches of `batch` requests.
-      `waits_for_batch` is true if the worker waits for more requests before it starts a batch that is not full.
-    - `left` is the number of the worker's threads that have kept running after their requests ended. Each such thread
-      takes the slot of one request. `is_stuck` is true if they take all slots.
+    - `waits_for_batch` is true if the worker waits for more requests before it starts a batch that is not full.
+    - `left` counts the worker's leftover threads, which are still running although their requests have ended. For each
+      such thread, the worker gets one request fewer at a time.
+    - `is_stuck` is true if there are so many leftover threads that the worker cannot get any request.
     """
 
     __slots__ = (
@@ -238,7 +241,8 @@ class PoolWorker:
     def is_well(self) -> bool:
         """Whether the worker is healthy enough to get requests.
 
-        A worker that is taking far longer than usual counts as unhealthy, unless it handles requests in parallel.
+        A worker that handles one request at a time also counts as unhealthy while its current request is taking far
+        longer than usual.
         """
         if self.ejected_until_ns or self.is_draining or self.is_stuck or not self.weight:
             return False
@@ -248,9 +252,11 @@ class PoolWorker:
     def free(self) -> int:
         """How many more requests the worker may be given now.
 
-        The attribute `credit` limits how many unanswered requests a worker may have. A worker that handles its requests
-        one after another reaches that limit gradually. When it is new or has recovered, its limit is 1, and each answer
-        raises the limit by 1.
+        The result is the worker's capacity minus its unanswered requests. Normally, the capacity is the attribute
+        `credit`.
+
+        A worker that handles one request at a time gets a slow start when it is new or has just recovered. Its capacity
+        begins at 1, and grows by 1 with each answer until it reaches `credit`.
         """
         if self.is_parallel:
             return self.credit - self.left - len(self.held)
@@ -297,11 +303,11 @@ class PoolWorker:
     def least_ns(self, request: Request, now_ns: int) -> float:
         """Estimate the shortest time in which the worker could answer `request`, including the wait in its queue.
 
-        The balancer uses this optimistic estimate to decide whether the request would miss its deadline. It adds up:
+        The balancer uses this optimistic estimate to decide whether the request would miss its deadline. The estimate
+        is the time for the worker's earlier requests, plus the time for `request` itself.
 
-        - The time that the worker needs for its earlier requests.
-        - The worker's usual time for one request. This part is left out if it exceeds the timeout of `request`, since
-          such a short timeout suggests an unusually quick request.
+        Normally, `request` is assumed to need the worker's usual time. But if the client chose a timeout shorter than
+        that, the client probably knows that the request is quick. Then only the earlier requests are counted.
         """
         is_quick = request.deadline_ns - request.arrived_ns < self.execution_ns
         own_count = 0 if is_quick else 1
@@ -377,9 +383,9 @@ class PoolWorker:
 class Workers:
     """The workers that serve one queue of the balancer. `Policy.pick` gets this object.
 
-    Use it as a sequence to get the available workers, in no particular order. A worker is available if it is healthy
-    and has a free slot. With the built-in policies that choose by speed or load, a worker is also unavailable for a
-    while after it has failed.
+    Use it like a list of the available workers, in no particular order. A worker is available if it is healthy and has
+    room for another request. Some built-in policies (those that choose by speed or load) also leave out a worker that
+    has failed recently.
 
     The object also has these attributes:
 

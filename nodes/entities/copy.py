@@ -633,8 +633,8 @@ class ShardCopy(CopyHost):
         source = self.parts.roster.source_of(message.lineage, envelope.sender)
         if not source:
             raise Refused(
-                f"cannot send rows to repair the requester's copy of the shard: {self.ref.name} does not belong to "
-                "the same replica group"
+                f"cannot help to repair a damaged replica of this shard: that replica asked {self.ref.name} for data, "
+                "but the two do not belong to the same replica group"
             )
         return await self.repair.give(message, source)
 

@@ -365,4 +365,7 @@ def _run(coroutine: Coroutine[object, None, T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
-    raise AssertionError("the coroutine was suspended, but reading an offline folder must never wait")
+    raise AssertionError(
+        "bug in zactor: the code that reads a state folder offline tried to await something, but it runs without an "
+        "event loop"
+    )

@@ -310,8 +310,8 @@ class BlockRepair:
         contents = {block: await reader.read(block) for block in table.blocks_of(span)}
         if table.file != file:
             raise Refused(
-                "cannot send rows to repair another replica: the shard's data file was replaced by a merge during "
-                "the read"
+                "cannot send rows to repair another replica: the data file of this replica was compacted and "
+                "replaced while the rows were being read"
             )
         for block, content in contents.items():
             if not block.is_lost and not block.is_in(content):

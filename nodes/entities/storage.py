@@ -116,8 +116,9 @@ class ShardStorage(RaftStorage):
             if sort != wanted_sort:
                 was = "with keyed=True" if sort == "keyed" else "without keyed=True"
                 raise UserError(
-                    f"{where} was written by a class {was}, but the class has changed since then; change `keyed` "
-                    "back, or give the node a new name to start with an empty state"
+                    f"cannot load {where}: it was written by a class {was}, but the class's option `keyed` has "
+                    "changed since then; change `keyed` back, or give the node a new name to start with an empty "
+                    "state"
                 )
             if shards != wanted:
                 raise UserError(

@@ -151,7 +151,7 @@ class NoRoom(Refused):
 
 
 class FileTooLarge(Refused):
-    """The file would have too many bytes, too many chunks, or too many separately written byte ranges."""
+    """The file would be too large, or would be stored in too many pieces (chunks, or overwritten byte ranges)."""
 
 
 class LeaseExpired(Refused):
@@ -207,7 +207,7 @@ class ReadOnly(Refused):
 
 
 class NotUpgraded(Refused):
-    """A metadata server or the client may be too old for a feature that the request needs.
+    """The request needs a newer feature of zactor; check that this client and all metadata servers are upgraded.
 
     Examples of such features are hard links, and modifying a file in place.
     """

@@ -33,7 +33,7 @@ def test_content_is_shared_once_all_replicas_are_upgraded_and_older_clients_read
         (place.folder / "old").write_bytes(OLD)
         zactor("fs put old /old")
         with Files("mixed") as files:
-            with pytest.raises(NotUpgraded, match="the leader runs an older version"):
+            with pytest.raises(NotUpgraded, match="metadata servers runs an older version"):
                 files.append(b"new", "/old")
             assert json.loads(zactor("fs du --json", ROOT).out) == {"path": "/", "size": len(OLD), "stored": len(OLD)}
         installation.install(ROOT)

@@ -18,17 +18,19 @@ class Policy:
 
     Override `pick`. To learn about events, such as a worker's answer, also override the matching `on_` methods.
 
-    The balancer creates an object of the class for each queue, without arguments. To remember something about a
-    worker, store any value in its attribute `cost`. Take time and randomness only from the methods' arguments `now_ns`
-    and `rng`, so that simulations and replays are reproducible.
+    The balancer creates one instance of your class for each queue, without arguments. To remember something about a
+    worker, store any value in `worker.cost`. For the time and for random numbers, use only the arguments `now_ns` and
+    `rng`, so that simulations and replays are reproducible.
 
-    A *serial* worker handles one request at a time. The class attribute `credit` limits how many unanswered requests
-    the balancer gives to such a worker. By default there is no limit, so requests wait at the workers. With a small
-    credit, requests wait at the balancer, and a slow worker delays only a few of them.
+    A *serial* worker handles one request at a time, and further requests wait in its mailbox. Set the class attribute
+    `credit` to limit how many unanswered requests such a worker may have; by default there is no limit. With a small
+    `credit`, most requests wait at the balancer, so few of them get stuck behind a slow worker.
 
-    The balancer checks the health of the workers for you. `pick` does not get a worker that was taken out of service
-    (ejected or drained). Nor does it get a serial worker that is taking far longer than usual. No method is called for
-    a worker whose weight is 0.
+    You need not check the health of workers. The balancer does not offer these workers to `pick`:
+
+    - A worker that the balancer or an operator has taken out of service.
+    - A serial worker whose current request is taking far longer than usual.
+    - A worker that has 0 in the balancer's setting `weights`. The `on_` methods are not called for it either.
 
     The balancer may send a request again, because the first worker has failed or is slow. In that case it chooses the
     worker itself: it does not call `pick`, but it still calls `on_sent`.

@@ -141,7 +141,10 @@ class StepLimiter(Actor, durable=True):
         ledger = self._take_ledger()
         if not ledger.pauses.is_paused(message.key):
             if message.key is not None and len(ledger.pauses.paused_keys()) >= PAUSED_KEYS_MAX:
-                raise Refused(f"{PAUSED_KEYS_MAX:,} keys are paused already; resume some, or pause the whole limit")
+                raise Refused(
+                    f"cannot pause another key of this `Limit` node: {PAUSED_KEYS_MAX:,} keys are paused already, "
+                    "which is the maximum; resume some keys, or pause the whole node"
+                )
             ledger.pauses.pause(message.key)
             self._announce(ledger, "limit_paused", message.key)
         return self._pause_of(ledger, message.key)

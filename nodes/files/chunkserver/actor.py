@@ -186,7 +186,10 @@ class FileServer(Actor):
             raise partial.given_up
         is_gone = files.partials.get(chunk) is not partial and self.sealed(chunk) is None
         if is_gone or partial.version != message.version:
-            raise StaleVersion(f"{self._store.name(chunk)} was deleted or reopened during this write")
+            raise StaleVersion(
+                f"cannot finish this write: {self._store.name(chunk)} was deleted or reopened by another request in "
+                "the meantime"
+            )
 
     @on(interleave=True)
     async def seal_chunk(self, message: SealChunk, envelope: Envelope) -> None:
@@ -318,8 +321,9 @@ class FileServer(Actor):
         size = self._store.location(message.chunk).size
         if message.offset % BLOCK_SIZE or message.offset > size or not 0 < message.size <= READ_SIZE:
             raise BadFrame(
-                f"cannot read {message.size} bytes at offset {message.offset}: the offset must be at the start of a "
-                "block of the chunk, and the size must be between 1 and the maximum read size"
+                f"cannot read {message.size} bytes at offset {message.offset} of a chunk: the offset or the size is "
+                "invalid. The offset must be a multiple of the block size, and lie within the chunk. The size must "
+                "be between 1 and the maximum read size"
             )
         return await self._store.read(message.chunk, message.offset, message.size)
 
@@ -331,8 +335,8 @@ class FileServer(Actor):
         size = sum(locations[chunk].size for chunk in message.chunks)
         if size > READ_SIZE or not all(location.segment for location in locations.values()):
             raise BadFrame(
-                "cannot read these chunks in one request: that works only for small chunks (those in segment files), "
-                f"and only up to {READ_SIZE} bytes in total"
+                "cannot read these chunks in one `ReadSmall` request: one of them was not stored as a small chunk, "
+                f"or they exceed {READ_SIZE} bytes in total; read each chunk with `ReadChunk`"
             )
         contents = await self._store.segments.contents(locations)
         return Piece(b"".join([contents[chunk] for chunk in message.chunks]), ())

@@ -122,8 +122,10 @@ class BindingGuard:
             raise WrongVolume(self.refusal)
         if volume != self.binding.volume:
             raise WrongVolume(
-                f"{self._name} keeps chunks of volume {self.binding.volume:016x}, not of {volume:016x}: "
-                "bring back the state of its metadata server, or give the server an empty folder"
+                f"the file server {self._name} and its metadata server belong to different file systems: the file "
+                f"server's data has the volume id {self.binding.volume:016x}, but the metadata server expects "
+                f"{volume:016x}. Restore the metadata server's original state, or give the file server an empty "
+                "folder"
             )
 
     def check_fence(self, message: Survey | DropChunks | SetAside) -> None:

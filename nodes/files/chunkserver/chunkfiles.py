@@ -141,13 +141,16 @@ class ChunkFiles:
             raise MissingChunk(f"{self._name(chunk)} is sealed (its upload has finished), so it cannot be written")
         is_new = offset == 0 and (partial is None or version > partial.version)
         if not is_new and (partial is None or partial.version != version or partial.checksums is None):
-            raise MissingChunk(f"{self._name(chunk)} is not open for writing at version {version}; reopen it")
+            raise MissingChunk(
+                f"cannot write data: {self._name(chunk)} is not open for writing at version {version}; reopen it"
+            )
         there = 0 if is_new or partial is None else partial.size
         if offset != there or offset % BLOCK_SIZE or not 0 < size <= FRAME_SIZE or offset + size > CHUNK_SIZE_MAX:
             raise BadFrame(
-                f"cannot write to {self._name(chunk)}: got {size} bytes for offset {offset}, and the chunk has "
-                f"{there} bytes. A write must start at the end of the chunk, on a block boundary. It must have 1 to "
-                f"{FRAME_SIZE} bytes, and must not grow the chunk beyond {CHUNK_SIZE_MAX} bytes"
+                f"cannot write to {self._name(chunk)}: a write of {size} bytes at offset {offset} breaks one of these "
+                f"rules. (1) The offset must equal the chunk's current size, {there} bytes. (2) The offset must be a "
+                f"multiple of the block size. (3) A write must have 1 to {FRAME_SIZE} bytes. (4) The chunk must not "
+                f"grow beyond {CHUNK_SIZE_MAX} bytes"
             )
         wrong = bad_block(content, checksums)
         if wrong is not None:
@@ -183,10 +186,13 @@ class ChunkFiles:
         if version < partial.version:
             raise self._stale(partial, version)
         if version > partial.version or partial.checksums is None:
-            raise MissingChunk(f"{self._name(chunk)} is not open for writing at version {version}; reopen it")
+            raise MissingChunk(
+                f"cannot finish the upload: {self._name(chunk)} is not open for writing at version {version}; reopen it"
+            )
         if size != partial.size:
             raise BadFrame(
-                f"{self._name(chunk)} cannot be sealed: it has {partial.size} bytes, but the writer expects {size}"
+                f"cannot finish the upload of {self._name(chunk)}: it has {partial.size} bytes, but the writer "
+                f"expects {size}"
             )
         if seal_crc(partial.checksums) != crc:
             raise Corrupt(
@@ -206,7 +212,9 @@ class ChunkFiles:
             await self._disk.write(partial.file, size, write_footer(chunk, size, checksums))
             await self._disk.synced()
             if self.partials.get(chunk) is not partial:
-                raise MissingChunk(f"{self._name(chunk)} was dropped while it was being sealed")
+                raise MissingChunk(
+                    f"cannot finish the upload: {self._name(chunk)} was deleted while its data was being synced to disk"
+                )
             # Sync before the rename, so that a crash leaves a complete chunk under this name, or no such file.
             location = ChunkLocation(size, seal_crc(checksums))
             renamed = self._disk.rename(partial.file, str(SealedName(chunk, size, location.crc)))
@@ -253,7 +261,8 @@ class ChunkFiles:
         await self._disk.sync_folder()
         if self.partials.get(chunk) is not partial or partial.version != version:
             raise StaleVersion(
-                f"{self._name(chunk)} was deleted, or reopened with another version, during this request"
+                f"cannot resume the upload: {self._name(chunk)} was deleted, or reopened by another request, in the "
+                "meantime"
             )
         partial.checksums = checksums
         return partial
@@ -268,7 +277,10 @@ class ChunkFiles:
         while offset < size:
             content = await read_surely(self._disk, file, offset, min(READ_SIZE, size - offset))
             if not content:
-                raise MissingChunk(f"{file} ends at {offset} bytes; it should have {size}")
+                raise MissingChunk(
+                    f"cannot resume the upload: the partly uploaded file {file} ends at {offset} bytes; it should "
+                    f"have {size}"
+                )
             # After a failed sync and a restart, these bytes may be only in the page cache, and be marked as clean
             # ("fsyncgate"). Writing the bytes again makes them part of the next sync.
             await self._disk.write(file, offset, content)

@@ -406,7 +406,10 @@ class SegmentStore:
         for number, entries in found.items():
             listed = sum(entry.record_size for entry in entries if self._is_needed(number, entry))
             if listed < self._usage.segments[number].needed:
-                raise Corrupt(f"the list of records in {SegmentName(number)} on {self._actor.ref.name} is incomplete")
+                raise Corrupt(
+                    f"cannot compact the data file {SegmentName(number)} on {self._actor.ref.name}: the list of the "
+                    "chunks in that file is incomplete"
+                )
         merged = SegmentName(run[0], "merged")
         copied: list[MergedRecord] = []
         try:
@@ -416,7 +419,8 @@ class SegmentStore:
                 await self._read_back(str(merged), written)
             if not self._usage.are_whole(run):
                 raise Corrupt(
-                    f"{SegmentName(run[0])} cannot be merged, since a damaged record was found during the merge"
+                    f"cannot compact the data file {SegmentName(run[0])}: a damaged chunk was found during the "
+                    "compaction"
                 )
         except (DiskFull, Corrupt):
             await self._disk.remove(str(merged))

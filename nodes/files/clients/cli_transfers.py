@@ -96,7 +96,8 @@ async def _put_file(files: FilesClient, local: str, path: str, options: CopyOpti
         elif os.fstat(source.fileno()).st_size <= status.st_size:  # a file that has grown is taken for a log
             raise OSError(
                 errno.EBUSY,
-                f"the source changed while it was read, so {path} may end with a mix of old and new bytes",
+                f"the source changed while it was read, so the data that was appended to {path} may be a mix of the "
+                "source's old and new bytes",
                 local,
             )
 

@@ -97,20 +97,30 @@ class FilesClient:
 
     Outside an actor, get a client from `AsyncFiles`. In an actor, create the client in `on_start`:
 
-        self._files = FilesClient(self, self.files)  # the link `files: Replicated`
+        self._files = FilesClient(self, self.files)  # `files: Replicated` is a link to the metadata servers
         await self._files.put(b"hello", "/notes/a.txt", parents=True)
         content = await self._files.read("/notes/a.txt")
 
-    Paths are absolute. A request without an answer is retried for 30 s. If an actor opens a file with `open` and then
-    does not read for a while, it must call `renew` to keep the client's session alive.
+    Paths are absolute. A request without an answer is retried for 30 s.
+
+    The servers end the session of a client that is silent for too long. So if your actor has a file open but is not
+    reading it, call `renew` regularly.
+
+    `level` says how up to date the metadata (such as names and sizes) must be when you read it:
+
+    - `linearizable`: you see every finished change. This needs the metadata servers to have a leader.
+    - `bounded`: you may miss the changes of the last `bound_s` seconds. Without a leader, reads work for at most that
+      long.
+    - `session`: you see at least what this client has seen before. This works without a leader.
+    - `eventual`: the metadata may be of any age. This works without a leader.
+
+    If somebody replaces a file while you read it, `linearizable` lets you finish reading the old content. At the other
+    levels, the read may raise `Replaced`.
 
     Args:
         door: The actor or the `AsyncClient` that sends the requests.
         metadata: The metadata server, or all of its replicas.
-        level: How fresh the metadata must be: `linearizable`, `bounded`, `session` or `eventual`. At `linearizable`,
-            you can finish reading a file even if somebody replaces it meanwhile. At the other levels, such a read may
-            raise `Replaced`. If the metadata servers lose their leader, `session` and `eventual` keep working, and
-            `bounded` works for at most `bound_s` seconds.
+        level: One of the four levels above.
         bound_s: How many seconds out of date the metadata may be at the level `bounded`.
 
     Raises:
@@ -165,22 +175,24 @@ class FilesClient:
     ) -> Stat:
         """Store a file atomically, and return its `Stat` once the data has been written to disk.
 
-        The file is split into chunks, and file servers store copies of each chunk. If servers fail during the call, the
-        call continues with the remaining copies. If all copies of a chunk are lost, the call must read that data again,
-        which works only if `source` supports `seek`.
+        The file is split into chunks, and each chunk is stored on one or more file servers. If some of those servers
+        fail, the upload continues on the others. If all of them fail, the client must send the chunk again, which works
+        only if `source` supports `seek`.
 
         Args:
-            source: Bytes, a binary file, or a plain or async iterator of bytes. If an async iterator has to wait
-                seconds for its data, it must yield `b""` now and then, to keep the put alive.
+            source: Bytes, a binary file, or a plain or async iterator of bytes. An async iterator that has no data for
+                several seconds must yield `b""` now and then, or the upload expires.
             path: The name of the file.
             size: The number of bytes, if it is known. A file that does not fit is then refused before it is sent.
             mode: The permissions. By default, a replaced file keeps its permissions, and a new file gets 0o644.
             replace: Whether an existing file is replaced.
-            attributes: Up to 4 KiB of names and values, which `stat` returns. The client reads this mapping only after
-                the end of `source`. So your source can still add an attribute, such as a hash of the content.
-            expected: If given, replace the file only if its current `Stat.inode` has this value.
+            attributes: Your own metadata for the file: up to 4 KiB of names and values, which `stat` returns. You may
+                add to this mapping until `source` is exhausted, for example to store a hash of the content.
+            expected: The version (`Stat.inode`) that the existing file must have. Use it to avoid overwriting somebody
+                else's change.
             parents: If True, create missing parent folders. Such a folder is removed automatically when it becomes
-                empty. Instead of True, you may pass the path of an existing folder, to create folders only below it.
+                empty. You may also pass a path: with `parents="/a"`, `/a` must exist, and only folders inside it are
+                created.
             mtime_ns: The modification time, in nanoseconds since 1970. The default is the current time.
             progress: A function that gets the number of bytes stored so far.
 
@@ -272,11 +284,11 @@ class FilesClient:
     ) -> Stat:
         """Copy the file `source` to `path` atomically, and return the `Stat` of the copy.
 
-        The two files share their stored content, so no data is transferred. The arguments `mode` and `attributes`
-        default to the values of the original file. Its extended attributes (see `set_xattrs`) are always copied.
+        The two files share their stored content, so no data is transferred. The copy gets the original's `mode` and
+        `attributes`, unless you pass other values. Whatever was set with `set_xattrs` is always copied.
 
-        `source` is a path, or a `Part` with a path and an inode. With a `Part`, the file is copied only if its current
-        version (`Stat.inode`) matches. The other arguments are those of `put`.
+        `source` is usually a path. To copy the file only if it has not changed since you got its `Stat`, pass
+        `Part(source_path, stat.inode)` instead. The other arguments are those of `put`.
 
         Raises:
             IsAFolder: The source or `path` is a folder.
@@ -301,9 +313,11 @@ class FilesClient:
     ) -> Stat:
         """Concatenate files into a new file at `path` atomically, and return its `Stat`. No data is copied.
 
-        `parts` are the paths of the files, in order. To require a certain version of a file, pass a `Part` in place of
-        its path. The original files are removed. One of the parts may be `path` itself. The other arguments are those
-        of `put`.
+        `parts` are the paths of the files to join, in order. These files are removed, since their data now belongs to
+        the new file. For example, `compose(["/a", "/b"], "/a")` appends `/b` to `/a`, and removes `/b`.
+
+        To make sure that a file has not changed since you got its `Stat`, list it as `Part(its_path, stat.inode)`. The
+        other arguments are those of `put`.
 
         Raises:
             BadCommit: `parts` lists a file twice, or combines the result of an earlier `compose` with other files.
@@ -351,14 +365,17 @@ class FilesClient:
             return reader.stat
 
     async def open(self, path: str, *, pin: bool = True) -> Reader:
-        """Open the present version of a file for reading. That version stays readable until you close the reader.
+        """Open the current version of a file for reading, and return a `Reader`.
 
             async with await files.open("/video.mp4") as reader:
                 head = await reader.read(0, 1024)
 
-        By default the reader *pins* the version: the servers keep its data even if the file is replaced or removed.
-        Without a pin, reading such a file raises `Replaced`. A pin costs two writes on the metadata servers, which you
-        can avoid with `pin=False`. A client with a read-only access key cannot pin files.
+        By default, the version is *pinned*: you can read it until you close the reader, even if somebody replaces or
+        removes the file meanwhile. Without a pin, your reads may then raise `Replaced`. There is no pin if:
+
+        - You pass `pin=False`, which saves two writes on the metadata servers.
+        - The client's `level` is not `linearizable`.
+        - The client has a read-only access key.
         """
         if pin and self._metadata.level == "linearizable":
             with suppress(Forbidden):  # a pin is a change, which the right `read` does not allow
@@ -402,8 +419,9 @@ class FilesClient:
 
         This does not read the file's data. Raises `IsAFolder` if `path` is a folder.
 
-        Chunks are the pieces in which a file is stored. If a program has overwritten parts of the file in a mounted
-        folder, some bytes of the chunks may be obsolete. The result's attribute `ranges` then lists the bytes in use.
+        Chunks are the pieces in which a file is stored. If a file was partly overwritten through a mounted folder, its
+        chunks may still contain the old bytes. The result's attribute `ranges` then says which parts of the chunks make
+        up the current file.
         """
         return await self._metadata.content(path)
 
@@ -468,11 +486,11 @@ class FilesClient:
         The paths are called keys. The page has at most `limit` keys, which begin with `prefix` and sort after `after`.
         If the page's attribute `more` is true, call again with the last key as `after`.
 
-        `delimiter` groups keys into folders. For example, with `delimiter="/"`, the keys `a/x` and `a/y` are listed as
-        a single folder. Only a delimiter that comes after `prefix` counts.
+        Pass `delimiter="/"` to list only one level. For example, with `prefix="a/"`, the keys `a/b/x` and `a/b/y` are
+        then listed as a single folder.
 
-        A key is always valid UTF-8. Invalid bytes and control characters are replaced by private-use characters of
-        Unicode, as in the S3 gateway.
+        If a file name has control characters or invalid UTF-8, its key has Unicode private-use characters in their
+        place. zactor's S3 gateway shows such names in the same way.
         """
         query = GetKeys(path, prefix.encode(), after.encode(), delimiter.encode(), limit, is_complete=True)
         return await self._metadata.query(query, Page)
@@ -684,8 +702,10 @@ class FilesClient:
 
         `Files` and `AsyncFiles` call this method for you every 2 s.
 
-        The call also frees the disk space of cancelled uploads. A client reserves space in advance for uploads of small
-        files; if the client is idle, that space is freed too.
+        The call also frees disk space that the client no longer needs:
+
+        - The space of cancelled uploads.
+        - If the client is idle, the space that it had reserved for future uploads of small files.
         """
         await self._metadata.renew()
         await self._small_files.rest()

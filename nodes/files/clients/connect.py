@@ -94,9 +94,11 @@ class Files:
             files.put(b"hello", "/notes/a.txt", parents=True)
             print(files.read("/notes/a.txt"), [item.name for item in files.list("/notes")])
 
-    Several threads may use the client at once. The client has a background thread, in which it reads your `source`,
-    writes to your `sink` and calls your `progress` function. Where `FilesClient` has a method of the same name, the two
-    have the same arguments and errors. The attribute `topology` is the name of the topology.
+    The methods have the same arguments and errors as the async methods of the same names in `FilesClient`. The
+    attribute `topology` is the name of the topology.
+
+    Several threads may use the client at once. Transfers run in a background thread. So if you pass a file object or a
+    `progress` function to `put` or `get`, it is used from that thread.
 
     Args:
         topology: The name or the file of the topology. You may omit it if only one topology is running.
@@ -401,9 +403,10 @@ class Files:
     ) -> trees.TreeReport:
         """Download the file or folder `path` to the local path `local`, preserving links and permissions.
 
-        Return a report, as `copy_tree` does. With `resume=True`, skip the files that already exist locally with the
-        same size and checksum. To continue an interrupted download in the middle of a file, pass `resume=True` in both
-        the first attempt and the retry.
+        Return a report, as `copy_tree` does. `resume=True` has two effects:
+
+        - Files that already exist locally with the same size and checksum are skipped.
+        - A partly downloaded file is continued where it stopped, if the interrupted call also had `resume=True`.
         """
         return self.run(lambda files: trees.get_tree(files, path, local, resume=resume, progress=progress))
 

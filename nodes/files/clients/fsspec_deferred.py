@@ -99,7 +99,8 @@ class DeferredCalls:
             text = f"this transaction writes {files[0]}, so the call could mean the old file or the new one"
             raise OSError(
                 errno.EBUSY,
-                f"cannot use this path as a source: {text}; make the call before the write, or after the transaction",
+                f"cannot use this path as a source: {text}; make the call before you write that file, or after the "
+                "transaction has ended",
                 source,
             )
         if not will_exist and (not exists or self.removes(source)):

@@ -294,7 +294,7 @@ def _run_without_loop(work: Coroutine[Any, Any, T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
-    raise AssertionError("a blocking transfer must not await anything")
+    raise AssertionError("bug in zactor: a file transfer tried to await something, but it runs without an event loop")
 
 
 class _BlockingNames:

@@ -283,7 +283,9 @@ class MetadataClient:
             except (NotLeader, Unavailable):
                 raise
             except Refused:
-                raise NotUpgraded(f"{need}: the leader runs an older version, so upgrade it") from None
+                raise NotUpgraded(
+                    f"{need}: the leader of the metadata servers runs an older version of zactor, so upgrade it"
+                ) from None
             if not obstacle:
                 return
             await retries.pause(NotUpgraded(f"{need}: {obstacle}"))

@@ -215,7 +215,10 @@ class TransferPlanner:
             return await self._targets.place(pair.target, False), existing
         behind = await behind_link(self._targets, pair.target)
         if behind is None:
-            raise NotFound(f"{pair.target} is a broken link, so {pair.source} is left out; remove the link")
+            raise NotFound(
+                f"the target {pair.target} is a broken link, so {pair.source} is left out; remove the link, and try "
+                "again"
+            )
         return await self._targets.place(pair.target, True), behind
 
     def _claim_parent_folders(self, target: str, pair: TransferPair) -> None:
@@ -225,8 +228,8 @@ class TransferPlanner:
             earlier = self._written_by.get(folder)
             if earlier is not None and earlier.found.kind != "folder":
                 raise NotAFolder(
-                    f"cannot create {pair.target}: its parent {folder} must be a folder, but the same operation puts "
-                    f"the file {earlier.source} at that path"
+                    f"cannot create {pair.target}: {folder} would have to be both a folder and a file, since it is "
+                    f"also the target of the file {earlier.source}; change one of the two targets"
                 )
             self._parent_folders.add(folder)
             folder = folder.rpartition("/")[0]
@@ -283,8 +286,8 @@ class TransferPlanner:
             )
         if self._verb != "copy" and read_by != NEVER and not self._merges(step.found):
             raise BadPath(
-                f"{step.source} is moved twice in one operation, but can have only one target; to get it at "
-                f"{step.target} too, copy it there before the move"
+                f"{step.source} is moved twice in one operation, but a file can be moved to only one place. If you "
+                f"also need it at {step.target}, copy it there before the move"
             )
 
     async def _check_existing(self, step: TransferStep, existing: Stat | LocalStat | None) -> None:
@@ -305,12 +308,14 @@ class TransferPlanner:
             link = source if kind == "link" else target
             file = target if kind == "link" else source
             raise AlreadyExists(
-                f"cannot copy over the existing target: {link} is a link, but {file} is not; remove {target}, or give "
-                "another target"
+                f"a copy cannot replace a file with a symbolic link, or a link with a file: {link} is a link, but "
+                f"{file} is not; remove {target}, or give another target"
             )
         leads_somewhere = kind == "link" and await behind_link(self._sources, source) is not None
         if leads_somewhere and await self._sources.place(source, True) == target:
-            raise AlreadyExists(f"{source} is a link to {target}, and would replace the file that it points to")
+            raise AlreadyExists(
+                f"cannot replace a file with a link to itself: {source} is a link to {target}; give another target"
+            )
 
     async def _entry_candidates(self, step: TransferStep, existing: Stat | LocalStat | None) -> list[_Candidate]:
         """Return the entries of a source folder, each with its target, in reverse order for the stack in `add`."""

@@ -65,7 +65,9 @@ def read_archive(source: Readable) -> Iterator[ArchiveItem]:
         raise DamagedArchive(f"there is more data after the end mark at byte {end}: {hint}")
     is_from_save = f" comment={WRITER}".encode() in reader.global_records
     if is_from_save and reader.position % RECORD_SIZE:
-        raise DamagedArchive(f"its end mark is incomplete: the archive stops after {reader.position} bytes")
+        raise DamagedArchive(
+            f"the end-of-archive marker is incomplete: the archive stops after {reader.position} bytes"
+        )
 
 
 def sealed(headers: bytes) -> bytes:

@@ -97,8 +97,8 @@ class RequestsById:
         """Raise `LockLost` or `OtherEra` unless the state is what the sender of a change counts on."""
         if guard.lock_session and (guard.lock_session, guard.lock_era) != (session, self._superblock.era):
             raise LockLost(
-                "the mount has lost its locks: it did not contact the metadata server for too long, or the file "
-                "system was restored"
+                "this mounted folder has lost its file locks. Either it could not reach the metadata server for too "
+                "long, or the file system was restored"
             )
         self._check_era(guard.era)
 
@@ -227,7 +227,10 @@ class RequestsById:
         if change.place is not None:
             resolved = self._free_place(change.place)
             if not ROOT < change.id < self._superblock.next_inode or change.id in self._tables.keys_by_id:
-                raise BadCommit(f"the file id {change.id} was not reserved, or is already in use")
+                raise BadCommit(
+                    f"cannot create a file with the id {change.id}: the id is already in use, or was not reserved at "
+                    "the metadata server first"
+                )
             return resolved, Facts(time_ns, change.id)
         resolved, inode = self._find(change.id)
         name = resolved.name.decode()

@@ -7,7 +7,8 @@ OLD_REFUSALS = {
     "invalid request to append: it must name an existing file, and the uploaded data to add": (
         "an append needs a put, and a file that exists"
     ),
-    "the file id {} was not reserved, or is already in use": "{} is no reserved id",
+    "cannot create a file with the id {}: the id is already in use, or was not reserved at the metadata server "
+    "first": "{} is no reserved id",
     "{} is not a regular file": "{} is no regular file",
     "the requested version of file {} no longer exists": "the file {} has no such version any more",
     "{} already exists": "there is a {} already",
@@ -46,13 +47,14 @@ OLD_REFUSALS = {
     "too many uploads in progress: a session can have at most {}; finish or cancel some": (
         "a session has at most {} puts in flight; commit or abandon some"
     ),
-    "{} bytes exceed a file's limit of {} chunks of {} bytes": "{} bytes are more than {} chunks of {}",
-    "the file is too large: the limit is {} chunks of {} bytes": "a file has at most {} chunks of {} bytes",
-    "cannot assign new file servers to a chunk: chunk {} of inode {} {}, but the request is for version {}": (
-        "chunk {} of inode {} {}, not at {}"
+    "cannot store a file of {} bytes: a file can have at most {} chunks of {} bytes each": (
+        "{} bytes are more than {} chunks of {}"
     ),
-    "cannot assign new file servers to a chunk: the request's `keep` may only list the chunk's current servers, "
-    "which are {}": "the chain is {}; keep some of these",
+    "the file is too large: the limit is {} chunks of {} bytes": "a file has at most {} chunks of {} bytes",
+    "cannot assign new file servers to chunk {} of inode {}: the chunk {}, but the request expects it to be at "
+    "version {}": "chunk {} of inode {} {}, not at {}",
+    "cannot assign new file servers to a chunk: the request's field `keep` names a server that is not assigned "
+    "to the chunk. The chunk's servers are {}": "the chain is {}; keep some of these",
     "cannot finish the upload: chunk {} has {} bytes; expected {} (the last chunk may be smaller, but not empty)": (
         "chunk {} has {} bytes; all but the last have {}, none has 0"
     ),
@@ -72,29 +74,32 @@ OLD_REFUSALS = {
         "{} has the store {}, and had {} before; give it the folder that it had, or an empty one"
     ),
     "there is no file server {}, or it has never connected": "no file server {} ever reported",
-    "the file was removed or changed while its parts were being merged": (
+    "cannot merge the appended pieces of a file into one chunk: the file was removed or changed in the meantime": (
         "the file has gone, or no longer has these parts"
     ),
     "{} would have {} bytes, but the limit is {}": "{} would have {} bytes; a file has at most {}",
     "the file was modified while its chunks were being merged": "the file has been written since the join began",
     "the file was removed or replaced": "the file has gone, or was replaced",
-    "cannot modify the file in place: the request sets `is_append`, or keeps too many bytes. It keeps {} bytes, "
-    "which must fit in both the old size ({}) and the new size ({})": (
+    "cannot modify the file in place: the request must not set `is_append` (the request has kept_size={} and "
+    "size={}; the file has {} bytes)": "a file of {1} bytes cannot keep {0} of {2}, or be an append",
+    "cannot modify the file in place: the request asks to preserve the first {} bytes, but the file is shorter "
+    "than that before or after the change (before: {} bytes, after: {} bytes)": (
         "a file of {2} bytes cannot keep {0} of {1}, or be an append"
     ),
     "cannot modify the file in place: the range at offset {} overlaps the previous range, or ends past the file "
     "size {}": "the span at {} overlaps the one before, or ends behind {}",
-    "the written ranges do not add up to the {} bytes that were uploaded": (
-        "the spans do not add up to the {} bytes of the put"
-    ),
+    "cannot modify the file in place: {} bytes were uploaded, but the byte ranges to be written add up to a "
+    "different size": "the spans do not add up to the {} bytes of the put",
     "the file system already has the volume id {}, which cannot be changed": (
         "this is the volume {}; it cannot become another one"
     ),
     "invalid chunk size {}: it must be a multiple of {} up to {}": (
         "a chunk size of {}; it must be a multiple of {} up to {}"
     ),
-    "cannot upgrade the metadata to format {}: this server can upgrade only to format {}, and only after the "
-    "earlier upgrade that gives each file an id": "format {} cannot be allowed; format {} can, once ids are allowed",
+    "cannot upgrade the metadata to format {}. Either this is not the format that this server supports ({}), or "
+    "an earlier upgrade, which gives each file an id, has not run yet": (
+        "format {} cannot be allowed; format {} can, once ids are allowed"
+    ),
     "the folder {} in the path {} does not exist": "there is no {} in the path {}",
     "{} goes through more than {} symbolic links": "{} leads over more than {} symbolic links",
     "{} is read-only, like everything in {}; copy files out with zactor fs cp, or remove a snapshot "
@@ -145,10 +150,13 @@ OLD_REFUSALS = {
     "client to zactor 0.6 or later to read it": (
         "{} was written in place; upgrade this client to zactor 0.6 or later to read it"
     ),
-    "the mount has lost its locks: it did not contact the metadata server for too long, or the file system was "
-    "restored": "the mount has lost its locks: it was silent for too long, or the files were restored",
-    "cannot write to {}: the file would consist of more than {} chunks or separately written byte ranges, which "
-    "is the limit; write to another file": "{} would have more than {} chunks or ranges; write to another file",
-    "cannot move chunk {} of inode {}: the chunk is not on {} any more": "chunk {} of inode {} is not on {} any more",
+    "this mounted folder has lost its file locks. Either it could not reach the metadata server for too long, "
+    "or the file system was restored": (
+        "the mount has lost its locks: it was silent for too long, or the files were restored"
+    ),
+    "cannot write to {}: the file would be too fragmented, with more than {} separately stored ranges; write to "
+    "another file": "{} would have more than {} chunks or ranges; write to another file",
+    "cannot move chunk {} of inode {}: the request expects the chunk on the file servers {}, but the chunk has "
+    "been moved or deleted": "chunk {} of inode {} is not on {} any more",
 }
 """Maps each present text to its old text; see `zactor.replication.old_wording`."""

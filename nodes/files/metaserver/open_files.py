@@ -95,7 +95,10 @@ class Writes:
         for size in sizes:
             chunks = -(-(size or 0) // chunk_size)
             if chunks > CHUNKS_MAX:
-                raise FileTooLarge(f"{size} bytes exceed a file's limit of {CHUNKS_MAX} chunks of {chunk_size} bytes")
+                raise FileTooLarge(
+                    f"cannot store a file of {size} bytes: a file can have at most {CHUNKS_MAX} chunks of "
+                    f"{chunk_size} bytes each"
+                )
             total += footprint(size or 0) + chunks * footprint(0)
         if not fits(rooms, total, copies):
             raise self._servers.no_room(copies, total)
@@ -137,15 +140,15 @@ class Writes:
         if place is None or place.version != change.version:
             at = "was not allocated" if place is None else f"is at version {place.version}"
             raise StaleVersion(
-                f"cannot assign new file servers to a chunk: chunk {change.index} of inode {change.inode} {at}, but "
-                f"the request is for version {change.version}"
+                f"cannot assign new file servers to chunk {change.index} of inode {change.inode}: the chunk {at}, but "
+                f"the request expects it to be at version {change.version}"
             )
         wanted = {self._servers.number(name) for name in change.keep}
         keep = tuple([number for number in place.servers if number in wanted])
         if len(keep) != len(wanted):
             raise StaleVersion(
-                "cannot assign new file servers to a chunk: the request's `keep` may only list the chunk's current "
-                f"servers, which are {', '.join(self._servers.names(place.servers))}"
+                "cannot assign new file servers to a chunk: the request's field `keep` names a server that is not "
+                f"assigned to the chunk. The chunk's servers are {', '.join(self._servers.names(place.servers))}"
             )
         avoid = [self._servers.numbers[name] for name in change.avoid if name in self._servers.numbers]
         room = place.reserved

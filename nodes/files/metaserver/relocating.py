@@ -31,7 +31,8 @@ def relocate(namespace: Namespace, change: op.Relocate) -> None:
     chunks = list(chunks_of(file)) if file is not None else []
     if file is None or change.index >= len(chunks) or chunks[change.index].servers != old_servers:
         raise StaleVersion(
-            f"cannot move chunk {change.index} of inode {change.inode}: the chunk is not on {change.was} any more"
+            f"cannot move chunk {change.index} of inode {change.inode}: the request expects the chunk on the file "
+            f"servers {change.was}, but the chunk has been moved or deleted"
         )
 
     old = chunks[change.index]

@@ -129,7 +129,10 @@ class SharingChanges:
         replaced = pack_parts(*change.parts)
         start = _find(replaced, file.parts) if isinstance(file, SharedFileInode) else -1
         if inode is None or not isinstance(file, SharedFileInode) or start < 0:
-            raise StaleVersion("the file was removed or changed while its parts were being merged")
+            raise StaleVersion(
+                "cannot merge the appended pieces of a file into one chunk: the file was removed or changed in the "
+                "meantime"
+            )
 
         parts = file.parts[:start] + self._keep_put(change.inode, chunks) + file.parts[start + len(replaced) :]
         chunk_count = file.chunk_count - len(change.parts) + 1  # only parts with a single chunk are merged

@@ -212,8 +212,8 @@ def load(namespace: Namespace, head: NamespaceHead, parts: Iterable[bytes]) -> N
     expected = (head.entry_count, head.put_count, head.pin_count, head.orphan_count, head.lock_count)
     if found != expected:
         raise Corrupt(
-            f"a snapshot is damaged: it has {found} records of each kind, but its header says {expected} (the kinds "
-            "are entries, puts, pins, orphans and locks)"
+            f"a snapshot is damaged: its record counts are {found}, but its header says {expected}. The five numbers "
+            "count file names, uploads, files open for reading, deleted files that are still in use, and locks"
         )
 
 

@@ -96,8 +96,8 @@ class SpliceChanges:
         edit = ranges.patched(patches, kept_size, size)
         if len(edit.ranges) > RANGES_MAX:
             raise FileTooLarge(
-                f"cannot write to {name}: the file would consist of more than {RANGES_MAX} chunks or separately "
-                "written byte ranges, which is the limit; write to another file"
+                f"cannot write to {name}: the file would be too fragmented, with more than {RANGES_MAX} separately "
+                "stored ranges; write to another file"
             )
         return edit
 
@@ -175,11 +175,16 @@ class SpliceChanges:
 
 def _check_splice(change: op.SpliceFile, old_size: int) -> None:
     """Raise `BadCommit` unless the sizes and the spans of a change describe a file."""
-    if change.is_append or change.kept_size > min(old_size, change.size):
+    if change.is_append:
         raise BadCommit(
-            "cannot modify the file in place: the request sets `is_append`, or keeps too many bytes. It keeps "
-            f"{change.kept_size} bytes, which must fit in both the old size ({old_size}) and the new size "
-            f"({change.size})"
+            "cannot modify the file in place: the request must not set `is_append` (the request has "
+            f"kept_size={change.kept_size} and size={change.size}; the file has {old_size} bytes)"
+        )
+    if change.kept_size > min(old_size, change.size):
+        raise BadCommit(
+            f"cannot modify the file in place: the request asks to preserve the first {change.kept_size} bytes, but "
+            f"the file is shorter than that before or after the change (before: {old_size} bytes, after: "
+            f"{change.size} bytes)"
         )
     end = 0
     for span in change.spans:
@@ -191,7 +196,10 @@ def _check_splice(change: op.SpliceFile, old_size: int) -> None:
         end = span.start + span.size
     put_size = 0 if change.written is None else change.written.size
     if sum(span.size for span in change.spans) != put_size:
-        raise BadCommit(f"the written ranges do not add up to the {put_size} bytes that were uploaded")
+        raise BadCommit(
+            f"cannot modify the file in place: {put_size} bytes were uploaded, but the byte ranges to be written add "
+            "up to a different size"
+        )
 
 
 def _laid_out(inode: int, chunks: Sequence[StoredChunk], spans: Sequence[op.Span]) -> Iterator[FileRange]:

@@ -724,7 +724,10 @@ class Tables:
         entries: dict[bytes, int] = {}
         for block in blocks:
             if not len(block.keys) == len(block.inodes) == len(block.records):
-                raise Corrupt("a snapshot is damaged: it has a block whose columns differ in length")
+                raise Corrupt(
+                    "a snapshot is damaged: the lists of names, inodes and records in one of its blocks should have "
+                    "the same length, but do not"
+                )
             entries.update(zip(block.keys, block.inodes, strict=True))
             self.leaves.update(filter(itemgetter(1), zip(block.inodes, block.records, strict=True)))
         self.entries = SortedDict(entries)

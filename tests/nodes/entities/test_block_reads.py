@@ -314,7 +314,7 @@ def test_no_rows_are_given_of_a_file_that_a_merge_replaces_during_the_read():
     copy = Asking({})
     copy.meanwhile = lambda: copy.table.replace("snapshot.2", [])
 
-    for offset, text in ((0, "replaced by a merge"), (4, "no longer has those rows")):
+    for offset, text in ((0, "compacted and replaced"), (4, "no longer has those rows")):
         with pytest.raises(Refused, match=text):
             run(copy.repair.give(FetchRows(first=b"e", last=b"f", index=5, offset=offset), B))
 

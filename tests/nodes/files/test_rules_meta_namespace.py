@@ -158,7 +158,7 @@ def test_a_snapshot_keeps_the_owner_of_the_root_and_is_refused_with_a_short_colu
     machine.put("/a")
     *first, last = machine.namespace.snapshot()
 
-    with pytest.raises(Corrupt, match="columns differ"):
+    with pytest.raises(Corrupt, match="should have the same length"):
         restored([*first, encode(msgspec.structs.replace(snapshots.decode_part(last), records=[]))])
 
 
@@ -260,7 +260,10 @@ def test_a_new_chain_needs_the_present_version_and_may_avoid_an_unknown_server(m
     (inode,) = machine.do(op.Begin((10,))).inodes
 
     assert machine.do(op.Rechain(inode, 0, 1, ("s0",), 1, ("unknown",))) == op.Placed(2, ("s0", "s1"))
-    for index, text in ((0, "is at version 2, but the request is for version 1"), (1, "was not allocated")):
+    for index, text in (
+        (0, "is at version 2, but the request expects it to be at version 1"),
+        (1, "was not allocated"),
+    ):
         with pytest.raises(StaleVersion, match=text):
             machine.do(op.Rechain(inode, index, 1, ()))
 

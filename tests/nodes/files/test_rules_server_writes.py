@@ -183,7 +183,7 @@ def test_a_cut_fails_if_a_later_request_overtakes_it(later) -> None:
     cut = stage.begin(A, ReopenChunk(chunk=CHUNK, version=2, size=BLOCK_SIZE))
     stage.ask(A, later)
 
-    with pytest.raises(StaleVersion, match="during this"):
+    with pytest.raises(StaleVersion, match="by another request"):
         stage.virtual.result(cut)
 
 

@@ -411,7 +411,7 @@ def test_a_chunk_that_is_dropped_while_it_is_sealed_stays_dropped(stage: Stage) 
     sealing = stage.begin(A, stage.sealing(CONTENT, (A,)))
     stage.drop(A, CHUNK)
 
-    with pytest.raises(MissingChunk, match="was dropped"):
+    with pytest.raises(MissingChunk, match="was deleted while"):
         stage.virtual.result(sealing)
     assert not stage.files(A, ".chunk")
     assert not stage.files(A, ".tmp")
@@ -681,7 +681,7 @@ def test_a_server_keeps_to_one_volume_and_its_disk_to_one_number(stage: Stage, c
 
     assert stage.survey(A) == before
     assert before.store != stage.survey(B).store
-    with pytest.raises(WrongVolume, match="keeps chunks of volume 0000000000000007, not of 0000000000000008"):
+    with pytest.raises(WrongVolume, match="id 0000000000000007, but the metadata server expects 0000000000000008"):
         stage.ask(A, Survey(volume=8))
 
 

@@ -302,7 +302,7 @@ def test_a_client_sends_no_new_change_to_older_servers_and_asks_again_after_a_wh
             lambda: files.remove_snapshot("s"),
         ]
         for call in calls:
-            with pytest.raises(NotUpgraded, match=obstacle or "the leader runs an older version"):
+            with pytest.raises(NotUpgraded, match=obstacle or "metadata servers runs an older version"):
                 await call()
         questions = cluster.questions()
         cluster.ready_ns = 0

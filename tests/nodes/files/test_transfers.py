@@ -93,7 +93,7 @@ def test_a_link_is_not_moved_onto_its_own_file(files: MemoryFiles, fs: Any) -> N
     files.fill({"/file": b"1", "/link": "file"})
 
     assert files.run(lambda client: cli_transfers.move(client, ["/link"], "/file")) == 1
-    with pytest.raises(FileExistsError, match="the file that it points to"):
+    with pytest.raises(FileExistsError, match="with a link to itself"):
         fs.mv("/link", "/file")
     assert files.read("/file") == b"1"
 
