@@ -634,7 +634,7 @@ class ShardCopy(CopyHost):
         if not source:
             raise Refused(
                 f"cannot help to repair a damaged replica of this shard: that replica asked {self.ref.name} for data, "
-                "but the two do not belong to the same replica group"
+                "but the two do not belong to the same replica group, or this replica has been superseded"
             )
         return await self.repair.give(message, source)
 

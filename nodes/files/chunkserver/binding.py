@@ -82,9 +82,10 @@ class BindingGuard:
                 return found
         if chunk_count:
             raise Corrupt(
-                f"{self._name} has {chunk_count} chunks, but cannot tell which file system they belong to: its files "
-                f"{' and '.join(VOLUME_FILES)} are lost or damaged. Restore one of these files. If you cannot, move "
-                "the state folder away; the server then copies its chunks from the other servers"
+                f"the file server {self._name} cannot start: its files {' and '.join(VOLUME_FILES)} are lost or "
+                f"damaged. They record which zactor file system owns the {chunk_count} chunks in its state folder. "
+                "Restore either file from a backup of that folder. Or move the folder away, and keep it: the server "
+                "then starts empty, and chunks that also exist on other file servers are copied from there"
             )
         return Binding(0, 0, "")
 

@@ -96,11 +96,10 @@ class DeferredCalls:
         will_exist = bool(files) or any(may_match_below(source, name) for each in calls for name in each.writes)
         exists = bool(fs.glob(source)) if is_pattern(fs, source) else fs.lexists(source)
         if exists and files:
-            text = f"this transaction writes {files[0]}, so the call could mean the old file or the new one"
             raise OSError(
                 errno.EBUSY,
-                f"cannot use this path as a source: {text}; make the call before you write that file, or after the "
-                "transaction has ended",
+                f"cannot copy, move or remove {files[0]} after writing it in the same transaction: it is unclear "
+                "whether you mean the old file or the new one. Do this before the write, or after the transaction",
                 source,
             )
         if not will_exist and (not exists or self.removes(source)):

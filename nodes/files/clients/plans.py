@@ -308,8 +308,8 @@ class TransferPlanner:
             link = source if kind == "link" else target
             file = target if kind == "link" else source
             raise AlreadyExists(
-                f"a copy cannot replace a file with a symbolic link, or a link with a file: {link} is a link, but "
-                f"{file} is not; remove {target}, or give another target"
+                f"cannot copy onto a different type of file: {link} is a link, but {file} is not; "
+                f"remove {target}, or give another target"
             )
         leads_somewhere = kind == "link" and await behind_link(self._sources, source) is not None
         if leads_somewhere and await self._sources.place(source, True) == target:

@@ -74,9 +74,8 @@ def keys_of(text: str, where: str) -> dict[str, AccessKey]:
     try:
         names = msgspec.convert(YAML(typ="base").load(text) or {}, dict[str, dict[str, object]])
         if any(entry.keys() - set(AccessKey.__struct_fields__) for entry in names.values()):
-            raise UserError(
-                f"{where}: an access key has an unknown field; {form}"
-            )  # the field's name may be part of a secret
+            # Do not name the field: its name may be part of a secret.
+            raise UserError(f"{where}: an access key has an unknown field; {form}")
         return msgspec.convert(names, dict[Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]+$")], AccessKey])
     except YAMLError as problem:
         line = getattr(getattr(problem, "problem_mark", None), "line", 0) + 1

@@ -165,10 +165,11 @@ async def list_object_versions(request: S3Request) -> None:
     if version:
         check_version(version)
         if not after:
-            raise bad_argument(
-                "version-id-marker",
-                version,
-                "an empty value (this parameter can only be used together with key-marker)",
+            raise S3Error(
+                "InvalidArgument",
+                "the parameter key-marker is missing; it is required when you send version-id-marker",
+                ArgumentName="version-id-marker",
+                ArgumentValue=version,
             )
     more = fields(VersionId="null", IsLatest=True) + group("Owner", OWNER)
     page, listed = await _list_page(request, after, "Version", more)
