@@ -92,8 +92,8 @@ class LinkChanged(Message[None]):
     You get this message only for a link that you have declared with `link(follow=True)`.
 
     - `link` is the name of the link's attribute. When the message arrives, that attribute is already up to date.
-    - `dropping` names the targets that may lose messages under load. If the mailbox or connection of such a target is
-      full, `tell` drops your message instead of raising `Overloaded`.
+    - `dropping` lists the names of the targets that are linked with `overflow="drop"`. When you `tell` such a target
+      and its mailbox or connection is full, the message is dropped. For other targets, `tell` raises `Overloaded`.
     """
 
     link: str
@@ -801,7 +801,7 @@ class Actor:
 
         An actor handles its waiting messages in batches, called turns. The request is built and sent at the end of the
         current turn. So one request can serve all handlers of that turn: the first handler calls `ask_soon` and saves
-        the result in an attribute, and each handler awaits that attribute.
+        the returned awaitable in an attribute. Each handler then awaits that attribute, and gets the same answer.
 
         Args:
             make: A function that is called at the end of the turn. It returns the target and the message, or None if

@@ -316,8 +316,8 @@ class AsyncClient(AsyncRunCalls):
                 async for token in tokens:
                     print(token)
 
-        Leaving the block cancels the handler that produces the items. A stream may run for any length of time. It times
-        out only if, for `timeout_s`, no new item arrives and your loop reads no item either.
+        Leaving the block cancels the handler that produces the items. A stream may run for any length of time.
+        `timeout_s` is an idle timeout: it starts again whenever an item arrives, and whenever your loop reads one.
 
         Raises TypeError if `message` is not a `Stream`. A stream can fail with the same errors as `ask`. The iterator
         then yields the items that arrived before the failure, and raises the error after them.

@@ -71,7 +71,7 @@ class OtherGroup(Refused):
 
     @property
     def index(self) -> int:
-        """The index of the last command that the answering replica has applied."""
+        """The index of the last command applied by the replica that raised this error."""
         _, index = self.detail.split()
         return int(index)
 

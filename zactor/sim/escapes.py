@@ -219,7 +219,7 @@ class _Guard:
             return self._original(*values, **named)
         if step_owner.get():
             raise escape(
-                f"a workflow's step cannot use {name} in a simulation; replace the step's function with a fake one: "
+                f"a workflow's step cannot use {name} in a simulation; its function needs a stand-in (a fake): "
                 "stand_ins[function] = fake"
             )
         raise escape(f"{name}: an actor cannot use it in a simulation; use {self._instead}")

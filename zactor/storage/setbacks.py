@@ -32,8 +32,8 @@ class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
     - `"restored"`: all nodes were restored from the same backup.
     - `"lost"`: this node's folder was missing, or was discarded on purpose. Other replicas may have newer data.
     - `"older"`: this node's folder is an earlier copy. Other replicas may have newer data.
-    - `"new"`: there is no earlier state, because the node's group of replicas is starting for the first time. You get
-      this notice if some of the replicas cannot be reached at that start.
+    - `"new"`: the node's group of replicas is starting for the first time, and some replicas cannot be reached. Nothing
+      was lost. This notice tells the node that it is safe to start with an empty state.
 
     Attributes:
         wall_ns: The time at which zactor detected the cause, in nanoseconds since 1970. For the cause `"restored"`, all
@@ -63,8 +63,9 @@ async def read_setback(actor: Actor, *, of_parent: bool = False) -> Setback | No
 async def clear_setback(actor: Actor, *, of_parent: bool = False) -> None:
     """Remove the notice that `read_setback` returns.
 
-    The removal is permanent, even if the process crashes right afterwards. So call this function only after you have
-    handled the notice and synced your changes to disk.
+    Call this function only after you have handled the notice and synced your changes to disk. Otherwise a crash could
+    lose those changes while the notice is already gone. The actor would then restart with outdated state, and treat it
+    as current.
     """
     cell = actor._cell
     folder = _folder(actor, of_parent)

@@ -730,9 +730,12 @@ class Stage(RunCalls):
         return any(each.name == name and each.durable for process in self._processes for each in process.instances)
 
     def is_sharded(self, name: Any) -> bool:
-        """Return whether a node has one actor per key, or is replicated with the option `copies`.
+        """Return whether a node is keyed or replicated. Such a node stores its state in parts called shards.
 
-        `name` can name the node (`carts`), one of its replicas (`carts/1`), or one of its entities (`carts:ada`).
+        A keyed node has one actor per key. A replicated node has the option `copies`.
+
+        Pass the name of the node, such as `carts`. The name of a replica (`carts/1`) or of an entity (`carts:ada`)
+        gives the same result.
         """
         return name_of(name).partition(":")[0].partition("#")[0].partition("/")[0] in self._sharded
 

@@ -226,7 +226,7 @@ def _inline(written: _Written, environments: dict[str, dict[str, str]], folder: 
         raise UserError(
             f"cannot run {written.name} inline (in one process): its nodes need different values of "
             f"{', '.join(differing)}, but a process has only one set of environment variables; give all nodes the same "
-            "values"
+            "values, or do not run them inline"
         )
     return (msgspec.structs.replace(process, env=layers, environment=environment),)
 

@@ -126,7 +126,7 @@ class Attempt:
         clients read with `Client.follow`. Readers get the item as soon as it is safely stored.
 
         If this attempt fails, or a crash interrupts it, readers get a `Reset` notice. It tells them to discard the
-        attempt's items. `zactor help feeds` has the details.
+        attempt's items. Cancelling the run causes no `Reset`. `zactor help feeds` has the details.
 
         If you emit faster than zactor can store the items, they queue up. In a plain `def`, this call waits once the
         queue has reached 1 MiB or 2,048 items. In an `async def`, write `await attempt.emit(item)` to wait likewise.

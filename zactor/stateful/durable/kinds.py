@@ -431,8 +431,7 @@ def _check_messages(kind: type[Actor]) -> None:
 def _check_message(kind: type, message: Any) -> None:
     if message is Opaque:
         raise TypeError(
-            f"{kind.__name__} handles Opaque (undecoded) messages, but a durable actor must decode every message; "
-            f"{BESIDE}"
+            f"{kind.__name__} uses Opaque (undecoded) messages, but a durable actor must decode every message; {BESIDE}"
         )
     for each in (message, *arms_of(getattr(message, "answer", None))):
         if isinstance(each, type) and byte_fields(each):

@@ -146,10 +146,9 @@ class OpenedState:
                 except Unkeepable:
                     self._row_keys.append((number, row_key))
             if row_key in by_row_key:
-                hint = "undo the change to the fields of the key's class"
                 raise ValueError(
                     "cannot load a Table with this code: two stored rows would have the same row key, "
-                    f"{row_key!r:.60}; {hint}"
+                    f"{row_key!r:.60}; undo the change to the fields of the key's class"
                 )
             content = old_content
             if has_objects(content):

@@ -260,7 +260,7 @@ def check_steps(actor: Any) -> None:
         try:
             function = _function_at(row["function"])
         except Exception as problem:  # only the step imports its module
-            raise Refused(f"cannot import the module of the unfinished step {name}: {problem}") from None
+            raise Refused(f"the module of the unfinished step {name} cannot be imported: {problem}") from None
         if isinstance(function, functools.partial) and function.func is _gone:
             raise Refused(f"the step {name} is unfinished, but {_text_of_loss(row['function'])}")
         limit = _limit_in(actor._cell, row)

@@ -254,8 +254,8 @@ class QueryDatabase:
         self._sources[f"?{number}"] = [column]
         if is_secret(value):
             raise UserError(
-                f"parameter {number} is a secret, and queries cannot compare secrets; select the rows by the column "
-                "`key` instead"
+                f"parameter {number} is a secret, and queries cannot compare secrets: SQL sees every stored secret "
+                "as `***`. Filter by a column that is not secret, such as `key`"
             )
         try:
             cell = column.cell(value)

@@ -266,14 +266,15 @@ class Workflow(Actor):
         Before a run ends, it waits for the steps that it has not awaited. If some of them fail, the run ends with the
         error of the failed step that was called first.
 
-        Each attempt gets its own copy of the arguments, so it cannot change the run's variables. zactor copies:
+        Data that you pass to the function is copied for each attempt. For example, if the function appends to a list
+        argument, the run's own list stays unchanged. zactor copies:
 
         - Containers, dataclasses, models, your own objects, a `BytesIO` and the iterator of a list.
         - The `self` of a bound method, the arguments of a `partial`, and the run's variables that a lambda uses.
-        - The attributes of the workflow that the function's code mentions, if it uses the workflow's `self`.
+        - Each attribute of the workflow that appears in the function's code, such as `self.items`.
 
-        Resources, such as API clients, are shared instead of copied, even inside a copied object. An object counts as a
-        resource if it does not define `==`, and one of these is true:
+        A resource, such as an API client, is shared: the function gets the original, even inside a copied object. An
+        object that defines `==` counts as data. Any other object is a resource if one of these is true:
 
         - It has a method `close`, `__enter__` or `__del__`.
         - It contains a lock or a socket.
@@ -305,11 +306,12 @@ class Workflow(Actor):
 
         Args:
             retries: How often to retry after an exception or a timeout. A `Refused` is not retried.
-            pause_s: The pause before the first retry. It doubles with each retry, up to a minute. Each pause varies at
-                random by up to 25% (at most 15 s), except in tests with the fixture `virtual`. To choose a pause
+            pause_s: The pause before the first retry. It doubles with each retry, up to a minute. Random jitter adds up
+                to 25% (at most 15 s) to each pause, except in tests with the fixture `virtual`. To choose a pause
                 yourself, raise `RetryAfter` in the function.
             timeout_s: The time for each attempt.
-            named: Keywords for the function. With `limit=` and a `Limit` link, each attempt waits for a permit.
+            named: All other keyword arguments are passed to your function. The exception is `limit=` with a `Limit`
+                link, which throttles the step: each attempt waits until that `Limit` allows it to start.
 
         Raises:
             Exception: At the await: the exception of the last attempt, `TimeoutError`, `NotStorable` or `TooLarge`.
