@@ -179,7 +179,7 @@ def test_a_handler_sets_a_schedule_and_cancels_it(simulated, shape):
     assert simulated.ask(address, End(timer=timer))
     simulated.run(5)
     assert gaps_s(simulated) == [2, 2]
-    with pytest.raises(ActorFailed, match=r"write `due: datetime \| None = None`"):
+    with pytest.raises(ActorFailed, match=r"declare it as `due: datetime \| None = None`"):
         simulated.ask(address, Begin(line="@daily", is_vague=True))
 
 

@@ -187,8 +187,9 @@ def test_a_tar_that_leads_outside_is_refused(members: list, tmp_path: Path) -> N
         (name.replace("/outside", f"{tmp_path}/outside") if name[0] == "/" else name, sort) for name, sort in members
     ]
     Path("bad.tar").write_bytes(tar_of(*members))
+    reason = "points? outside the backup" if members[0][1] == tarfile.REGTYPE else "is not a regular file"
 
-    with pytest.raises(UserError, match=r"points? outside the backup"):
+    with pytest.raises(UserError, match=reason):
         restore("bad.tar")
 
     assert not list(tmp_path.rglob("outside"))

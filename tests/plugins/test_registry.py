@@ -180,7 +180,7 @@ def test_two_packages_that_bring_one_kind_are_refused(
     monkeypatch.syspath_prepend(tmp_path)
     put_entry_point(monkeypatch, "zactor.nodes", "bakery", "rival_shop:KINDS")
 
-    with pytest.raises(UserError, match=r"two packages define the kind 'bakery\.oven'; rival_shop:KINDS"):
+    with pytest.raises(UserError, match=r"two packages define the kind 'bakery\.oven'; uninstall rival_shop:KINDS"):
         registry.find("bakery.oven", None)
 
 

@@ -56,7 +56,7 @@ def test_closing_a_ring_cuts_off_no_record_in_any_lap(tmp_path: Path, count: int
 def test_a_record_that_fits_into_no_segment_is_refused(tmp_path: Path) -> None:
     sink = written(tmp_path / "p.rec", 3)
 
-    with pytest.raises(DiskFull, match="does not fit"):
+    with pytest.raises(DiskFull, match="too large for a single write"):
         sink.append(bytes(SEGMENT))
     sink.close()
 

@@ -111,7 +111,7 @@ def test_an_archive_of_another_tar_needs_its_end_mark(form: int) -> None:
 
 
 def test_joined_archives_are_refused_and_not_half_restored() -> None:
-    with pytest.raises(DamagedArchive, match="one by one"):
+    with pytest.raises(DamagedArchive, match="restore each archive separately"):
         list(read_archive(io.BytesIO(tar_of(("a", b"1")) + tar_of(("b", b"2")))))
 
 

@@ -128,7 +128,7 @@ async def test_of_another_programs_archive_those_under_user_are_restored_if_they
 
     top, file, large = [await m.files.stat(path) for path in ("/to", "/to/a", "/to/large")]
     assert (top.xattrs, file.xattrs, large.xattrs) == (ONE, ONE, ())
-    assert [each.partition(": extended")[0] for each in report.warnings] == ["large: lacks its extended attributes"]
+    assert [each.partition(": the extended")[0] for each in report.warnings] == ["large: lacks its extended attributes"]
     assert report.problems == []
     assert (cli_output.json_of(file)["xattrs"], cli_output.card(file)[-1]) == (
         {"user.a": "MQ=="},

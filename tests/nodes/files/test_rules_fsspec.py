@@ -49,7 +49,9 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
         try:
             call()
         except (OSError, ValueError, NotImplementedError) as error:
-            words.append(errno.errorcode[error.errno] if isinstance(error, OSError) else str(error)[:9])
+            words.append(
+                errno.errorcode[error.errno] if isinstance(error, OSError) else " ".join(str(error).split()[:3])
+            )
     words += [f"({str(each.message).partition('folder ')[2].partition(' is left')[0]})" for each in warned]
     after = tree()
     words += [f"-{path}" for path in TREE if path not in after]
@@ -74,7 +76,7 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
         ("copy", (["/d/s"], ["/ld"]), DEEP, "/d/y=y"),
         ("copy", ("/d", "/n"), {"maxdepth": 1, **DEEP}, "/n/ /n/x=x"),
         ("copy", ("/d", "/n"), {"maxdepth": 2, **DEEP}, "/n/ /n/s/ /n/s/y=y /n/x=x"),
-        ("copy", ("/d", "/n"), {"maxdepth": 0, **DEEP}, "maxdepth "),
+        ("copy", ("/d", "/n"), {"maxdepth": 0, **DEEP}, "maxdepth must be"),
         ("copy", ("/d/*", "/e"), {"maxdepth": 1, **DEEP}, "/e/x=x"),
         ("copy", ("/[d]", "/n"), {"maxdepth": 2, **DEEP}, "/n/ /n/x=x"),
         ("copy", ("/d/**", "/e"), {}, "/e/s/ /e/s/y=y /e/x=x"),
@@ -93,8 +95,8 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
         ("copy", ("/z*", "/n"), {"on_error": "ignore"}, ""),
         ("copy", ("/ld", "/n"), {}, "(/ld)"),
         ("copy", (["/d", "/d/x", "/e"], ["/m", "/m/x", "/n"]), {}, "/m/ /m/x=x /n/"),
-        ("copy", (["/d", "/f"], ["/m"]), {}, "2 sources"),
-        ("copy", (["/f"], ["/m", "/n"]), {}, "1 sources"),
+        ("copy", (["/d", "/f"], ["/m"]), {}, "got 2 sources"),
+        ("copy", (["/f"], ["/m", "/n"]), {}, "got 1 sources"),
         ("copy", ("/no", "/n"), {}, "ENOENT"),
         ("copy", ("/no", "/n"), DEEP, "/n>-"),
         ("copy", (["/z", "/f"], "/e"), {"on_error": "ignore", **DEEP}, "/e/f=f"),
@@ -122,8 +124,8 @@ def effect_of(call: Callable[[], object], tree: Callable[[], Tree]) -> str:
         ("makedirs", ("/", True), {}, ""),
         ("makedirs", ("/e",), {}, "EEXIST"),
         ("touch", ("/n", False), {}, "/n="),
-        ("touch", ("/f", False), {}, "touch can"),
-        ("pipe_file", ("/f", b"new", "append"), {}, "mode must"),
+        ("touch", ("/f", False), {}, "touch(truncate=False) is not"),
+        ("pipe_file", ("/f", b"new", "append"), {}, "mode must be"),
         ("open", ("/f", "xb"), {}, "EEXIST"),
         ("open", ("/e", "wb"), {}, "EISDIR"),
     ],

@@ -243,7 +243,10 @@ LATER = member("later", tarfile.SYMTYPE, linkname="/too")
         ([member("new", tarfile.LNKTYPE, linkname="out/old")], "to /too;"),
         ([LATER, member("here/later/new", content=b"1")], "to /too;"),
         ([member("later", tarfile.DIRTYPE), LATER, member("here/later/new", content=b"1")], "to /too;"),
-        ([member("here/later", tarfile.SYMTYPE, linkname="/too"), member("later/new", content=b"1")], "/to/later of"),
+        (
+            [member("here/later", tarfile.SYMTYPE, linkname="/too"), member("later/new", content=b"1")],
+            "/to/later, which comes from the same archive",
+        ),
         ([LATER, member("dangling/new", content=b"1")], "to /too;"),
     ],
 )

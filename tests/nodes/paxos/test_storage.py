@@ -451,7 +451,7 @@ def test_a_damaged_or_missing_snapshot_is_refused() -> None:
     run(peer.snapshot(1))
 
     peer.disk.flip("snapshot.2", 8 * 20)
-    with pytest.raises(Corrupt, match=r"snapshot\.2 is not whole"):
+    with pytest.raises(Corrupt, match=r"snapshot\.2 is incomplete"):
         run(peer.start())
     run(done(peer.disk.remove("snapshot.2")))
     with pytest.raises(Corrupt, match=r"no whole snapshot\.2"):

@@ -426,7 +426,7 @@ def test_a_peer_whose_only_snapshot_is_damaged_is_refused() -> None:
     peer = with_snapshot()
     peer.disk.flip("snapshot.2", 8 * 30)
 
-    with pytest.raises(Corrupt, match=r"snapshot\.2 is not whole.*remove this folder"):
+    with pytest.raises(Corrupt, match=r"snapshot\.2 is incomplete.*remove this folder"):
         run(peer.start())
 
 
