@@ -220,14 +220,14 @@ def test_an_object_of_no_known_type_cannot_be_sent() -> None:
 
 
 def test_a_message_beyond_the_limit_is_refused_with_its_size() -> None:
-    with pytest.raises(TooLarge, match=f"at most {MESSAGE_SIZE_MAX}"):
+    with pytest.raises(TooLarge, match=f"the limit is {MESSAGE_SIZE_MAX}"):
         FrameBuilder().add("k", "t", "s", 1, 0, 0, 0, bytes(MESSAGE_SIZE_MAX))
 
 
 def test_bulk_counts_toward_the_limit() -> None:
     batch = FrameBuilder()
 
-    with pytest.raises(TooLarge, match=f"at most {MESSAGE_SIZE_MAX}"):
+    with pytest.raises(TooLarge, match=f"the limit is {MESSAGE_SIZE_MAX}"):
         batch.add("k", "t", "s", 1, 0, 0, 0, b"", None, (bytes(MESSAGE_SIZE_MAX // 2), bytes(MESSAGE_SIZE_MAX // 2)))
     assert (batch.letters, batch.blobs, batch.size, batch.names) == ([], [], 0, {})
 

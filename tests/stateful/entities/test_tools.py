@@ -102,7 +102,7 @@ def test_a_wrong_address_is_refused_before_anything_is_sent(client: Client, addr
 
 def test_an_entity_cannot_be_watched_and_a_plain_node_has_no_keys(client: Client) -> None:
     for name in ("carts:ada", "carts"):
-        with pytest.raises(UserError, match=r"watch the processes: \w+/0, "):
+        with pytest.raises(UserError, match=r"watch the node's processes instead: \w+/0, "):
             client.watch(name)
     with pytest.raises(UserError, match="the keyed nodes are: carts"):
         client.keys("ledger")
