@@ -361,7 +361,7 @@ def test_an_answer_with_the_wrong_number_of_pieces_is_unhandled(pieces: tuple[by
     whole = frame(peer.session, peer.lanes[BULK].received + 1, (0, 0, 0), batch.close())
     front.receive("back#1#bulk#virtual", whole, pieces)
 
-    with pytest.raises(Unhandled, match=rf"the answer of store: Part has .* data for {len(pieces)} arrived"):
+    with pytest.raises(Unhandled, match=rf"the answer of store: .*Part has .* data for {len(pieces)} arrived"):
         virtual.result(wait)
     assert_balanced(front, back)
 

@@ -292,7 +292,7 @@ def test_a_file_that_is_cut_or_random_is_corrupt_and_never_another_error():
 def test_the_files_of_another_sharding_are_refused_and_stay(was_keyed, machine, text):
     own = machine_name(0, 1, is_keyed=was_keyed)
     copy, rows = filled(machine=own)
-    with pytest.raises(UserError, match=f"state/{FOLDER} (was )?{text}"):
+    with pytest.raises(UserError, match=f"state/{FOLDER}(: it)? (was )?{text}"):
         Copy(copy.disk, machine=machine)
     assert Copy(copy.disk, machine=own).scan() == sorted(rows.items())
 
