@@ -124,7 +124,7 @@ class Routing:
 
     def not_watchable(self, name: str) -> str:
         """Return why a keyed node or an entity cannot be watched."""
-        processes = ", ".join(self.instances(name.partition(":")[0]))
+        processes = ", ".join(self.instances(name.partition(":")[0].partition("#")[0]))
         return f"{name} cannot be watched; watch the processes: {processes}"
 
     # --- the router
