@@ -4,7 +4,7 @@ from typing import Any
 
 from zactor import Actor, Bulk, Message
 from zactor.kernel.scheduler import Kernel
-from zactor.sim.virtual import Virtual
+from zactor.sim.virtual import Outside, Virtual
 
 
 class Item(Message[int]):
@@ -74,3 +74,19 @@ def front_and_back(placement: str = "remote") -> tuple[Virtual, Kernel, Kernel]:
     virtual = Virtual()
     front = virtual.add("front")
     return virtual, front, front if placement == "local" else virtual.add("back")
+
+
+def one_process(**nodes: tuple[Any, ...]) -> tuple[Virtual, Kernel, Outside]:
+    """Return a started world whose process `p` has these nodes. Each is a class, then its settings and links."""
+    virtual = Virtual()
+    kernel = virtual.add("p")
+    for name, node in nodes.items():
+        kernel.life.add(name, *node)
+    virtual.start()
+    return virtual, kernel, virtual.outside("p")
+
+
+def actor_in(kernel: Kernel, name: str, kind: type[Actor]) -> Any:
+    actor = kernel.cells[name].actor
+    assert isinstance(actor, kind)
+    return actor

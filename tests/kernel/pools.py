@@ -135,9 +135,12 @@ class Pool:
     def __init__(self, place: str = "far", kind: type[Actor] = Worker, **options: Any) -> None:
         self.virtual = Virtual()
         self.homes = {name: "one" if "near" in place else name for name in ("caller", "relay", "worker")}
+        self.is_recorded = "unrecorded" not in place
         self.sinks = {process: MemoryRecording() for process in self.homes.values()}
         for process, sink in self.sinks.items():
-            Recorder(self.virtual.add(process), sink)
+            kernel = self.virtual.add(process)
+            if self.is_recorded:
+                Recorder(kernel, sink)
         self.kernel("worker").life.add("worker", kind, **options)
         self.kernel("relay").life.add("relay", Relay, links={"worker": "worker"})
         self.virtual.start()
@@ -185,4 +188,4 @@ class Pool:
             cell = kernel.cells[name]
             assert not any((kernel.serving, kernel.held_bytes, cell.tasks, cell.laters, cell.waiting_count()))
             assert cell.dispatcher is None or not cell.dispatcher.batches
-            assert Replay(self.sinks[self.homes[name]].read(), name).run().difference is None
+            assert not self.is_recorded or Replay(self.sinks[self.homes[name]].read(), name).run().difference is None

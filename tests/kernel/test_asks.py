@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
-from tests.kernel.basics import Add, Greet, Slow, Unknown, front_and_back, one_node
+from tests.kernel.basics import Add, Greet, Slow, Unknown, actor_in, front_and_back, one_process
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import (
@@ -236,9 +236,7 @@ def two(placement: str) -> tuple[Virtual, Kernel, Kernel, Outside]:
 
 
 def server_of(back: Kernel) -> Server:
-    actor = back.cells["server"].actor
-    assert isinstance(actor, Server)
-    return actor
+    return actor_in(back, "server", Server)
 
 
 both = pytest.mark.parametrize("placement", ["local", "remote"])
@@ -253,9 +251,8 @@ def test_an_ask_is_answered(placement: str) -> None:
 
 
 def test_a_process_that_never_sent_anything_can_answer() -> None:
-    virtual = Virtual()
-    virtual.add("front")
-    virtual.add("back").life.add("server", Server)
+    virtual, _, back = front_and_back()
+    back.life.add("server", Server)
     virtual.start()
 
     outside = virtual.outside("front")
@@ -281,17 +278,8 @@ def test_an_error_has_the_same_type_and_text_wherever_the_other_lives(
         virtual.result(outside.ask(outside.to("server"), message))
 
     assert type(caught.value) is kind
+    assert ("raise KeyError(message.text)" in caught.value.detail) == (kind is ActorFailed)
     assert_all_balanced(virtual)
-
-
-@both
-def test_a_failure_carries_the_rendered_traceback(placement: str) -> None:
-    virtual, _, _, outside = two(placement)
-
-    with pytest.raises(ActorFailed) as caught:
-        virtual.result(outside.ask(outside.to("server"), Fail(text="torn")))
-
-    assert "raise KeyError(message.text)" in caught.value.detail
 
 
 @both
@@ -377,30 +365,22 @@ def test_a_tell_has_no_deadline(placement: str) -> None:
     assert seen == [None]
 
 
-@both
-def test_a_handler_is_cancelled_when_its_asker_stops(placement: str) -> None:
+@pytest.mark.parametrize(("placement", "is_killed"), [("local", False), ("remote", False), ("remote", True)])
+def test_a_handler_is_cancelled_when_its_asker_stops(placement, is_killed) -> None:
     virtual, front, back, outside = two(placement)
     outside.ask(outside.to("middle"), Pass(seconds=9.0))
     virtual.run(seconds=0.01)
 
-    front.life.stop("middle")
-    virtual.run(seconds=0.01)
-
-    assert server_of(back).cancelled == ["slow"]
-    assert front.serving == back.serving == {}
-    assert_all_balanced(virtual)
-
-
-def test_a_handler_is_cancelled_when_the_process_of_its_asker_is_killed() -> None:
-    virtual, _, back, outside = two("remote")
-    outside.ask(outside.to("middle"), Pass(seconds=9.0))
-    virtual.run(seconds=0.01)
-
-    virtual.kill("front")
+    if is_killed:
+        virtual.kill("front")
+    else:
+        front.life.stop("middle")
     virtual.run(seconds=0.01)
 
     assert server_of(back).cancelled == ["slow"]
     assert back.serving == {}
+    assert is_killed or front.serving == {}
+    assert_all_balanced(virtual)
 
 
 def test_cancellation_goes_down_the_whole_chain() -> None:
@@ -420,9 +400,7 @@ def test_cancellation_goes_down_the_whole_chain() -> None:
     virtual.run(seconds=0.01)
 
     assert server_of(kernels["back"]).cancelled == ["slow"]
-    middle = kernels["middle"].cells["middle"].actor
-    assert isinstance(middle, Middle)
-    assert middle.cancelled == 1
+    assert actor_in(kernels["middle"], "middle", Middle).cancelled == 1
 
 
 class Stubborn(Actor):
@@ -445,16 +423,13 @@ class Stubborn(Actor):
 
 
 def test_a_handler_is_cancelled_once_and_may_clean_up_with_awaits() -> None:
-    virtual, kernel = one_node("stubborn", Stubborn)
-    outside = virtual.outside("p")
+    virtual, kernel, outside = one_process(stubborn=(Stubborn,))
     with pytest.raises(AskTimeout):
         virtual.result(outside.ask(outside.to("stubborn"), Slow(seconds=9.0), timeout_s=0.01))
 
     virtual.run(seconds=1.0)
 
-    actor = kernel.cells["stubborn"].actor
-    assert isinstance(actor, Stubborn)
-    assert actor.steps == ["cancelled", "cleaned up", "written"]
+    assert actor_in(kernel, "stubborn", Stubborn).steps == ["cancelled", "cleaned up", "written"]
 
 
 @both
@@ -550,21 +525,21 @@ def test_an_answer_that_is_too_large_to_travel_fails_its_asker() -> None:
     assert server_of(back) is before
 
 
-def test_an_answer_that_cannot_be_encoded_fails_its_asker_and_not_its_actor() -> None:
+@pytest.mark.parametrize(
+    ("message", "kind", "text"),
+    [
+        (Surrogate(), ActorFailed, "its answer cannot be sent"),
+        (Wrong(), Unhandled, "the answer of server: Expected `int`, got `str`"),
+    ],
+)
+def test_an_answer_that_cannot_be_encoded_or_decoded_fails_its_asker_and_not_its_actor(message, kind, text) -> None:
     virtual, _, back, outside = two("remote")
     before = server_of(back)
 
-    with pytest.raises(ActorFailed, match="its answer cannot be sent"):
-        virtual.result(outside.ask(outside.to("server"), Surrogate()))
+    with pytest.raises(kind, match=text):
+        virtual.result(outside.ask(outside.to("server"), message))
 
     assert server_of(back) is before
-
-
-def test_an_answer_of_another_type_is_refused_by_the_process_that_asked() -> None:
-    virtual, _, _, outside = two("remote")
-
-    with pytest.raises(Unhandled, match="the answer of server: Expected `int`, got `str`"):
-        virtual.result(outside.ask(outside.to("server"), Wrong()))
 
 
 @pytest.mark.parametrize("name", ["x" * (MESSAGE_SIZE_MAX + 1), "\ud800"])
@@ -599,8 +574,7 @@ def test_asks_nested_too_deep_are_refused_and_those_below_it_are_not(placement: 
 
 
 def test_an_ask_that_expires_in_a_mailbox_is_a_dead_letter() -> None:
-    virtual, kernel = one_node("stubborn", Stubborn)
-    outside = virtual.outside("p")
+    virtual, kernel, outside = one_process(stubborn=(Stubborn,))
     first = outside.ask(outside.to("stubborn"), Slow(seconds=0.2))
     second = outside.ask(outside.to("stubborn"), Slow(seconds=0.2), timeout_s=0.1)
 
@@ -614,8 +588,6 @@ def test_an_ask_that_expires_in_a_mailbox_is_a_dead_letter() -> None:
 
 
 def test_an_ask_that_is_awaited_after_its_answer_came_gives_it() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
     heard: list[str] = []
 
     class Patient(Actor):
@@ -626,9 +598,7 @@ def test_an_ask_that_is_awaited_after_its_answer_came_gives_it() -> None:
             await self.sleep(0.5)
             heard.append(await wait)
 
-    kernel.life.add("server", Server)
-    kernel.life.add("patient", Patient, links={"server": "server"})
-    virtual.start()
+    virtual, _, _ = one_process(server=(Server,), patient=(Patient, {}, {"server": "server"}))
     virtual.run()
 
     assert heard == ["Hello, a!"]
@@ -658,29 +628,25 @@ class Reaching(Actor):
 @pytest.mark.parametrize("told", ["what only its own loop understands", None])
 @pytest.mark.parametrize("is_first", [True, False])
 def test_awaiting_something_of_asyncio_says_how_it_is_done(told: str | None, is_first: bool) -> None:
-    virtual, _ = one_node("reaching", Reaching, {"told": told, "is_first": is_first})
-    outside = virtual.outside("p")
+    virtual, _, outside = one_process(reaching=(Reaching, {"told": told, "is_first": is_first}))
 
     with pytest.raises(ActorFailed, match=r"In test_asks\.py:\d+ write: await self\.call\("):
         virtual.result(outside.ask(outside.to("reaching"), Greet(name="")))
 
 
 # --- asked when the turn has ended
-def gathering(placement: str) -> tuple[Virtual, Kernel, Adder]:
+def gathering(placement: str) -> tuple[Virtual, Kernel, Adder, Outside]:
     virtual, front, back = front_and_back(placement)
     back.life.add("adder", Adder)
     front.life.add("gatherer", Gatherer, links={"adder": "adder"})
     virtual.start()
     virtual.run()
-    adder = back.cells["adder"].actor
-    assert isinstance(adder, Adder)
-    return virtual, front, adder
+    return virtual, front, actor_in(back, "adder", Adder), virtual.outside("front")
 
 
 @both
 def test_what_a_turn_wants_is_asked_once_and_all_of_its_handlers_are_answered(placement: str) -> None:
-    virtual, _, adder = gathering(placement)
-    outside = virtual.outside("front")
+    virtual, _, adder, outside = gathering(placement)
 
     asked = [outside.ask(outside.to("gatherer"), Add(number=number)) for number in (1, 2, 3)]
 
@@ -691,8 +657,7 @@ def test_what_a_turn_wants_is_asked_once_and_all_of_its_handlers_are_answered(pl
 
 
 def test_a_handler_that_is_cancelled_leaves_the_others_that_wait_for_the_same() -> None:
-    virtual, front, adder = gathering("remote")
-    outside = virtual.outside("front")
+    virtual, front, adder, outside = gathering("remote")
     virtual.pause("back")
     first = outside.ask(outside.to("gatherer"), Add(number=1))
     second = outside.ask(outside.to("gatherer"), Add(number=2), timeout_s=0.05)
@@ -709,8 +674,7 @@ def test_a_handler_that_is_cancelled_leaves_the_others_that_wait_for_the_same() 
 
 
 def test_nothing_is_asked_when_nobody_wants_it_any_more() -> None:
-    virtual, front, adder = gathering("local")
-    outside = virtual.outside("front")
+    virtual, front, adder, outside = gathering("local")
 
     asked = outside.ask(outside.to("gatherer"), Add(number=0), timeout_s=0.05)
     with pytest.raises(AskTimeout):
@@ -721,10 +685,8 @@ def test_nothing_is_asked_when_nobody_wants_it_any_more() -> None:
 
 
 def test_an_actor_that_cannot_say_what_it_asks_has_failed() -> None:
-    virtual, front, _ = gathering("local")
-    outside = virtual.outside("front")
-    gatherer = front.cells["gatherer"].actor
-    assert isinstance(gatherer, Gatherer)
+    virtual, front, _, outside = gathering("local")
+    gatherer = actor_in(front, "gatherer", Gatherer)
     gatherer.fails = True
 
     with pytest.raises(ActorFailed, match="nothing to ask"):
@@ -774,21 +736,17 @@ class Grower(Actor):
         raise ValueError("it fell")
 
 
-def growing() -> tuple[Virtual, Grower, Copier]:
+def growing() -> tuple[Virtual, Grower, Copier, Outside]:
     virtual, front, back = front_and_back()
     back.life.add("copier", Copier)
     front.life.add("grower", Grower, links={"copier": "copier"})
     virtual.start()
     virtual.run()
-    grower, copier = front.cells["grower"].actor, back.cells["copier"].actor
-    assert isinstance(grower, Grower)
-    assert isinstance(copier, Copier)
-    return virtual, grower, copier
+    return virtual, actor_in(front, "grower", Grower), actor_in(back, "copier", Copier), virtual.outside("front")
 
 
 def test_what_is_too_large_to_be_asked_soon_fails_its_handler_and_not_the_process() -> None:
-    virtual, _, _ = growing()
-    outside = virtual.outside("front")
+    virtual, _, _, outside = growing()
 
     with pytest.raises(ActorFailed, match="TooLarge"):
         virtual.result(outside.ask(outside.to("grower"), Grow(size=MESSAGE_SIZE_MAX)))
@@ -798,8 +756,7 @@ def test_what_is_too_large_to_be_asked_soon_fails_its_handler_and_not_the_proces
 
 
 def test_an_actor_that_fails_asks_nothing_at_the_end_of_its_turn() -> None:
-    virtual, grower, copier = growing()
-    outside = virtual.outside("front")
+    virtual, grower, copier, outside = growing()
 
     outside.tell(outside.to("grower"), Fall())
     virtual.run()
@@ -810,7 +767,7 @@ def test_an_actor_that_fails_asks_nothing_at_the_end_of_its_turn() -> None:
 @pytest.mark.parametrize("call", ["ask", "send", "tell"])
 @pytest.mark.parametrize("target", ["copier", None], ids=["a name", "None"])
 def test_a_target_that_is_no_ref_fails_the_call_and_leaves_nothing_behind(call, target):
-    virtual, grower, _ = growing()
+    virtual, grower, _, _ = growing()
     kernel = grower._cell.kernel
     pending = dict(kernel.pending)
 

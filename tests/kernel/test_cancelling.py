@@ -16,7 +16,7 @@ from zactor.message import Ref
 from zactor.sim import virtual
 
 
-@pytest.fixture(params=PLACES)
+@pytest.fixture(params=[*PLACES, "relayed unrecorded"])
 def pool(request: Any) -> Pool:
     return Pool(request.param)
 
@@ -288,13 +288,16 @@ def test_a_handler_is_cancelled_at_its_deadline_and_its_thread_keeps_the_place(m
 def test_only_the_process_of_its_asker_ends_an_ask(kind: Any, letter: str, body: object) -> None:
     pool = Pool()
     asks = pool.start(*[kind(n=n) for n in range(1, 7)])
+    pool.caller.say("worker", kind(n=7))
+    told_id = pool.kernel("caller").sequence
     pool.run()
 
-    for ask in asks:
-        pool.kernel("relay").mailroom.control("worker", letter, "relay", body, ask.id)
+    for number in (told_id, *(ask.id for ask in asks)):
+        pool.kernel("relay").mailroom.control("worker", letter, "relay", body, number)
 
     assert all(isinstance(each, int) for each in pool.outcomes(asks))
-    assert pool.actor().cancelled == []
+    pool.run(1)
+    assert (pool.actor().begun[-1], pool.actor().cancelled) == (7, [])
 
 
 @pytest.mark.parametrize("kind", [Serial, Limited, Slow])
@@ -342,12 +345,12 @@ def test_an_endless_ask_of_a_killed_process_leaves_the_mailbox() -> None:
     assert pool.actor().begun == [1, 3]
 
 
-@pytest.mark.parametrize("place", ["near", "far"])
-def test_a_cancelled_ask_makes_room_for_a_sender_while_the_handler_still_waits(place: str) -> None:
+@pytest.mark.parametrize(("place", "surplus"), [("near", []), ("near", [Peek()]), ("far", [Peek()])])
+def test_a_cancelled_ask_makes_room_for_a_sender_while_the_handler_still_waits(place: str, surplus) -> None:
     pool = Pool(place, mailbox_size=1)
     pool.start(Serial(n=1, seconds=10))
     pool.run()
-    asks = pool.start(Serial(n=2), Peek())  # the second finds the mailbox full
+    asks = pool.start(Serial(n=2), *surplus)  # the surplus finds the mailbox full
     pool.run()
     sent = pool.caller.send(pool.target, Serial(n=3), 5)
     pool.run()

@@ -26,6 +26,7 @@ def test_a_handler_takes_as_many_requests_as_can_run_and_one_more_batch() -> Non
     }
     assert {wire.rpartition(".")[2] for wire in capacity.blocking} >= {"Double", "Parse", "Peek"}
     assert Serial.wire not in capacity.blocking
+    assert [each.batch for each in Pool("relayed near").ask(GetCapacity()).handlers] == [0]
 
 
 @pytest.mark.parametrize(("protocol", "error"), [(PROTOCOL_MIN, "ActorStopped"), (PROTOCOL_MIN - 1, "Unhandled")])

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
-from tests.kernel.basics import front_and_back
+from tests.kernel.basics import front_and_back, one_process
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import AskCycle, AskTimeout
 from zactor.kernel.actors.tasks import PROBE_NS
 from zactor.message import Message, Ref
-from zactor.sim.virtual import Virtual
+from zactor.sim.virtual import Outside, Virtual
 
 SECOND_NS = 1_000_000_000
 
@@ -104,7 +104,7 @@ class Lazy(Actor):
         self._later.reply("later")
 
 
-def ring(size: int, placement: str, kind: type[Actor] = Member, count: int = 1) -> Virtual:
+def ring(size: int, placement: str, kind: type[Actor] = Member, count: int = 1) -> tuple[Virtual, Outside]:
     """`count` rings of actors `m0`, `m1`, ..., each asking the next; all in one process or each in its own."""
     virtual = Virtual()
     for index in range(size * count):
@@ -115,11 +115,7 @@ def ring(size: int, placement: str, kind: type[Actor] = Member, count: int = 1) 
         kernel.life.add(f"m{index}", kind, links={"next": f"m{index - index % size + (index + 1) % size}"})
     virtual.start()
     virtual.run()
-    return virtual
-
-
-def outside_of(virtual: Virtual) -> Any:
-    return virtual.outside(next(iter(virtual.processes)))
+    return virtual, virtual.outside(next(iter(virtual.processes)))
 
 
 def rotations(names: list[str]) -> set[str]:
@@ -134,8 +130,7 @@ placements = pytest.mark.parametrize("placement", ["local", "remote"])
 @sizes
 @placements
 def test_a_chain_that_closes_fails_at_once_with_the_chain(size: int, placement: str) -> None:
-    virtual = ring(size, placement)
-    outside = outside_of(virtual)
+    virtual, outside = ring(size, placement)
     started_ns = virtual.now_ns
 
     answer = virtual.result(outside.ask(outside.to("m0"), Around(hops=1000), timeout_s=30.0))
@@ -150,8 +145,7 @@ def test_a_chain_that_closes_fails_at_once_with_the_chain(size: int, placement: 
 @pytest.mark.parametrize("size", [2, 3, 5])
 @placements
 def test_roots_that_cross_fail_exactly_one_ask_of_their_ring(size: int, placement: str) -> None:
-    virtual = ring(size, placement)
-    outside = outside_of(virtual)
+    virtual, outside = ring(size, placement)
     started_ns = virtual.now_ns
 
     waits = [outside.ask(outside.to(f"m{index}"), Begin(seconds=0.01), timeout_s=30.0) for index in range(size)]
@@ -168,8 +162,7 @@ def test_roots_that_cross_fail_exactly_one_ask_of_their_ring(size: int, placemen
 @placements
 @pytest.mark.parametrize("late", [0, 1, 2])
 def test_a_ring_whose_last_edge_comes_long_after_the_others_is_found_too(placement: str, late: int) -> None:
-    virtual = ring(3, placement)
-    outside = outside_of(virtual)
+    virtual, outside = ring(3, placement)
 
     waits = [
         outside.ask(outside.to(f"m{index}"), Begin(seconds=2.0 if index == late else 0.0), timeout_s=30.0)
@@ -183,8 +176,7 @@ def test_a_ring_whose_last_edge_comes_long_after_the_others_is_found_too(placeme
 
 @placements
 def test_two_rings_at_once_fail_one_ask_each(placement: str) -> None:
-    virtual = ring(2, placement, count=2)
-    outside = outside_of(virtual)
+    virtual, outside = ring(2, placement, count=2)
 
     waits = [outside.ask(outside.to(f"m{index}"), Begin(seconds=0.01), timeout_s=30.0) for index in range(4)]
     answers = [virtual.result(wait) for wait in waits]
@@ -194,8 +186,7 @@ def test_two_rings_at_once_fail_one_ask_each(placement: str) -> None:
 
 @placements
 def test_handlers_that_can_be_overtaken_ask_each_other_without_a_cycle(placement: str) -> None:
-    virtual = ring(3, placement, Overtaken)
-    outside = outside_of(virtual)
+    virtual, outside = ring(3, placement, Overtaken)
 
     waits = [outside.ask(outside.to(f"m{index}"), Begin(seconds=0.5), timeout_s=30.0) for index in range(3)]
 
@@ -246,8 +237,7 @@ def test_a_slow_answer_is_no_cycle(placement: str) -> None:
 
 
 def test_the_asks_outside_of_a_broken_ring_are_not_harmed() -> None:
-    virtual = ring(2, "remote")
-    outside = outside_of(virtual)
+    virtual, outside = ring(2, "remote")
     crossing = [outside.ask(outside.to(name), Begin(seconds=0.01), timeout_s=30.0) for name in ("m0", "m1")]
     bystanders = [outside.ask(outside.to(name), Value(seconds=0.0), timeout_s=30.0) for name in ("m0", "m1")]
 
@@ -258,8 +248,6 @@ def test_the_asks_outside_of_a_broken_ring_are_not_harmed() -> None:
 
 
 def test_an_ask_made_before_it_is_awaited_closes_a_ring_like_any_other() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
 
     class Early(Member):
         @on
@@ -271,10 +259,7 @@ def test_an_ask_made_before_it_is_awaited_closes_a_ring_like_any_other() -> None
             except AskCycle as error:
                 return f"{self.ref.name}: {error}"
 
-    kernel.life.add("early", Early, links={"next": "m0"})
-    kernel.life.add("m0", Member, links={"next": "early"})
-    virtual.start()
-    outside = virtual.outside("p")
+    virtual, _, outside = one_process(early=(Early, {}, {"next": "m0"}), m0=(Member, {}, {"next": "early"}))
 
     answer = virtual.result(outside.ask(outside.to("early"), Begin(seconds=0.0), timeout_s=30.0))
 
@@ -283,8 +268,7 @@ def test_an_ask_made_before_it_is_awaited_closes_a_ring_like_any_other() -> None
 
 
 def test_without_a_cycle_a_deadline_is_a_deadline() -> None:
-    virtual = ring(2, "local")
-    outside = outside_of(virtual)
+    virtual, outside = ring(2, "local")
 
     with pytest.raises(AskTimeout):
         virtual.result(outside.ask(outside.to("m0"), Begin(seconds=9.0), timeout_s=1.0))
@@ -309,8 +293,7 @@ class Chatter(Actor):
 
 @pytest.mark.parametrize(("last_s", "has_chatter"), [(0.01, True), (0.03, False)])
 def test_a_ring_is_found_soon_beside_short_asks_and_after_a_probe_in_vain(last_s: float, has_chatter: bool) -> None:
-    virtual = ring(2, "local")
-    outside = outside_of(virtual)
+    virtual, outside = ring(2, "local")
     for name in ("c0", "c1"):
         virtual.processes["p"].kernel.life.spawn(Chatter, name, next=outside.to("c1"))
     started_ns = virtual.now_ns

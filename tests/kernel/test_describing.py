@@ -8,7 +8,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor import Actor, Message, Secret, UserError, on
+from zactor import Actor, Message, Opaque, Ref, Secret, Topic, UserError, on
+from zactor.contracts.model import GetContract, RenderOutput, WireValue
 from zactor.errors import ActorStopped, Forbidden, Refused
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.queries.describing import Describe, Encoded, Show, Write, controls
@@ -33,6 +34,14 @@ class Add(Message[Sum], idempotent=True):
 
 
 class Adder(Actor):
+    added: Topic[Add]
+    peer: Ref[Add]
+    behind: Ref[Opaque]
+    spare: Ref[Opaque] | None = None
+
+    @on
+    def other(self, message: Opaque) -> Opaque: ...
+
     @on
     def add(self, message: Add) -> Sum:
         return Sum(message.number)
@@ -42,15 +51,18 @@ def asked(question: Any, rights: Rights | None = None) -> Any:
     """Return the answer to a question as its asker decodes it, or the error."""
     found = []
     mailroom = SimpleNamespace(answer=lambda _cell, _ask, value, error: found.append(error or encode(value)))
-    kernel = SimpleNamespace(cells={"adder": SimpleNamespace(kind=Adder)}, mailroom=mailroom)
+    cell = SimpleNamespace(kind=Adder, given={"peer": Ref("p"), "behind": Ref("b")})
+    kernel = SimpleNamespace(cells={"adder": cell}, mailroom=mailroom)
     link, letter = SimpleNamespace(rights=rights, process="@a"), SimpleNamespace(id=1, body=encode(question))
     controls(kernel)[question.wire](link, "", "", letter)
     return found[0] if isinstance(found[0], Exception) else answer_decoder(type(question))(found[0])
 
 
 def test_a_description_has_all_that_people_and_programs_need_to_write_a_message() -> None:
-    add = asked(Describe(node="adder")).messages["Add"]
+    kind = asked(Describe(node="adder"))
+    add = kind.messages["Add"]
 
+    assert (list(kind.messages), kind.passes_on, Refused.wire in kind.refusals) == (["Add"], ("behind", "spare"), True)
     assert (add.wire, add.about, add.answer, add.is_idempotent) == (Add.wire, "Adds a number.", "Sum", True)
     assert (add.listed(), str(add.layout)) == ("number: int, within: duration = 1s", "Add(number, within)")
 
@@ -73,6 +85,8 @@ def test_no_question_ends_the_process() -> None:
     assert [type(each) for each in (exits, damaged, unknown)] == [Refused] * 3
     assert "Subtract" in str(unknown)
     assert isinstance(asked(Describe(node="nobody")), ActorStopped)
+    assert isinstance(asked(GetContract(node="nobody")), ActorStopped)
+    assert str(asked(Write(node="adder", message="Opaque", words=()))) == "Adder has no handler for 'Opaque'"
 
 
 def test_a_program_learns_only_of_the_nodes_of_its_key() -> None:
@@ -98,3 +112,11 @@ def test_each_field_takes_a_file_by_its_type_and_an_error_shows_no_secret_argume
         with pytest.raises(UserError) as caught:
             built(Upload, (FieldArgument.of("sizes", "[hidden", is_secret=is_secret),), start)
         assert ("hidden" in str(caught.value)) != is_secret
+
+
+def test_a_gateway_learns_the_nodes_behind_a_node_and_the_fields_of_a_published_message() -> None:
+    output = WireValue(encode(Add(number=2)), (), None)
+    rendered = asked(RenderOutput(node="adder", message="Add", is_published=True, output=output))
+
+    assert msgspec.msgpack.decode(rendered)["number"] == 2
+    assert asked(GetContract(node="adder")).behind == ("b",)

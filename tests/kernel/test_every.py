@@ -73,16 +73,18 @@ def test_it_does_not_drift_outlives_a_failure_and_replays(tmp_path):
     assert outcome.outputs >= 5
 
 
-def test_one_message_waits_for_a_slow_actor_and_cancel_takes_it_away():
+@pytest.mark.parametrize("others", [[], [0]])
+def test_one_message_waits_for_a_slow_actor_and_cancel_takes_it_away(others):
     virtual, actor, _ = started(takes_s=3.2)
 
-    actor.after(4.5, Do(code="self.ticks.append(0)"))  # waits ahead of the next tick
+    for mark in others:
+        actor.after(4.5, Do(code=f"self.ticks.append({mark})"))  # waits ahead of the next tick
     virtual.run(seconds=7)
     assert actor.cancel(actor.timer)
     assert not actor.cancel(actor.timer)
     virtual.run()
 
-    assert actor.ticks == [1, 4.2, 0]
+    assert actor.ticks == [1, 4.2, *others]
 
 
 @pytest.mark.parametrize("interval", [0, -1, timedelta(0)])

@@ -17,6 +17,10 @@ from zactor.message import Bulk, Message, Ref
 from zactor.sim.virtual import Virtual
 
 MS = 1_000_000
+ONLY_READS = (
+    "its status failed: RuntimeError: status() may only read the attributes of the actor; "
+    "it cannot use methods such as self.tell"
+)
 
 
 class Work(Message[None]):
@@ -44,6 +48,9 @@ class Worker(Actor):
     def on_start(self) -> None:
         if self.starts_ns:
             self.virtual.now_ns += self.starts_ns
+
+    def on_stop(self) -> None:
+        self.virtual.now_ns += self.starts_ns
 
     @on
     def work(self, message: Work) -> None:
@@ -90,19 +97,11 @@ def test_the_time_that_turns_take_is_counted_for_their_actor_and_for_the_process
 
     for takes_ms in (3, 4):
         outside.say("worker", Work(takes_ns=takes_ms * MS))
-    virtual.run()
+    outside.say("worker", Rest())
+    virtual.run(seconds=100.0)  # idle time does not count
 
     assert about(kernel)["busy_ns"] == kernel.inspect()["busy_ns"] == 7 * MS
     assert kernel.cells[outside._cell.name].busy_ns == 0
-
-
-def test_what_waits_for_an_answer_takes_no_time() -> None:
-    virtual, kernel, outside = started()
-
-    outside.say("worker", Rest())
-    virtual.run(seconds=100.0)
-
-    assert about(kernel)["busy_ns"] == 0
 
 
 def test_the_turn_of_an_actor_with_batches_ends_after_its_time() -> None:
@@ -171,10 +170,12 @@ def test_among_many_messages_the_slow_one_is_known_from_the_second_time_on() -> 
     assert slow(virtual)[-1]["handled"] == 3
 
 
-def test_a_slow_start_is_logged_as_such() -> None:
-    virtual, _, _ = started(starts_ns=70 * MS)
+def test_a_slow_start_or_stop_is_logged_as_such() -> None:
+    virtual, kernel, _ = started(starts_ns=70 * MS)
+    kernel.life.stop("worker")
+    virtual.run()
 
-    assert slow(virtual) == [{"message": "on_start", "busy_ms": 70.0, "handled": 0}]
+    assert slow(virtual) == [{"message": hook, "busy_ms": 70.0, "handled": 0} for hook in ("on_start", "on_stop")]
 
 
 def test_a_slow_async_stop_is_logged_as_such() -> None:
@@ -196,33 +197,28 @@ def test_a_slow_async_stop_is_logged_as_such() -> None:
 # --- status
 def test_a_status_is_what_the_kind_says_and_nothing_without_one() -> None:
     assert about(started(line=lambda worker: f"{worker._done} done")[1])["status"] == "0 done"
-
-    virtual, kernel = one_node("worker", Actor)
-    virtual.run()
-    assert about(kernel)["status"] == ""
+    assert about(one_node("worker", Actor)[1])["status"] == ""
 
 
 @pytest.mark.parametrize(
     ("line", "said"),
     [
         (lambda _: int("x"), "its status failed: ValueError: invalid literal for int() with base 10: 'x'"),
-        (
-            lambda worker: worker.now_ns(),
-            (
-                "its status failed: RuntimeError: status() may only read the attributes of the actor; "
-                "it cannot use methods such as self.tell"
-            ),
-        ),
+        (lambda worker: worker.now_ns(), ONLY_READS),
+        (lambda worker: worker.tell(worker.ref, Rest()), ONLY_READS),
         ("two\nlines\tand  tabs", "two\nlines and tabs"),
         ("line\n" * 1000, "line\n" * (STATUS_LINES_MAX - 1) + "line"),
         ("x" * 10_000_000, "x" * (STATUS_LENGTH_MAX - 3) + "..."),
     ],
-    ids=["raises", "uses the door", "tabs", "lines", "long"],
+    ids=["raises", "reads the clock", "sends", "tabs", "lines", "long"],
 )
 def test_a_bad_status_harms_nobody(line: Any, said: str) -> None:
     virtual, kernel, outside = started(line=line)
+    before = kernel.books()
 
     assert about(kernel)["status"] == said
+    virtual.run()
+    assert kernel.books() == before
     outside.say("worker", Rest())
     virtual.run()
     assert about(kernel)["handled"] == 1
@@ -234,19 +230,7 @@ def test_a_handler_that_is_called_status_is_none() -> None:
         def status(self, message: Rest) -> None:  # type: ignore[override]
             pass
 
-    virtual, kernel = one_node("worker", Parcel)
-    virtual.run()
-
-    assert about(kernel)["status"] == ""
-
-
-def test_a_status_cannot_send() -> None:
-    virtual, kernel, _ = started(line=lambda worker: worker.tell(worker.ref, Rest()))
-    before = kernel.books()
-
-    assert about(kernel)["status"].startswith("its status failed: RuntimeError")
-    virtual.run()
-    assert kernel.books() == before
+    assert about(one_node("worker", Parcel)[1])["status"] == ""
 
 
 def test_an_actor_that_is_not_ready_is_not_asked() -> None:
@@ -255,6 +239,8 @@ def test_an_actor_that_is_not_ready_is_not_asked() -> None:
     kernel.life.add("worker", Worker, {"line": "here"})
 
     assert about(kernel)["status"] == ""
+    virtual.start()
+    assert (about(kernel)["state"], about(kernel)["status"]) == ("starting", "")
 
 
 # --- bytes
@@ -270,6 +256,7 @@ def test_bytes_are_those_of_the_frames_that_came_with_letters() -> None:
     virtual.run(seconds=1.0)
 
     assert 10_000 < there.inspect()["bytes_received"] - before < 10_500
+    assert len(there.inspect()["peers"]) == 1
 
 
 @pytest.mark.parametrize(
@@ -305,3 +292,13 @@ def test_a_lasting_warning_is_shown_but_no_loss_of_state_that_is_over(name: str,
     kernel.hooks.warnings_of = lambda _node: {name: "now", "state_lost": "earlier"}
 
     assert (about(kernel)["state"], about(kernel)["warnings"]) == (state, {name: "now"})
+
+
+def test_a_report_has_nodes_before_children_and_no_hidden_actor() -> None:
+    _, kernel = one_node("worker", Actor)
+    kernel.cells["worker"].actor.spawn(Actor, "child")
+    for name in ("@hidden", "zoo/0"):
+        kernel.life.spawn(Actor, name)
+
+    assert [each["name"] for each in kernel.inspect()["actors"]] == ["worker", "zoo/0", "worker/child"]
+    assert kernel.inspect(Rights("k", nodes=("*",)))["actors_in_all"] == 3

@@ -105,6 +105,7 @@ def test_a_job_without_an_answer_is_one_dead_letter_with_its_reason(how: str, re
     pool = Pool(kind=Holder)
     pool.caller.say("worker", Job())
     pool.caller.say("worker", End(how=how))
+    pool.actor().later().fail(ERRORS["failed"])  # outside of a handler, this stands for no message
     pool.run(5)
 
     kernel = pool.kernel("worker")
@@ -115,16 +116,14 @@ def test_a_job_without_an_answer_is_one_dead_letter_with_its_reason(how: str, re
 
 
 @pytest.mark.parametrize(("flags", "is_accepted"), [(JOB | ACCEPTANCE, True), (JOB, False)])
-def test_only_an_asker_that_waits_for_the_acceptance_is_answered_before_the_end(flags: int, is_accepted: bool) -> None:
-    pool = Pool(kind=Holder)
+@pytest.mark.parametrize("place", ["far", "unrecorded"])
+def test_only_an_asker_that_waits_for_the_acceptance_is_answered_before_the_end(place, flags, is_accepted) -> None:
+    pool = Pool(place, Holder)
     (ask,) = start_jobs(pool, Job(), flags=flags)
     pool.run()
 
-    assert (pool.actor().accepted, ask.done, pool.kernel("worker").jobs.held) == (
-        [is_accepted],
-        is_accepted,
-        is_accepted,
-    )
+    assert pool.actor().accepted == [is_accepted]
+    assert ask.done == pool.kernel("worker").jobs.held == is_accepted
 
     pool.ask(End())
     assert pool.outcomes([ask]) == [None]
@@ -134,7 +133,7 @@ def test_the_bound_in_the_log_is_never_below_the_jobs_and_ends_at_zero() -> None
     pool, rng, held = Pool(kind=Holder), random.Random(1), 0
     pool.kernel("worker").hooks.on_losses = lambda *_counts: None
 
-    for wanted in (1, 8, 9, 40, 21, 20, 5, 1, 0, 3, 17, 0):
+    for wanted in (1, 8, 9, 40, 21, 20, 19, 5, 1, 0, 3, 17, 0):
         for _ in range(abs(wanted - held)):
             pool.caller.say("worker", Job() if wanted > held else End())
         held = wanted
@@ -142,6 +141,7 @@ def test_the_bound_in_the_log_is_never_below_the_jobs_and_ends_at_zero() -> None
             pool.run(seconds)
             assert pool.logged("jobs_held")[-1]["at_most"] >= held
         assert pool.logged("jobs_held")[-1]["at_most"] <= (max(4 * held, 8) if held else 0)
+    assert [each["at_most"] for each in pool.logged("jobs_held")] == [8, 18, 38, 78, 38, 10, 8, 0, 8, 18, 0]
 
 
 def test_a_stopping_node_waits_for_its_jobs_and_accepts_no_more() -> None:

@@ -154,8 +154,8 @@ class Stubborn(Actor):
         return message.number
 
 
-def one(kind: type[Actor], **given: Any) -> tuple[Virtual, Kernel, Any]:
-    virtual, kernel = one_node("it", kind, given)
+def one(kind: type[Actor], policy: Supervision | None = None, **given: Any) -> tuple[Virtual, Kernel, Any]:
+    virtual, kernel = one_node("it", kind, given, policy=policy)
     virtual.run(seconds=0.001)
     return virtual, kernel, virtual.outside("p")
 
@@ -165,8 +165,9 @@ def actor_of(kernel: Kernel, name: str = "it") -> Any:
 
 
 # --- resume, restart, stop, escalate
-def test_resume_keeps_the_object_and_its_state() -> None:
-    virtual, kernel, outside = one(Resuming)
+@pytest.mark.parametrize("policy", [None, Supervision(when="never")])
+def test_resume_keeps_the_object_and_its_state_whatever_a_topology_says_of_restarts(policy) -> None:
+    virtual, kernel, outside = one(Resuming, policy)
     before = actor_of(kernel)
     virtual.result(outside.ask(outside.to("it"), Add(number=1)))
 
@@ -176,17 +177,6 @@ def test_resume_keeps_the_object_and_its_state() -> None:
     assert virtual.result(outside.ask(outside.to("it"), Add(number=1))) == 1002
     assert actor_of(kernel) is before
     assert_all_balanced(virtual)
-
-
-def test_what_a_kind_says_of_an_error_holds_whatever_a_topology_says_of_restarts() -> None:
-    virtual, kernel = one_node("it", Resuming, policy=Supervision(when="never"))
-    virtual.run()
-    before, outside = actor_of(kernel), virtual.outside("p")
-
-    with pytest.raises(ActorFailed):
-        virtual.result(outside.ask(outside.to("it"), Break()))
-
-    assert actor_of(kernel) is before
 
 
 def test_restart_makes_a_new_object_under_the_same_ref_and_keeps_the_mailbox() -> None:
@@ -218,6 +208,8 @@ def test_a_restart_waits_and_the_log_says_why() -> None:
     assert "raise ValueError(message.text)" in events["handler_failed"]["traceback"]
     assert events["supervised"]["directive"] == "restart"
     assert kernel.fatal is None
+    about = kernel.inspect()["actors"][0]
+    assert (about["restarts"], about["last_error"]) == (1, "it: ValueError: broken")
 
 
 def test_a_restart_ends_timers_children_suspended_handlers_and_pending_asks() -> None:
@@ -244,15 +236,25 @@ def test_a_restart_ends_timers_children_suspended_handlers_and_pending_asks() ->
     assert_all_balanced(virtual)
 
 
-def test_too_many_restarts_of_a_topmost_actor_end_the_process_and_say_why() -> None:
-    virtual, kernel, outside = one(Sum)
+@pytest.mark.parametrize(
+    ("kind", "given", "breaks", "because"),
+    [
+        (Sum, {}, 6, "5 restarts in 60 s, the last: broken"),
+        (Stubborn, {"failures": 100}, 0, "5 restarts in 60 s, the last: not yet"),
+        (Escalating, {}, 1, "its policy for ValueError, the last: broken"),
+    ],
+)
+def test_an_escalation_at_the_top_ends_the_process_and_says_why(kind, given, breaks, because) -> None:
+    virtual, kernel, outside = one(kind, **given)
 
-    for _ in range(6):
+    for _ in range(breaks):
         outside.say("it", Break())
     virtual.run(seconds=30.0)
 
-    assert kernel.fatal == "it failed: 5 restarts in 60 s, the last: broken"
+    assert kernel.fatal == f"it failed: {because}"
     assert virtual.lives[-1] == ("it", "failed", kernel.fatal)
+    kernel.life.end(None, "a later reason")
+    assert because in kernel.fatal
 
 
 def test_failures_that_are_rare_never_escalate() -> None:
@@ -309,16 +311,6 @@ def test_an_error_without_a_text_is_named_by_its_class() -> None:
         virtual.result(outside.ask(outside.to("it"), Add(number=1)))
 
 
-def test_an_escalation_at_the_top_ends_the_process() -> None:
-    virtual, kernel, outside = one(Escalating)
-
-    outside.say("it", Break())
-    virtual.run(seconds=1.0)
-
-    assert kernel.fatal is not None
-    assert "its policy for ValueError" in kernel.fatal
-
-
 @pytest.mark.parametrize("how", ["sync", "async"])
 def test_a_failing_on_start_is_tried_again_and_mail_waits_for_it(how: str) -> None:
     virtual, kernel, outside = one(Stubborn, failures=2, how=how)
@@ -327,14 +319,6 @@ def test_a_failing_on_start_is_tried_again_and_mail_waits_for_it(how: str) -> No
 
     assert answer == 3
     assert kernel.cells["it"].generation == 2
-
-
-def test_an_on_start_that_always_fails_ends_the_process() -> None:
-    virtual, kernel, _ = one(Stubborn, failures=100)
-
-    virtual.run(seconds=60.0)
-
-    assert kernel.fatal == "it failed: 5 restarts in 60 s, the last: not yet"
 
 
 class Moody(Actor):
@@ -353,14 +337,18 @@ class Moody(Actor):
         return message.number
 
 
-def test_an_init_that_raises_in_a_restart_is_a_failure_like_any_other() -> None:
+def test_an_init_that_raises_in_a_restart_is_a_failure_like_any_other(caplog) -> None:
     virtual, kernel, outside = one(Moody)
+    kernel.hooks.reports_failures = True
+    caplog.set_level("ERROR", "zactor.failures")
     outside.say("it", Break())
 
     assert virtual.result(outside.ask(outside.to("it"), Add(number=3))) == 3
 
     assert kernel.cells["it"].generation == 2
     assert "OSError: bad mood" in str(kernel.cells["it"].last_error)
+    records = [(each.message_type, hasattr(each, "message_id")) for each in caplog.records]
+    assert records == [("Break", True), ("on_start", False)]
 
 
 class Unmade(Actor):
@@ -405,7 +393,7 @@ def test_children_stop_before_their_parent() -> None:
 
 
 def test_children_have_names_of_their_own_or_are_numbered_and_numbers_are_not_used_twice() -> None:
-    virtual, _, outside = one(Sum)
+    virtual, kernel, outside = one(Sum)
     ref = outside.to("it")
 
     names = [virtual.result(outside.ask(ref, Spawn(name=name))) for name in ("one", None, None)]
@@ -413,6 +401,8 @@ def test_children_have_names_of_their_own_or_are_numbered_and_numbers_are_not_us
     names.append(virtual.result(outside.ask(ref, Spawn())))
 
     assert names == ["it/one", "it/sum-0", "it/sum-1", "it/sum-2"]
+    with pytest.raises(ValueError, match="an actor named it/one already"):
+        actor_of(kernel).spawn(Sum, "one")
 
 
 @pytest.mark.parametrize("name", ["", "a/b", "..", "UPPER", "a b", "ä", "a\0", "-a", "a" * NAME_LENGTH_MAX])
@@ -450,14 +440,6 @@ def test_settings_of_a_child_may_be_called_as_the_parameters_of_spawn() -> None:
         ("nobody", "none"),
         ("nobody", "none"),
     ]
-
-
-def test_a_name_that_is_taken_is_refused() -> None:
-    virtual, kernel, outside = one(Sum)
-    virtual.result(outside.ask(outside.to("it"), Spawn(name="a")))
-
-    with pytest.raises(ValueError, match="an actor named it/a already"):
-        actor_of(kernel).spawn(Sum, "a")
 
 
 def test_an_actor_that_stops_itself_handles_nothing_more() -> None:
@@ -615,10 +597,8 @@ def test_on_start_may_ask_across_processes_in_any_order_of_start_and_no_first_me
 
 
 def test_an_on_start_that_asks_waits_until_the_process_that_it_asks_is_there() -> None:
-    virtual = Virtual()
-    front = virtual.add("front")
+    virtual, front, back = front_and_back()
     front.life.add("asking", Asking, links={"server": "sum"})
-    back = virtual.add("back")
     back.life.add("sum", Sum)
     virtual.processes["back"].up = False
     virtual.start()

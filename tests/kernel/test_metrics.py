@@ -65,6 +65,8 @@ def test_names_and_values_have_limits() -> None:
     measures.count("n0", 0)
 
     assert (measures.about()["counts"][BEYOND], len(measures.about()["observed"])) == (14, NAMES_MAX)
+    measures.count_request("", 404)
+    assert (measures.about()["requests"], measures.about().get("failures")) == ({"other": {"404": 1}}, None)
     for name, value in (("two words", 1), ("n0", -1), ("n0", math.nan), ("n0", math.inf)):
         with pytest.raises(ValueError):
             measures.count(name, value)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import numpy as np
 import pytest
 from msgspec import Raw
 
@@ -40,12 +41,15 @@ def test_a_timer_does_not_overtake_the_messages_that_wait_when_a_place_becomes_f
     assert pool.actor().begun == [1, 2, 3, 4]
 
 
-@pytest.mark.parametrize("mailbox_size", [4, 1000])
-def test_more_waiting_messages_than_a_turn_takes_all_begin_in_their_order(mailbox_size: int) -> None:
+@pytest.mark.parametrize(("mailbox_size", "how"), [(4, "send"), (1000, "send"), (None, "tell")])
+def test_more_waiting_messages_than_a_turn_takes_all_begin_in_their_order(mailbox_size, how: str) -> None:
     pool = Pool("near", Single, mailbox_size=mailbox_size)
     pool.caller.say("worker", Nap(n=0, seconds=1))
     for n in range(1, 140):
-        pool.caller.send(pool.target, Nap(n=n), 9)
+        if how == "tell":
+            pool.caller.say("worker", Nap(n=n))
+        else:
+            pool.caller.send(pool.target, Nap(n=n), 9)
 
     pool.run(2)
 
@@ -127,6 +131,8 @@ class Half(Actor):
     def double(self, messages: list[Double], laters: list[Later[int]]) -> None:
         self.kept = laters
         laters[1].reply(7)
+        if messages[0].n:
+            return (each for each in laters)
         raise Refused("the rest")
 
 
@@ -134,6 +140,7 @@ def test_a_batch_with_laters_that_raises_fails_only_the_unanswered_asks() -> Non
     pool = Pool(kind=Half)
 
     assert pool.outcomes(pool.start(*[Double(n=n) for n in range(3)])) == ["Refused", 7, "Refused"]
+    assert pool.outcomes(pool.start(Double(n=1), Double(n=1))) == ["ActorFailed", 7]
     pool.end()
 
 
@@ -155,11 +162,12 @@ def test_an_error_for_a_tell_in_a_batch_is_a_dead_letter_and_a_refusal_is_only_l
 
 def test_the_mailbox_has_its_whole_size_again_after_queued_asks_are_cancelled() -> None:
     pool = Pool("near", Single, mailbox_size=3)
-    pool.start(Nap(n=1, seconds=5))
+    pool.start(Limited(n=1, seconds=0), Nap(n=1, seconds=5))
     pool.run()
     for _ in range(2):
         asks = pool.start(*[Nap(n=2) for _ in range(3)])
         pool.run()
+        assert not pool.kernel("worker").queue, "the free places of another handler are no work"
         assert pool.outcomes(pool.start(Peek())) == ["Overloaded"]
 
         pool.cancel(*asks)
@@ -211,7 +219,14 @@ def test_a_message_that_no_handler_can_read_fails_alone(message: Message[Any], n
 
 
 @pytest.mark.parametrize(
-    ("result", "text"), [(None, "a NoneType"), ("x", "a str"), ((1, 2), "a list of 2"), ((n for n in [1]), "<genexpr>")]
+    ("result", "text"),
+    [
+        (None, "a NoneType"),
+        ("x", "a str"),
+        (np.array(1), "ndarray"),
+        ((1, 2), "a list of 2"),
+        ((n for n in [1]), "<genexpr>"),
+    ],
 )
 def test_a_batch_that_returns_no_list_of_answers_fails_also_for_a_timer(result: Any, text: str) -> None:
     class Wrong(Actor):

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec import Raw
 
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
 from zactor.errors import DiskFailed
-from zactor.message import Message
+from zactor.message import Message, Opaque
 from zactor.sim.disk import MemoryDisk
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
@@ -55,10 +56,11 @@ def started(kind: type[Actor], disk: MemoryDisk | None = None) -> tuple[Virtual,
 @pytest.mark.parametrize("kind", [Plain, Pooled, Batched])
 @pytest.mark.parametrize("count", [1, 3])
 @pytest.mark.parametrize("left_ns", [0, 1])
-def test_an_ask_is_begun_only_before_its_deadline(kind: type[Actor], count: int, left_ns: int) -> None:
+@pytest.mark.parametrize("message", [Work(), Opaque(name=Work.wire, body=Raw(b"\x90"))])
+def test_an_ask_is_begun_only_before_its_deadline(message, kind: type[Actor], count: int, left_ns: int) -> None:
     virtual, kernel, outside = started(kind)
     for _ in range(count):
-        outside.ask(outside.to("actor"), Work(), 1.0)
+        outside.ask(outside.to("actor"), message, 1.0)
 
     virtual.now_ns += 10**9 - left_ns  # the process was held up
     kernel.run()

@@ -98,3 +98,10 @@ def test_a_bundle_is_refused_without_the_platform():
 def test_the_address_of_a_shard_needs_a_plain_number(slot):
     with pytest.raises(UserError, match="is not a valid address"):
         parse_address(f"carts#{slot}")
+
+
+def test_a_kernel_without_a_book_finds_the_instances_of_a_node_among_its_actors():
+    kernel = Virtual().add("a")
+    kernel.life.add("carts/0", Worker)
+
+    assert [kernel.routing.owns(name) for name in ("carts", "carts:7", "shops:7")] == [True, True, False]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from typing import Any, ClassVar
+from unittest.mock import Mock
 
 import pytest
 
@@ -198,9 +199,8 @@ def test_a_parent_restarts_when_its_child_has_gone():
     world.send("p")
     world.virtual.run(seconds=2)
 
-    assert (world.events("closed"), world.events("done"), world.events("handler_failed")) == (["p/child"],) * 2 + (
-        ["p"],
-    )
+    assert world.events("closed") == world.events("done") == ["p/child"]
+    assert world.events("handler_failed") == ["p"]
 
 
 def test_a_durable_actor_answers_all_that_waited():
@@ -251,7 +251,8 @@ def test_waves_have_each_name_once_and_senders_first_outside_of_rings():
 def test_a_parent_waits_for_its_slowest_child_however_often_it_is_stopped(takes_s, closed, reason):
     world = World(2, p=(Parent,))
     world.kernel.cells["p"].actor.spawn(Closing, "slow", takes_s=takes_s)
-    world.kernel.stopping.stop_nodes(["p", "nobody"], "down")
+    world.kernel.life.spawn(Actor, "no-node")
+    world.kernel.stopping.stop_nodes(["p", "no-node", "nobody"], "down")
     world.virtual.run(seconds=0.1)
 
     for name in ("p", "p/slow", "nobody"):
@@ -305,3 +306,30 @@ def test_a_child_that_is_cut_off_in_a_stop_of_its_own_leaves_its_parent_alone():
     world.stop()
 
     assert (world.events("on_stop_cut_off"), world.reasons()) == (["p/child"], {"p": "down"})
+
+
+def test_a_parent_that_was_busy_at_the_stop_still_answers_its_child():
+    world = World(w=(Worker,))
+    world.kernel.cells["w"].actor.spawn(Worker, "child", others=(Ref("w"),))
+    world.send("w")
+    world.send("w/child", takes_s=0.1)
+
+    world.stop()
+
+    assert world.events("done") == ["w", "w", "w/child"]
+
+
+@pytest.mark.parametrize(
+    ("count", "cut", "reason"),
+    [(0, "", "down"), (0, "a step", "unfinished: a step"), (1, "a step", "unfinished: 1 message was left, and a step")],
+)
+def test_steps_that_begin_during_a_stop_are_stopped_and_named_in_its_reason(count, cut, reason):
+    world = World(0.1, w=(Worker,))
+    steps = Mock(works=lambda _now_ns: False, unfinished=lambda: cut)
+    world.send("w", 1 + count, takes_s=0.07)
+    world.kernel.stopping.stop_node("w", "down")
+
+    world.kernel.stopping.steps_of(world.kernel.cells["w"], lambda _cell: steps)
+    world.virtual.run(seconds=1)
+
+    assert (steps.begin_stop.call_count, steps.advance.call_count, world.reasons()) == (1, 1, {"w": reason})

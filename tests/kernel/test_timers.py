@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
-from tests.kernel.basics import Tick, Unknown, one_node
+from tests.kernel.basics import Tick, Unknown, actor_in, one_node
 from zactor.actor import Actor, on
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message
@@ -52,33 +52,23 @@ class Clock(Actor):
 def one() -> tuple[Virtual, Kernel, Clock, Any]:
     virtual, kernel = one_node("clock", Clock)
     virtual.run()
-    clock = kernel.cells["clock"].actor
-    assert isinstance(clock, Clock)
+    clock = actor_in(kernel, "clock", Clock)
     return virtual, kernel, clock, virtual.outside("p")
 
 
-def test_timers_fire_in_the_order_of_their_times_and_not_early() -> None:
+@pytest.mark.parametrize("delays_ms", [(3, 1, 2), range(0, 100, 10), (10,) * 100])
+def test_timers_fire_on_time_and_those_of_one_time_in_the_order_in_which_they_were_set(delays_ms) -> None:
     virtual, _, clock, _ = one()
     started_ns = virtual.now_ns
 
-    for number in (3, 1, 2):
-        clock.after(number / 1000, Tick(number=number))
+    for number, delay_ms in enumerate(delays_ms):
+        clock.after(delay_ms / 1000, Tick(number=number))
     virtual.run()
 
-    assert [number for number, _ in clock.ticks] == [1, 2, 3]
+    assert [number for number, _ in clock.ticks] == sorted(range(len(delays_ms)), key=delays_ms.__getitem__)
     for number, at_ns in clock.ticks:
-        assert number * MILLISECOND_NS <= at_ns - started_ns < number * MILLISECOND_NS + 10_000
+        assert 0 <= at_ns - started_ns - delays_ms[number] * MILLISECOND_NS < 10_000
     assert_all_balanced(virtual)
-
-
-def test_timers_of_one_time_fire_in_the_order_in_which_they_were_set() -> None:
-    virtual, _, clock, _ = one()
-
-    for number in range(100):
-        clock.after(0.01, Tick(number=number))
-    virtual.run()
-
-    assert [number for number, _ in clock.ticks] == list(range(100))
 
 
 def test_a_timer_that_is_taken_back_in_time_does_not_fire() -> None:
@@ -93,26 +83,17 @@ def test_a_timer_that_is_taken_back_in_time_does_not_fire() -> None:
     assert_all_balanced(virtual)
 
 
-def test_a_timer_that_has_fired_cannot_be_taken_back() -> None:
-    virtual, _, clock, _ = one()
-    timer = clock.after(0.01, Tick(number=1))
-
-    virtual.run()
-
-    assert clock.cancel(timer) is False
-
-
-def test_nobody_takes_back_a_timer_of_another() -> None:
+def test_nobody_takes_back_a_timer_of_another_or_one_that_has_fired() -> None:
     virtual, kernel, clock, _ = one()
     kernel.life.spawn(Clock, "other")
-    other = kernel.cells["other"].actor
-    assert isinstance(other, Clock)
+    other = actor_in(kernel, "other", Clock)
     timer = clock.after(0.01, Tick(number=1))
 
     assert other.cancel(timer) is False
     virtual.run()
 
     assert len(clock.ticks) == 1
+    assert clock.cancel(timer) is False
 
 
 def test_a_timer_needs_a_handler() -> None:
@@ -158,17 +139,6 @@ def test_a_timer_passes_a_full_mailbox_but_not_a_handler_that_waits() -> None:
     assert [number for number, _ in clock.ticks] == [1, 100, 101, 102, 103, 104]
 
 
-def test_now_stands_still_within_an_input_and_never_goes_back() -> None:
-    virtual, _, clock, _ = one()
-
-    for number in range(10):
-        clock.after(number / 100, Tick(number=number))
-    virtual.run()
-
-    times = [at_ns for _, at_ns in clock.ticks]
-    assert times == sorted(times)
-
-
 def test_timers_that_were_taken_back_do_not_pile_up() -> None:
     _, kernel, clock, _ = one()
     kept = [clock.after(3600.0, Tick(number=0)) for _ in range(10)]
@@ -198,8 +168,7 @@ def test_timers_of_objects_that_are_gone_do_not_pile_up() -> None:
 
     for number in range(1000):
         child = clock.spawn(Clock, f"c{number}")
-        actor = kernel.cells[child.name].actor
-        assert isinstance(actor, Clock)
+        actor = actor_in(kernel, child.name, Clock)
         actor.after(3600.0, Tick(number=0))
         virtual.run(seconds=0.000_01)
         kernel.life.stop(child.name)

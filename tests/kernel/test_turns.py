@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
-from tests.kernel.basics import Item
+from tests.kernel.basics import Item, one_process
 from zactor.actor import Actor, on
 from zactor.errors import ActorFailed
 from zactor.kernel.cell import Cell
@@ -98,13 +98,9 @@ class Chatter(Actor):
 
 
 def one(kind: type[Actor], **given: Any) -> tuple[Virtual, Kernel, Any]:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("sink", Collector)
-    kernel.life.add("it", kind, given)
-    virtual.start()
+    virtual, kernel, outside = one_process(sink=(Collector,), it=(kind, given))
     virtual.run()
-    return virtual, kernel, virtual.outside("p")
+    return virtual, kernel, outside
 
 
 @pytest.mark.parametrize(("kind", "turns"), [(Collector, [64, 64, 22]), (Wide, [150])])
@@ -131,13 +127,8 @@ def test_without_a_message_there_is_no_end_of_a_turn() -> None:
 
 
 def test_the_end_of_a_turn_sends_with_cause_and_root_of_the_last_message() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("sink", Collector)
-    kernel.life.add("it", Collector, links={"to": "sink"})
-    virtual.start()
+    virtual, kernel, outside = one_process(sink=(Collector,), it=(Collector, {}, {"to": "sink"}))
     virtual.run()
-    outside = virtual.outside("p")
 
     virtual.result(outside.ask(outside.to("it"), Item(number=1)))
     virtual.run()
@@ -150,13 +141,8 @@ def test_the_end_of_a_turn_sends_with_cause_and_root_of_the_last_message() -> No
 
 
 def test_an_ask_at_the_end_of_a_turn_does_not_inherit_the_deadline_of_an_ask_that_is_answered() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
     answers: list[Any] = []
-    kernel.life.add("telling", Telling)
-    kernel.life.add("it", AskingAtItsEnd, {"answers": answers}, links={"to": "telling"})
-    virtual.start()
-    outside = virtual.outside("p")
+    virtual, _, outside = one_process(telling=(Telling,), it=(AskingAtItsEnd, {"answers": answers}, {"to": "telling"}))
 
     virtual.result(outside.ask(outside.to("it"), Item(number=1), timeout_s=0.5))
     virtual.run()
@@ -174,35 +160,20 @@ def test_an_end_of_a_turn_that_fails_is_supervised() -> None:
     assert kernel.cells["it"].last_error == "it: ValueError: at the end"
 
 
-def test_two_busy_actors_have_the_same_share() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
+def test_a_third_actor_is_heard_while_two_busy_ones_have_the_same_share() -> None:
     handled: dict[str, int] = {}
-    kernel.life.add("one", Chatter, {"handled": handled})
-    kernel.life.add("two", Chatter, {"handled": handled})
-    virtual.start()
-
-    virtual.run(until=lambda: sum(handled.values()) > 20_000)
-
-    assert abs(handled["one"] - handled["two"]) <= 64
-    assert_all_balanced(virtual)
-
-
-def test_a_third_actor_is_heard_while_two_are_busy() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    handled: dict[str, int] = {}
-    kernel.life.add("one", Chatter, {"handled": handled})
-    kernel.life.add("two", Chatter, {"handled": handled})
-    kernel.life.add("it", Collector)
-    virtual.start()
+    virtual, _, outside = one_process(
+        one=(Chatter, {"handled": handled}), two=(Chatter, {"handled": handled}), it=(Collector,)
+    )
     virtual.run(until=lambda: sum(handled.values()) > 1000)
-    outside = virtual.outside("p")
     started_ns = virtual.now_ns
 
     assert virtual.result(outside.ask(outside.to("it"), Item(number=3))) == 3
 
     assert virtual.now_ns - started_ns < 1_000_000
+    virtual.run(until=lambda: sum(handled.values()) > 20_000)
+    assert abs(handled["one"] - handled["two"]) <= 64
+    assert_all_balanced(virtual)
 
 
 class Slow(Actor):
@@ -219,12 +190,9 @@ class Slow(Actor):
 
 
 def test_a_turn_ends_after_its_time_and_its_clock_stands_still_meanwhile() -> None:
-    virtual = Virtual()
-    kernel = virtual.add("p")
     now: list[int] = []
-    kernel.life.add("slow", Slow, {"virtual": virtual, "now": now})
-    virtual.start()
-    outside = virtual.outside("p")
+    virtual, kernel, outside = one_process()
+    kernel.life.spawn(Slow, "slow", virtual=virtual, now=now)
 
     for number in range(64):
         outside.say("slow", Item(number=number))

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.core_alone import HAS_PLATFORM, KEYED
 from zactor import Actor, Failure, Message, Ref, Topic, Unhandled, on
-from zactor.kernel.type_checks import CHECKED_COUNT
+from zactor.kernel.type_checks import CHECKED_COUNT, warn_if_too_large
 
 
 class Put(Message[None]):
@@ -146,6 +146,13 @@ class TestWithinAProcess:
         assert virtual.ask("shop", Lookup(item="milk", target=target)) == "None"
         assert [fields["answer_to"] for fields in virtual.logged("wrong_type")] == ["Price"]
 
+    def test_an_unhandled_message_names_only_the_handlers_of_the_class(self, virtual, kind):
+        target = open_shop(virtual, kind)
+        wait = virtual.actor("shop").ask(Ref(target), Lookup(item="tea"))
+        virtual.run(1)
+
+        assert str(wait.error).replace("Call, ", "").endswith(" handles Pieces, Price, Put, not Lookup")
+
 
 @pytest.mark.parametrize(("process", "pieces", "dead"), [("both", "4.5", {}), ("apart", "2", {"undecodable": 1})])
 def test_a_wrong_field_reaches_only_a_subscriber_in_the_same_process(virtual, process, pieces, dead):
@@ -189,3 +196,14 @@ def test_a_function_is_delivered_within_a_process_with_one_warning(virtual):
 
     assert not virtual.kernel("both").dead
     assert [fields["message"] for fields in virtual.logged("value_cannot_travel")] == ["Call"]
+
+
+@pytest.mark.parametrize(("receiver", "size_max", "count"), [("stock", 9, 1), ("stock", 10, 0), ("shop", 9, 0)])
+def test_a_check_of_the_size_warns_only_between_nodes_and_not_of_types(virtual, monkeypatch, receiver, size_max, count):
+    monkeypatch.setattr("zactor.kernel.type_checks.MESSAGE_SIZE_MAX", size_max)
+    open_shop(virtual)
+    cells = virtual.kernel("both").cells
+
+    warn_if_too_large(Put, Put(pieces=0.5), cells["shop"], cells[receiver])  # 10 bytes
+
+    assert (len(virtual.logged("value_cannot_travel")), virtual.logged("wrong_type")) == (count, [])

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_all_balanced
-from tests.kernel.basics import Break, front_and_back, one_node
+from tests.kernel.basics import Break, actor_in, front_and_back, one_process
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ActorFailed, ConnectionLost
 from zactor.kernel.delivery.peers import ProcessEntry
@@ -72,8 +72,7 @@ def watching(placement: str, kind: type[Actor] = Target) -> tuple[Virtual, Kerne
     outside = virtual.outside("front")
     outside.say("watcher", Look(ref=Ref("target")))
     virtual.run(seconds=0.1)
-    watcher = front.cells["watcher"].actor
-    assert isinstance(watcher, Watcher)
+    watcher = actor_in(front, "watcher", Watcher)
     return virtual, front, back, watcher
 
 
@@ -84,8 +83,7 @@ def restart_back(virtual: Virtual) -> None:
 
 
 def test_an_actor_without_a_handler_for_down_cannot_watch() -> None:
-    virtual, _ = one_node("blind", Blind)
-    outside = virtual.outside("p")
+    virtual, _, outside = one_process(blind=(Blind,))
 
     with pytest.raises(ActorFailed, match="Blind watches x but has no handler for Down"):
         virtual.result(outside.ask(outside.to("blind"), Look(ref=Ref("x"))))
@@ -107,21 +105,12 @@ def test_a_restart_is_down_and_up_and_an_end_is_final(kind: type[Actor], reasons
 
 
 @both
-def test_a_stop_is_final(placement: str) -> None:
-    virtual, _, back, watcher = watching(placement)
-
-    back.life.stop("target", "enough")
-    virtual.run(seconds=1.0)
-
-    assert watcher.heard == [("target", "enough", True)]
-
-
-@both
 def test_a_node_that_is_started_again_is_up_for_those_who_watched_it(placement: str) -> None:
     virtual, _, back, watcher = watching(placement)
     outside = virtual.outside("front")
     back.life.stop("target", "enough")
     virtual.run(seconds=1.0)
+    assert watcher.heard == [("target", "enough", True)]
     outside.say("watcher", Look(ref=Ref("target"), away=True))
     outside.say("watcher", Look(ref=Ref("target")))
     virtual.run(seconds=1.0)
@@ -135,32 +124,17 @@ def test_a_node_that_is_started_again_is_up_for_those_who_watched_it(placement: 
 
 
 @both
-def test_who_looks_away_is_told_nothing(placement: str) -> None:
-    virtual, _, back, watcher = watching(placement)
-    outside = virtual.outside("front")
-    outside.say("watcher", Look(ref=Ref("target"), away=True))
-    virtual.run(seconds=0.1)
-
-    outside.say("target", Break())
-    virtual.run(seconds=1.0)
-
-    assert watcher.heard == []
-    assert not back.watching.watchers.get("target")
-
-
-@both
-def test_a_watch_ends_with_the_object_that_watched(placement: str) -> None:
+@pytest.mark.parametrize("message", [Break(), Look(ref=Ref("target"), away=True)])
+def test_a_watch_ends_with_unwatch_or_the_object_that_watched(message, placement: str) -> None:
     virtual, front, back, _ = watching(placement)
     outside = virtual.outside("front")
-    outside.say("watcher", Break())
+    outside.say("watcher", message)
     virtual.run(seconds=1.0)
 
     outside.say("target", Break())
     virtual.run(seconds=1.0)
 
-    watcher = front.cells["watcher"].actor
-    assert isinstance(watcher, Watcher)
-    assert watcher.heard == []
+    assert actor_in(front, "watcher", Watcher).heard == []
     assert not back.watching.watchers.get("target")
 
 
@@ -249,12 +223,7 @@ def test_a_notice_passes_a_full_mailbox() -> None:
     class Small(Watcher):
         mailbox_size = 1
 
-    virtual = Virtual()
-    kernel = virtual.add("p")
-    kernel.life.add("watcher", Small)
-    kernel.life.add("target", Target)
-    virtual.start()
-    outside = virtual.outside("p")
+    virtual, kernel, outside = one_process(watcher=(Small,), target=(Target,))
     outside.say("watcher", Look(ref=Ref("target")))
     virtual.run(seconds=0.1)
     outside.say("watcher", Look(ref=Ref("target")))
@@ -262,9 +231,7 @@ def test_a_notice_passes_a_full_mailbox() -> None:
     kernel.life.stop("target")
     virtual.run(seconds=0.1)
 
-    watcher = kernel.cells["watcher"].actor
-    assert isinstance(watcher, Watcher)
-    assert watcher.heard[0] == ("target", "stopped", True)
+    assert actor_in(kernel, "watcher", Watcher).heard[0] == ("target", "stopped", True)
     assert_all_balanced(virtual)
 
 
@@ -288,6 +255,7 @@ def test_a_new_child_with_the_name_of_a_stopped_one_can_be_watched_again(placeme
         virtual.run(seconds=0.1)
 
     assert [reason for _, reason, _ in watcher.heard] == ["first", "up", "second"]
+    assert "target/child" not in back.watching.watchers
 
 
 class SlowStarter(Actor):
@@ -344,3 +312,16 @@ def test_a_second_watch_of_an_actor_that_restarts_brings_no_early_up(placement: 
     virtual.run(seconds=0.1)
 
     assert watcher.heard == [("target", "ValueError: broken", False)]
+
+
+@pytest.mark.platform
+@pytest.mark.parametrize("name", ["carts:7", "carts#7"])
+def test_an_entity_or_a_shard_cannot_be_watched(name: str) -> None:
+    virtual, _, back, watcher = watching("remote")
+    back.life.add("carts/0", Target)
+    virtual.start()
+
+    watcher.watch(Ref(name))
+    virtual.run(seconds=0.1)
+
+    assert watcher.heard == [(name, f"{name} cannot be watched; watch the processes: carts/0", True)]

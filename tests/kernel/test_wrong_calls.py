@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from unittest.mock import MagicMock
 
 import pytest
 from msgspec import Raw
@@ -9,6 +10,7 @@ from msgspec import Raw
 from tests.kernel import basics
 from tests.kernel.pools import Peek, Pool, Serial
 from tests.kernel.scripted import Scripted, start_script
+from tests.kernel.test_asks import Foreign
 from tests.kernel.test_cancelling import Kept
 from zactor import Actor, Opaque, Ref
 from zactor.errors import Refused
@@ -38,6 +40,10 @@ def opaque(kind, **fields):
     return Opaque(name=kind.wire, body=Raw(b"\x90"), **fields)
 
 
+def unrun(*_values):
+    yield
+
+
 def fail(error):
     raise error
 
@@ -49,6 +55,11 @@ def fail(error):
         (lambda me: me.cancel(me.foreign), "cancel takes a timer"),
         (lambda me: me.call(asyncio.sleep(0), 1), "got a coroutine and arguments"),
         (lambda me: me.in_thread(asyncio.sleep(0), a=1), "got a coroutine and arguments"),
+        (lambda me: me.cancel(Foreign(None)), "cancel takes a timer"),
+        (lambda me: me.forward(later := me.later(), me.ref, opaque(Peek), unrun, later) and later, "self.forward"),
+        (lambda me: me.ask(Ref("other"), opaque(Peek), 0.001), r"Peek \S+ to other: no answer in time$"),
+        (lambda _: fail(ValueError("x" * 20_000)), "x$"),
+        (lambda _: fail(ValueError("x" * 20_001)), r"\(20,001 characters\)$"),
         (lambda me: me.call(), "takes a function or a coroutine, but got a NoneType"),
         (lambda me: me.iterate(5), "takes a function or an iterable, but got a int"),
         (lambda me: me.iterate([], 1), "but got a list"),
@@ -99,6 +110,7 @@ def test_the_asker_reads_what_was_wrong(script, pattern: str) -> None:
         (lambda me: me.cancel(me.sleep(1).id), False),
         (lambda me: me.then(me.ask_soon(lambda: 1 / 0), lambda *_: None) or me.sleep(1), None),
         (lambda me: (answers := me.map(me.ref, [Peek()])).close() or anext(answers, "ended"), "ended"),
+        (lambda me: anext(me.iterate(MagicMock(return_value=[1]))), 1),  # both callable and iterable
         (lambda me: me.unwatch(me.ref), None),
     ],
 )
