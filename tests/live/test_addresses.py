@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from tests.live.test_sockets import Bare
 from tests.live.test_unauthenticated import is_shut, shake_hands
 from tests.support.ports import free_port
 from zactor.errors import UserError
+from zactor.live import http, port_sockets
 from zactor.live.net import addresses, transport
 from zactor.live.net.addresses import to_listen
 from zactor.live.net.curve import KeyPair, new_secret
@@ -88,6 +90,8 @@ async def test_a_port_that_somebody_has_is_an_error_that_names_it(tmp_path: Path
         with pytest.raises(OSError, match=rf"^port {port + which} of 127.0.0.1 is taken by another program"):
             world.bind(f"tcp://127.0.0.1:{port}")
         await world.close()
+    assert addresses.trouble("ipc://a", errno.EADDRINUSE) == "cannot listen at ipc://a: Address already in use"
+    assert addresses.trouble("tcp://a:1", errno.EACCES) == "cannot listen at tcp://a:1: Permission denied"
 
 
 @in_loop
@@ -107,6 +111,8 @@ async def test_a_stranger_is_shut_out_by_ipv4_and_ipv6(address: str, monkeypatch
     where = sockets.bind(addresses.join(address, "*")).split(BESIDE)[0]
     with await asyncio.to_thread(shake_hands, where) as stranger:
         assert await asyncio.to_thread(is_shut, stranger)
+    with http.listening(address, 0) as probes, port_sockets.tcp_listener(addresses.join(address, "*")) as port:
+        assert probes.getsockname()[0] == port.getsockname()[0] == address
     sockets.close()
 
 

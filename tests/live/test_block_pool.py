@@ -4,7 +4,7 @@ import mmap
 
 import pytest
 
-from zactor.live import block_pool
+from zactor.live import block_pool, shared_memory
 
 
 @pytest.mark.linux
@@ -22,3 +22,12 @@ def test_a_pool_fills_its_share_of_a_container_and_keeps_a_block_until_its_last_
         pool.take_back("c", (idle if idle.loans else pool.lend("c", 1)).id, is_reusable=True)
     pages = [(look(), pool.size // mmap.PAGESIZE)[1] for look in looks]
     assert pages == [4, 4, 4, 4, 2]
+
+
+def test_only_the_newest_borrowed_blocks_are_kept_and_a_copy_is_returned_at_once(monkeypatch):
+    monkeypatch.setattr(shared_memory, "MAPPINGS_MAX", 2)
+    blocks, returned = shared_memory.BorrowedBlocks(lambda *_: None), []
+    for block_id in (b"a", b"b", b"c"):
+        blocks.add_copy(bytearray(block_id))
+    assert [blocks.read(each, returned.append) for each in (b"a", b"b", b"c")] == [None, b"b", b"c"]
+    assert returned == [True, True]

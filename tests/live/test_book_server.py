@@ -65,6 +65,7 @@ def test_only_a_client_with_a_key_gets_the_book_and_each_version_once_it_could_b
         return has_room
 
     server = BookServer(keys.get, send)
+    assert (server.answer("@ada"), sent) == (True, []), "there is no book yet"
     server.use(BOOK)
     assert [server.answer(source) for source in ("@stranger", "@ada", "@ada")] == [False, True, True]
 
@@ -75,4 +76,4 @@ def test_only_a_client_with_a_key_gets_the_book_and_each_version_once_it_could_b
     keys.clear()
     server.use(msgspec.structs.replace(BOOK, version=9))
 
-    assert sent == [7, None, 8]
+    assert sent == [7, None, None, 8]

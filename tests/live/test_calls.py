@@ -53,18 +53,19 @@ async def test_an_interrupted_call_completes_and_a_cancelled_one_does_not(calls:
     assert await calls.outcomes.get() == (2, "CallCancelled")
 
 
+@pytest.mark.parametrize(("call", "outcome"), [((int, ("7",)), 7), ((asyncio.sleep, (0, 7)), "CallCancelled")])
 @in_loop
-async def test_an_interrupted_thread_still_gives_its_result(calls: Calls) -> None:
-    calls.begin(1, InThread(int, ("7",), threads=Threads("worker", 1, shares_loop=True)), copy_context())
-
+async def test_an_interrupt_spares_a_thread_but_reaches_the_coroutine_that_it_returns(calls, call, outcome) -> None:
+    calls.begin(1, InThread(*call, threads=Threads("worker", 1, shares_loop=True)), copy_context())
     calls.interrupt(1)
-
-    assert await calls.outcomes.get() == (1, 7)
+    calls.cancel(2)
+    assert await calls.outcomes.get() == (1, outcome)
 
 
 @pytest.mark.invariants_of("LibraryCalls")
+@pytest.mark.parametrize("is_interrupted", [False, True])
 @in_loop
-async def test_a_shared_thread_is_abandoned_from_its_cancellation_until_it_returns(calls: Calls) -> None:
+async def test_a_shared_thread_is_abandoned_from_its_cancellation_until_it_returns(calls, is_interrupted) -> None:
     has_begun, may_end, is_freed = threading.Event(), threading.Event(), asyncio.Event()
 
     def work() -> None:
@@ -76,7 +77,8 @@ async def test_a_shared_thread_is_abandoned_from_its_cancellation_until_it_retur
     has_begun.wait(PATIENCE_S)
     assert calls.abandoned() == []
 
-    calls.interrupt(1)
+    if is_interrupted:
+        calls.interrupt(1)
     calls.cancel(1)
     assert calls.abandoned() == [work]
 
@@ -180,14 +182,6 @@ async def test_a_source_is_made_read_and_closed_in_its_thread_and_a_given_one_st
         assert await calls.outcomes.get() == (token, items)
     calls.begin(3, InThread(asyncio.sleep, (0, "usable"), threads=threads), copy_context())
     assert (await calls.outcomes.get(), places) == ((3, "usable"), expected)
-
-
-@in_loop
-async def test_an_interrupt_reaches_the_coroutine_that_a_thread_returns_for_the_loop(calls: Calls) -> None:
-    calls.begin(1, InThread(asyncio.sleep, (0, 7), threads=Threads("worker", 1, shares_loop=True)), copy_context())
-    calls.interrupt(1)
-    calls.cancel(2)
-    assert await calls.outcomes.get() == (1, "CallCancelled")
 
 
 @in_loop

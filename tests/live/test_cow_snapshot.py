@@ -120,6 +120,7 @@ async def test_what_cannot_be_kept_costs_the_image_and_not_the_node(rig, tmp_pat
     await rig.perform(Append("n", "file", b"a"))
     rig.disk.use_image(NUMBER)
     monkeypatch.setattr(os, "link", full)
+    assert await rig.perform(Append("n", "file", b"b")) == 1
     assert await rig.perform(Remove("n", "file")) is True
     assert rig.troubles == [f"{tmp_path / 'n'}: the old content of a file cannot be copied: No space left on device"]
     assert not (tmp_path / "n" / IMAGES / str(NUMBER)).exists()

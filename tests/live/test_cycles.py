@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.live.loops import in_loop
 from tests.live.running import Launched, eventually_in_loop, kind, word
 from zactor.clients.blocking import AsyncClient
 from zactor.message import Ref
@@ -50,37 +51,30 @@ def rings(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 
 @pytest.mark.parametrize("length", LENGTHS)
-def test_a_chain_of_asks_that_returns_to_its_beginning_fails_with_the_chain(rings: Launched, length: int) -> None:
+@in_loop
+async def test_a_chain_of_asks_that_returns_to_its_beginning_fails_with_the_chain(rings, length) -> None:
     names = ring(length)
-
-    async def main() -> str:
-        async with rings.client() as client:
-            answer: str = await client.ask(client.ref(names[0]), word("Around")(), TIMEOUT_S)
-            return answer
-
-    said = asyncio.run(main())
+    async with rings.client() as client:
+        said: str = await client.ask(client.ref(names[0]), word("Around")(), TIMEOUT_S)
 
     assert said.startswith("cycle")
     assert all(name in said for name in names)
 
 
 @pytest.mark.parametrize("length", LENGTHS)
-def test_actors_that_ask_each_other_at_the_same_time_are_not_stuck(rings: Launched, length: int) -> None:
+@in_loop
+async def test_actors_that_ask_each_other_at_the_same_time_are_not_stuck(rings: Launched, length: int) -> None:
     names = ring(length)
+    async with rings.client() as client:
+        for name in names:
+            await client.send(client.ref(name), word("Begin")())
+        gate = client.ref(f"gate{length}")
 
-    async def main() -> list[str]:
-        async with rings.client() as client:
-            for name in names:
-                await client.send(client.ref(name), word("Begin")())
-            gate = client.ref(f"gate{length}")
-
-            # All of them are suspended at the gate; the asks that they then make are roots of their own.
-            await eventually_in_loop(lambda: all_wait(client, gate, length))
-            assert await client.ask(gate, word("Open")()) == length
-            asks = [client.ask(client.ref(name), word("Outcome")(), TIMEOUT_S) for name in names]
-            return list(await asyncio.gather(*asks))
-
-    outcomes = asyncio.run(main())
+        # All of them are suspended at the gate; the asks that they then make are roots of their own.
+        await eventually_in_loop(lambda: all_wait(client, gate, length))
+        assert await client.ask(gate, word("Open")()) == length
+        asks = [client.ask(client.ref(name), word("Outcome")(), TIMEOUT_S) for name in names]
+        outcomes = await asyncio.gather(*asks)
 
     cycles = [outcome for outcome in outcomes if outcome.startswith("cycle")]
     assert cycles

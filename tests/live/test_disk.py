@@ -324,8 +324,7 @@ async def test_a_sync_waits_for_the_large_write_before_it(rig: Rig, monkeypatch:
 
 
 @in_loop
-async def test_what_was_begun_is_done_before_the_disk_is_closed(tmp_path: Path) -> None:
-    rig = Rig(tmp_path)
+async def test_what_was_begun_is_done_before_the_disk_is_closed(rig: Rig, tmp_path: Path) -> None:
     for index in range(50):
         rig.begin(Append("n", "file", bytes([index]) * 100_000))
     rig.disk.close()
@@ -430,8 +429,9 @@ async def test_a_quick_sync_does_not_overtake_the_failed_write_before_it(rig, mo
     assert [(token, type(error)) for token, _, error in rig.done[1:]] == [(2, DiskFull), (3, type(None))]
 
 
-def test_a_sync_is_done_on_the_spot_while_the_disk_is_quick_and_in_a_thread_for_a_while_after_a_slow_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@in_loop
+async def test_a_sync_is_done_on_the_spot_while_the_disk_is_quick_and_in_a_thread_for_a_while_after_a_slow_one(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = [1_000.0]
     takes_s = [0.001]
@@ -443,19 +443,15 @@ def test_a_sync_is_done_on_the_spot_while_the_disk_is_quick_and_in_a_thread_for_
 
     monkeypatch.setattr(os, "fdatasync", fdatasync)
     monkeypatch.setattr("zactor.live.disk.monotonic", lambda: clock[0])
-
-    async def scenario(rig: Rig) -> None:
-        await rig.perform(Append("n", "file", b"1"))
-        for seconds, pause_s in ((0.001, 0.01), (0.1, 0.01), (0.001, 9.0), (0.001, 1.1), (0.001, 0.01)):
-            takes_s[0] = seconds
-            await rig.perform(Sync("n", ("file",)))
-            clock[0] += pause_s
-        for size in (2 << 20, 1):  # and after many bytes
-            await rig.perform(Append("n", "file", bytes(size)))
-            await rig.perform(Sync("n", ("file",)))
-            clock[0] += 1.0
-
-    run(tmp_path, scenario)
+    await rig.perform(Append("n", "file", b"1"))
+    for seconds, pause_s in ((0.001, 0.01), (0.1, 0.01), (0.001, 9.0), (0.001, 1.1), (0.001, 0.01)):
+        takes_s[0] = seconds
+        await rig.perform(Sync("n", ("file",)))
+        clock[0] += pause_s
+    for size in (2 << 20, 1):  # and after many bytes
+        await rig.perform(Append("n", "file", bytes(size)))
+        await rig.perform(Sync("n", ("file",)))
+        clock[0] += 1.0
 
     assert on_the_spot == [False, True, False, True, True, False, True]
 

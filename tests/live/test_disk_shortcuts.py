@@ -49,21 +49,20 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
 
 @pytest.mark.parametrize("hindrance", [None, "a large write", "a pause", "a snapshot", "a slow disk"])
-def test_a_write_is_synced_at_once_only_if_nothing_stands_before_it(tmp_path: Path, synced, hindrance) -> None:
-    async def scenario(rig: Rig) -> bool:
-        await rig.perform(Append("n", "file", b"old"))
-        await rig.perform(Sync("n", ("file",)))
-        if hindrance == "a large write":
-            rig.begin(Append("n", "other", LARGE))
-        elif hindrance == "a pause":
-            rig.disk.hold(1)
-        elif hindrance == "a snapshot":
-            rig.disk.use_image(1)
-        elif hindrance == "a slow disk":
-            rig.disk.late_s = 1.0
-        return rig.disk.write_synced(Write("n", "file", 0, b"new"))
-
-    assert run(tmp_path, scenario) == (hindrance is None)
+@in_loop
+async def test_a_write_is_synced_at_once_only_if_nothing_stands_before_it(rig: Rig, synced, hindrance) -> None:
+    await rig.perform(Append("n", "file", b"old"))
+    await rig.perform(Sync("n", ("file",)))
+    if hindrance == "a large write":
+        rig.begin(Append("n", "other", LARGE))
+    elif hindrance == "a pause":
+        rig.disk.hold(1)
+    elif hindrance == "a snapshot":
+        rig.disk.use_image(1)
+    elif hindrance == "a slow disk":
+        rig.disk.late_s = 1.0
+    assert rig.disk.write_synced(Write("n", "file", 0, b"new")) == (hindrance is None)
+    rig.disk.close()
     assert synced == ([b"old"] if hindrance else [b"old", b"new"])
 
 
@@ -89,27 +88,25 @@ async def test_a_quick_read_does_not_overtake_a_write(rig: Rig, is_paused: bool)
     assert rig.disk.read_cached(Read("n", "file", 0, 3)) is None
 
 
-def test_a_note_waits_for_the_end_of_a_snapshot_and_is_synced_at_a_stop(tmp_path: Path, synced) -> None:
+@in_loop
+async def test_a_note_waits_for_the_end_of_a_snapshot_and_is_synced_at_a_stop(rig: Rig, tmp_path, synced) -> None:
     note = tmp_path / "n" / "length"
+    await rig.perform(Write("n", "length", 0, b"1"))
+    rig.disk.hold(1)
+    rig.disk.overwrite("n", "length", b"2")
+    rig.disk.use_image(1)
+    rig.disk.overwrite("n", "length", b"3")
+    assert note.read_bytes() == b"1"
 
-    async def scenario(rig: Rig) -> None:
-        await rig.perform(Write("n", "length", 0, b"1"))
-        rig.disk.hold(1)
-        rig.disk.overwrite("n", "length", b"2")
-        rig.disk.use_image(1)
-        rig.disk.overwrite("n", "length", b"3")
-        assert note.read_bytes() == b"1"
+    rig.disk.use_image(0)
+    assert note.read_bytes() == b"3"
 
-        rig.disk.use_image(0)
-        assert note.read_bytes() == b"3"
-
-        for number in range(OPEN_FILES + 1):
-            rig.begin(Append("n", f"file{number}", b"x"))
-        await rig.perform(Sync("n", ("length",)))
-        await rig.perform(Append("n", "another", b"x"))
-        rig.disk.overwrite("n", "length", b"4")
-
-    run(tmp_path, scenario)
+    for number in range(OPEN_FILES + 1):
+        rig.begin(Append("n", f"file{number}", b"x"))
+    await rig.perform(Sync("n", ("length",)))
+    await rig.perform(Append("n", "another", b"x"))
+    rig.disk.overwrite("n", "length", b"4")
+    rig.disk.close()
 
     assert synced[-1] == note.read_bytes() == b"4"
 
@@ -131,6 +128,7 @@ async def test_a_snapshot_can_be_read_only_when_all_writes_from_before_it_have_e
 
 def test_a_snapshot_has_the_oldest_bytes_also_after_a_process_was_killed_in_its_log(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(b"0123456789")
+    (tmp_path / "broken link").symlink_to("missing")
     (tmp_path / "b").write_bytes(b"old")
     place = tmp_path / IMAGES / "7"
     for writes in ([("a", 2, b"xxxx"), ("a", 4, b"yyyyyyyy")], [("a", 0, b"zzz"), ("b", 1, b"N"), ("c", 0, b"new")]):
@@ -150,13 +148,11 @@ def test_a_snapshot_has_the_oldest_bytes_also_after_a_process_was_killed_in_its_
     assert not place.parent.exists()
 
 
-def test_a_sync_goes_on_after_a_file_that_fails_or_is_gone_and_reports_the_failure(tmp_path: Path, synced) -> None:
-    async def scenario(rig: Rig) -> object:
-        rig.begin(Append("n", "bad", b"!"))
-        rig.begin(Append("n", "good", b"good"))
-        return await rig.perform(Sync("n", ("gone", "bad", "good")))
-
-    assert isinstance(run(tmp_path, scenario), DiskFailed)
+@in_loop
+async def test_a_sync_goes_on_after_a_file_that_fails_or_is_gone_and_reports_the_failure(rig: Rig, synced) -> None:
+    rig.begin(Append("n", "bad", b"!"))
+    rig.begin(Append("n", "good", b"good"))
+    assert isinstance(await rig.perform(Sync("n", ("gone", "bad", "good"))), DiskFailed)
     assert synced == [b"!", b"good"]
 
 
@@ -207,7 +203,8 @@ async def test_a_node_that_starts_again_reads_the_folder_that_was_put_in_place_o
 @in_loop
 async def test_a_peek_makes_no_state_folder(rig: Rig, tmp_path: Path) -> None:
     assert await rig.perform(Peek("n", "file")) is None
-    (tmp_path / "n").mkdir()  # fails if it exists
+    assert not (tmp_path / "n").exists()
+    (tmp_path / "n").mkdir()
     (tmp_path / "n" / "file").write_bytes(b"x")
     assert await rig.perform(Peek("n", "file")) is not None
     assert await rig.perform(Rename("n", "file", "moved")) is None
@@ -229,15 +226,14 @@ def test_a_disk_is_slow_only_after_several_slow_syncs_in_a_row_and_stalled_by_it
     assert [*warnings.found(100.0 + STALLED_S)] == ["disk_stalled"]
 
 
-def test_a_small_write_waits_during_a_pause_and_is_not_lost_at_a_stop(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> None:
-        await rig.perform(Append("n", "file", b"a"))
-        rig.disk.hold(1)
-        for letter in (b"b", b"c", b"d"):
-            rig.begin(Append("n", "file", letter))
-        assert (tmp_path / "n" / "file").read_bytes() == b"a"
-
-    run(tmp_path, scenario)
+@in_loop
+async def test_a_small_write_waits_during_a_pause_and_is_not_lost_at_a_stop(rig: Rig, tmp_path: Path) -> None:
+    await rig.perform(Append("n", "file", b"a"))
+    rig.disk.hold(1)
+    for letter in (b"b", b"c", b"d"):
+        rig.begin(Append("n", "file", letter))
+    assert (tmp_path / "n" / "file").read_bytes() == b"a"
+    rig.disk.close()
 
     assert (tmp_path / "n" / "file").read_bytes() == b"abcd"
 
@@ -277,11 +273,10 @@ def test_no_write_is_called_durable_at_once_while_a_failed_sync_is_still_to_be_r
     folder.close()
 
 
-def test_a_write_that_follows_another_leaves_no_hole(tmp_path: Path) -> None:
-    async def scenario(rig: Rig) -> list[object]:
-        return [await rig.perform(Write("n", "file", offset, b"ab", follows=True)) for offset in (0, 3, 2)]
-
-    assert [isinstance(each, DiskFull) for each in run(tmp_path, scenario)] == [False, True, False]
+@in_loop
+async def test_a_write_that_follows_another_leaves_no_hole(rig: Rig, tmp_path: Path) -> None:
+    results = [await rig.perform(Write("n", "file", offset, b"ab", follows=True)) for offset in (0, 3, 2)]
+    assert [isinstance(each, DiskFull) for each in results] == [False, True, False]
     assert (tmp_path / "n" / "file").read_bytes() == b"abab"
 
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import json
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable
 from pathlib import Path
 from typing import Any
 
@@ -75,101 +75,91 @@ class Stage:
         return [line for line in lines if line["event"] == event]
 
 
-def staged(folder: Path, scenario: Callable[[Stage], Awaitable[None]]) -> None:
-    file = folder / "topology.yaml"
+@pytest.fixture
+@contextlib.asynccontextmanager
+async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
+    file = tmp_path / "topology.yaml"
     file.write_text(TOPOLOGY)
     topology = read.load(file)
-    home = Home(folder / "home", topology.name)
+    home = Home(tmp_path / "home", topology.name)
     home.make()
     run_id = home.new_run()
     home.acquire(run_id, topology.file)
-
-    async def main() -> None:
-        run = Run(topology, home, run_id, Local(), lambda *_news: None)
-        try:
-            await run.start()
-            async with AsyncClient(home.run_folder(run_id) / "book.json") as client:
-                stage = Stage(run, client, home.run_folder(run_id))
-                assert [await stage.say(node) for node in ("echo", "front")] == ["hello", "hello"]
-                await scenario(stage)
-        finally:
-            await run.stop()
-            home.release()
-
-    asyncio.run(main())
+    run = Run(topology, home, run_id, Local(), lambda *_news: None)
+    try:
+        await run.start()
+        async with AsyncClient(home.run_folder(run_id) / "book.json") as client:
+            stage = Stage(run, client, home.run_folder(run_id))
+            assert [await stage.say(node) for node in ("echo", "front")] == ["hello", "hello"]
+            yield stage
+    finally:
+        await run.stop()
+        home.release()
 
 
-def test_who_is_cut_off_from_all_is_lost_to_all_and_found_again(tmp_path: Path) -> None:
-    async def scenario(stage: Stage) -> None:
-        await stage.cut("*")
-        asking = asyncio.ensure_future(stage.say("front"))
-        with pytest.raises((AskTimeout, ConnectionLost)):
-            await stage.say("echo", SILENCE_S)
-        with pytest.raises(ActorFailed, match="ConnectionLost: echo"):
-            await asking
-        await eventually_in_loop(lambda: stage.logged("front", "peer_lost") and stage.logged("echo", "peer_lost"))
+@in_loop
+async def test_who_is_cut_off_from_all_is_lost_to_all_and_found_again(stage: Stage) -> None:
+    await stage.cut("*")
+    asking = asyncio.ensure_future(stage.say("front"))
+    with pytest.raises((AskTimeout, ConnectionLost)):
+        await stage.say("echo", SILENCE_S)
+    with pytest.raises(ActorFailed, match="ConnectionLost: echo"):
+        await asking
+    await eventually_in_loop(lambda: stage.logged("front", "peer_lost") and stage.logged("echo", "peer_lost"))
 
-        await stage.heal()
+    await stage.heal()
 
-        await stage.again("echo")
-        await stage.again("front")
-        assert [line["because"] for line in stage.logged("echo", "fault_begun")] == ["a test"]
-        assert [line["fault"] for line in stage.logged("echo", "fault_ended")] == ["cut off from all others"]
-
-    staged(tmp_path, scenario)
+    await stage.again("echo")
+    await stage.again("front")
+    assert [line["because"] for line in stage.logged("echo", "fault_begun")] == ["a test"]
+    assert [line["fault"] for line in stage.logged("echo", "fault_ended")] == ["cut off from all others"]
 
 
 @pytest.mark.extra
-def test_a_cut_from_some_is_none_from_others_and_what_it_lost_does_not_hang_afterwards(tmp_path: Path) -> None:
-    async def scenario(stage: Stage) -> None:
-        await stage.cut("front", into=False)
-        asking = asyncio.ensure_future(stage.say("front"))
-        assert await stage.say("echo") == "hello"
-        while await stage.handled() < 4:  # noqa: ASYNC110 - its answer to the front is lost then
-            await asyncio.sleep(0)
+@in_loop
+async def test_a_cut_from_some_is_none_from_others_and_what_it_lost_does_not_hang_afterwards(stage: Stage) -> None:
+    await stage.cut("front", into=False)
+    asking = asyncio.ensure_future(stage.say("front"))
+    assert await stage.say("echo") == "hello"
+    while await stage.handled() < 4:  # noqa: ASYNC110 - its answer to the front is lost then
+        await asyncio.sleep(0)
 
-        await stage.heal()
+    await stage.heal()
 
-        with pytest.raises(ActorFailed, match="ConnectionLost: echo"):  # long before its time is up
-            await asking
-        await stage.again("front")
-
-    staged(tmp_path, scenario)
+    with pytest.raises(ActorFailed, match="ConnectionLost: echo"):  # long before its time is up
+        await asking
+    await stage.again("front")
 
 
 @pytest.mark.extra
-def test_what_is_slowed_is_late_and_none_of_it_is_lost_when_that_ends(tmp_path: Path) -> None:
-    async def scenario(stage: Stage) -> None:
-        late = fault_of(stage.run, "slow", ["echo"], ["*"], 30_000_000)
-        asking = []
-        for _ in range(3):
-            await stage.run.begin_fault(late, ["echo"], 0.0, PATIENCE_S, "a test")
-            asking += [asyncio.ensure_future(stage.say(node)) for node in ("echo", "front") * 10]
-            await stage.say("echo")
-            asking += [asyncio.ensure_future(stage.say(node)) for node in ("echo", "front") * 10]
-            await stage.heal()
-            asking += [asyncio.ensure_future(stage.say(node)) for node in ("echo", "front") * 10]
+@in_loop
+async def test_what_is_slowed_is_late_and_none_of_it_is_lost_when_that_ends(stage: Stage) -> None:
+    late = fault_of(stage.run, "slow", ["echo"], ["*"], 30_000_000)
+    asking = []
+    for _ in range(3):
+        await stage.run.begin_fault(late, ["echo"], 0.0, PATIENCE_S, "a test")
+        asking += [asyncio.ensure_future(stage.say(node)) for node in ("echo", "front") * 10]
+        await stage.say("echo")
+        asking += [asyncio.ensure_future(stage.say(node)) for node in ("echo", "front") * 10]
+        await stage.heal()
+        asking += [asyncio.ensure_future(stage.say(node)) for node in ("echo", "front") * 10]
 
-        assert await asyncio.gather(*asking) == ["hello"] * 180
-        assert not stage.logged("echo", "peer_lost")
-
-    staged(tmp_path, scenario)
+    assert await asyncio.gather(*asking) == ["hello"] * 180
+    assert not stage.logged("echo", "peer_lost")
 
 
 @pytest.mark.extra
-def test_a_process_that_is_started_again_is_still_cut_off(tmp_path: Path) -> None:
-    async def scenario(stage: Stage) -> None:
-        await stage.cut("*")
-        await stage.run.kill_nodes(["echo"], "killed", PATIENCE_S)
-        await eventually_in_loop(lambda: stage.run.nodes["echo"].state == "ready")
+@in_loop
+async def test_a_process_that_is_started_again_is_still_cut_off(stage: Stage) -> None:
+    await stage.cut("*")
+    await stage.run.kill_nodes(["echo"], "killed", PATIENCE_S)
+    await eventually_in_loop(lambda: stage.run.nodes["echo"].state == "ready")
 
-        with pytest.raises((AskTimeout, ConnectionLost)):
-            await stage.say("echo", SILENCE_S)
-        await stage.heal()
+    with pytest.raises((AskTimeout, ConnectionLost)):
+        await stage.say("echo", SILENCE_S)
+    await stage.heal()
 
-        await stage.again("echo")
-
-    staged(tmp_path, scenario)
+    await stage.again("echo")
 
 
 @in_loop

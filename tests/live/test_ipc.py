@@ -100,6 +100,8 @@ async def test_a_router_of_libzmq_that_binds_late_is_reached_and_answers(a: Side
 
 @in_loop
 async def test_a_ping_is_answered(b: Side, address: str) -> None:
+    with pytest.raises(OSError, match=r"cannot listen at ipc://.*: No such file"):
+        b.bind(f"{address}/without its folder")
     b.bind(address)
     reader, writer = await asyncio.open_unix_connection(address.removeprefix("ipc://"))
     writer.write(zmtp.opening(zmtp.DEALER) + b"\x04\x09\x04PING\0\x32hi")

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 import zmq
 
-from tests.live.loops import in_loop, run_checked
+from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
 from tests.live.test_sockets import Bare
 from zactor.actor import Actor, on
@@ -48,18 +48,16 @@ def dialling(*, from_key: str, to_key: str, server: str = "") -> Iterator[tuple[
     ],
     ids=["another key", "no key", "a key against none"],
 )
-def test_another_key_or_none_is_named_on_both_sides(from_key: str, to_key: str, said_by_a: str, said_by_b: str) -> None:
-    async def main() -> None:
-        with dialling(from_key=from_key, to_key=to_key) as (a, b):
+@in_loop
+async def test_another_key_or_none_is_named_on_both_sides(from_key, to_key, said_by_a, said_by_b) -> None:
+    with dialling(from_key=from_key, to_key=to_key) as (a, b):
 
-            def is_named() -> bool:
-                a.send("b", CONTROL, b"HELLO", [])  # again and again, as a kernel does: whoever reads first is precise
-                return said_by_a in a.shut and said_by_b in b.shut
+        def is_named() -> bool:
+            a.send("b", CONTROL, b"HELLO", [])  # again and again, as a kernel does: whoever reads first is precise
+            return said_by_a in a.shut and said_by_b in b.shut
 
-            await eventually_in_loop(is_named)
-            assert not b.heard
-
-    run_checked(main())
+        await eventually_in_loop(is_named)
+        assert not b.heard
 
 
 @in_loop
@@ -125,27 +123,24 @@ def half_a_handshake() -> bytes:
     return said
 
 
-def test_a_thousand_half_handshakes_keep_no_member_waiting() -> None:
+@in_loop
+async def test_a_thousand_half_handshakes_keep_no_member_waiting() -> None:
     """None of the thousand had to knock twice, so a member that comes amid them is let in at once, too."""
-
-    async def main() -> None:
-        a, b = Bare("a", curve=OURS), Bare("b", curve=OURS)
-        where = b.bind("tcp://127.0.0.1:*")
-        host, port = addresses.split(where.split(sockets.BESIDE)[0])
-        with ExitStack() as stack:
-            strangers = [stack.enter_context(socket.create_connection((host, int(port)))) for _ in range(STRANGERS)]
-            for stranger in strangers:
-                stranger.sendall(said)
-            a.connect("b", 1, where)
-            a.send("b", CONTROL, b"HELLO", [])
-            await eventually_in_loop(lambda: b.heard)
-            about = [each.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _retransmitted.size) for each in strangers]
-            assert sum(_retransmitted.unpack(each)[0] for each in about) == 0
-        a.close()
-        b.close()
-
     said = half_a_handshake()
-    run_checked(main())
+    a, b = Bare("a", curve=OURS), Bare("b", curve=OURS)
+    where = b.bind("tcp://127.0.0.1:*")
+    host, port = addresses.split(where.split(sockets.BESIDE)[0])
+    with ExitStack() as stack:
+        strangers = [stack.enter_context(socket.create_connection((host, int(port)))) for _ in range(STRANGERS)]
+        for stranger in strangers:
+            stranger.sendall(said)
+        a.connect("b", 1, where)
+        a.send("b", CONTROL, b"HELLO", [])
+        await eventually_in_loop(lambda: b.heard)
+        about = [each.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _retransmitted.size) for each in strangers]
+        assert sum(_retransmitted.unpack(each)[0] for each in about) == 0
+    a.close()
+    b.close()
 
 
 class Say(Message[str]):

@@ -229,22 +229,19 @@ async def pair_of(name: str, curve: str = "") -> AsyncIterator[Pair]:
 @pytest.mark.live
 @pytest.mark.extra
 @pytest.mark.parametrize(("name", "has_keys"), [("near", True), ("@near", False)])
-def test_frames_that_take_longer_than_the_silence_arrive_on_each_lane_and_as_its_first(
+@in_loop
+async def test_frames_that_take_longer_than_the_silence_arrive_on_each_lane_and_as_its_first(
     name: str, has_keys: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport, "INTRODUCED_S", 2 * SILENCE_S)
+    async with pair_of(name, new_secret() if has_keys else "") as pair:
+        large = [Render(source=bytes(SIZE)), Store(content=bytes(SIZE)), Render(size=SIZE)]
+        small = [Render(size=SIZE // 10)] * 10  # their answers fill the frames that have the heartbeats
 
-    async def main() -> None:
-        async with pair_of(name, new_secret() if has_keys else "") as pair:
-            large = [Render(source=bytes(SIZE)), Store(content=bytes(SIZE)), Render(size=SIZE)]
-            small = [Render(size=SIZE // 10)] * 10  # their answers fill the frames that have the heartbeats
+        answers = await asyncio.gather(*map(pair.ask, small + large))
 
-            answers = await asyncio.gather(*map(pair.ask, small + large))
-
-            assert answers == [SIZE // 10] * 10 + [1, 1, SIZE]
-            assert not pair.far.kernel.peers.rejections + pair.near.kernel.peers.rejections
-
-    asyncio.run(main())
+        assert answers == [SIZE // 10] * 10 + [1, 1, SIZE]
+        assert not pair.far.kernel.peers.rejections + pair.near.kernel.peers.rejections
 
 
 @pytest.mark.live
@@ -302,24 +299,22 @@ async def test_frames_that_are_lost_with_a_lane_that_nobody_has_read_end_the_ses
 
 @pytest.mark.live
 @pytest.mark.extra
-def test_a_client_waits_for_a_book_whose_bytes_arrive() -> None:
-    async def main() -> None:
-        secret = new_secret()
-        keys = KeyPair.of(secret)
-        async with pair_of("@near", secret) as pair:
-            assert pair.near.book is not None
-            address = str(pair.near.book.processes["far"].endpoint).partition("|")[0]
-            told = []
+@in_loop
+async def test_a_client_waits_for_a_book_whose_bytes_arrive() -> None:
+    secret = new_secret()
+    keys = KeyPair.of(secret)
+    async with pair_of("@near", secret) as pair:
+        assert pair.near.book is not None
+        address = str(pair.near.book.processes["far"].endpoint).partition("|")[0]
+        told = []
 
-            def tell_book(source: str) -> bool:
-                told.append(source)
-                return pair.far.send(source, 0, bytes(2 * SIZE) if len(told) == 1 else b"", [])
+        def tell_book(source: str) -> bool:
+            told.append(source)
+            return pair.far.send(source, 0, bytes(2 * SIZE) if len(told) == 1 else b"", [])
 
-            pair.far.hooks.tell_book = tell_book
-            with contextlib.closing(Inquiry([address], keys, keys.public.decode())) as inquiry:
-                while inquiry.look() is None and not inquiry.problems:
-                    await inquiry.wait()
+        pair.far.hooks.tell_book = tell_book
+        with contextlib.closing(Inquiry([address], keys, keys.public.decode())) as inquiry:
+            while inquiry.look() is None and not inquiry.problems:
+                await inquiry.wait()
 
-                assert inquiry.problems == {}
-
-    asyncio.run(main())
+            assert inquiry.problems == {}

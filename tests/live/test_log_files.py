@@ -65,7 +65,9 @@ def test_a_log_that_another_program_has_changed_says_that_lines_are_missing(path
     assert found == (["before", "after"] if change == "none" else [DISPLACED, "messages_held", "after"])
 
 
-def test_a_log_pauses_on_a_nearly_full_disk_says_so_once_and_counts_the_lines(path: Path, monkeypatch) -> None:
+@pytest.mark.parametrize("before", ["", '{"event":"without its newline"}'])
+def test_a_log_pauses_on_a_nearly_full_disk_says_so_once_and_counts_the_lines(path, monkeypatch, before) -> None:
+    path.write_text(before)
     lines = Lines(path)
     with monkeypatch.context() as patch:
         patch.setattr("zactor.live.logs.FREE_BYTES_MIN", 1 << 70)
@@ -73,7 +75,8 @@ def test_a_log_pauses_on_a_nearly_full_disk_says_so_once_and_counts_the_lines(pa
 
     lines.close()
 
-    assert [(each.get("because"), each.get("count")) for each in events_in(path)] == [(NEARLY_FULL, None), (None, 3)]
+    events = events_in(path)[1 if before else 0 :]
+    assert [(each.get("because"), each.get("count")) for each in events] == [(NEARLY_FULL, None), (None, 3)]
 
 
 def test_the_torn_line_of_a_killed_process_costs_the_next_one_no_event(path: Path) -> None:

@@ -26,6 +26,7 @@ def test_a_name_belongs_to_its_latest_connection_and_outlives_the_older_one() ->
 
     assert arrivals == ["new", "known", "replacing", "known"]
     assert b"w" not in connections.settled
+    assert [*connections.silent()] == [7]
     assert (connections.disconnected(7), connections.is_open(b"w")) == ([], True)
     assert (connections.disconnected(8), connections.is_open(b"w")) == ([b"w"], False)
     assert [connections.take_ended() for _ in range(2)] == [[b"w"], []]

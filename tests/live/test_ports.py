@@ -117,25 +117,22 @@ async def test_an_address_is_not_taken_from_whoever_listens_there(runtime, progr
     assert not (runtime / name).exists()
 
 
-def test_what_a_process_left_that_was_killed_is_replaced_and_an_actor_that_begins_anew_has_its_address_again(
+@in_loop
+async def test_what_a_process_left_that_was_killed_is_replaced_and_an_actor_that_begins_anew_has_its_address_again(
     runtime: Path, program: zmq.Socket[bytes]
 ) -> None:
     address = f"ipc://{runtime / 'left'}"
     with socket.socket(socket.AF_UNIX) as killed:
         killed.bind(str(runtime / "left"))
         killed.listen()
-
-    async def main() -> None:
-        listener = Listener()
-        for _ in range(3):
-            assert await listener.listen(address) == address
-        program.connect(address)
-        program.send(b"hello")
-        ((_, said),) = await listener.hear()
-        assert said == b"hello"
-        listener.ports.close()
-
-    run_checked(main())
+    listener = Listener()
+    for _ in range(3):
+        assert await listener.listen(address) == address
+    program.connect(address)
+    program.send(b"hello")
+    ((_, said),) = await listener.hear()
+    assert said == b"hello"
+    listener.ports.close()
 
     assert not (runtime / "left").exists()
 
@@ -238,6 +235,8 @@ async def _hear_until(listener: Listener, last: list[bytes]) -> list[list[bytes]
 async def test_the_end_of_an_older_connection_comes_before_the_one_that_takes_its_name_and_never_after(context) -> None:
     listener = Listener(is_paced=True)
     address = await listener.listen("tcp://localhost:*")
+    with contextlib.closing((second := Listener()).ports):
+        assert "another program listens there" in str(await second.listen(address))
     with _dealer(context, address, b"w") as old:
         old.send(b"old")
         await _hear_until(listener, [b"w", b"old"])

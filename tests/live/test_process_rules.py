@@ -100,9 +100,10 @@ def test_a_node_without_its_state_stays_down_and_its_neighbour_starts(tmp_path: 
     assert all("is missing" in each.because for each in reports)
 
 
-def test_a_process_whose_nodes_all_lack_their_state_does_not_start(tmp_path: Path) -> None:
+@pytest.mark.parametrize("nodes", [["lost"], ["lost", "second"]])
+def test_a_process_whose_nodes_all_lack_their_state_does_not_start(tmp_path: Path, nodes: list[str]) -> None:
     with pytest.raises(StateMissing, match="--discard-state lost"):
-        reports_of(tmp_path, nothing, "lost", "second", expected={"lost": LOST, "second": LOST})
+        reports_of(tmp_path, nothing, *nodes, expected=dict.fromkeys(nodes, LOST))
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import io
 import sys
 import threading
 from types import SimpleNamespace
@@ -63,6 +64,9 @@ def test_only_a_failed_callback_of_zactor_is_fatal_and_each_is_logged(
         loop.add_failure_handler(failures.append)
         loop.call_soon(eval("lambda: 1 / 0", {"__name__": module, "__package__": package}))
         loop.run_until_complete(asyncio.sleep(0))
+        loop._run_once = Mock(side_effect=[SystemExit])  # outside of any callback, as the handler of a signal
+        with pytest.raises(SystemExit):
+            loop.run_forever()
     assert (len(failures), len(caplog.records)) == (is_fatal, is_fatal or not has_log)
     assert all(each.exc_info[0] is ZeroDivisionError for each in caplog.records)
     assert [each["event"] for each in world.events] == ([] if caplog.records else ["callback_failed"])
@@ -76,6 +80,7 @@ def test_text_of_an_inline_node_is_logged_and_also_shown_unless_nobody_reads(wor
     stdout.Beside(stream := Mock(), "info").write("hello")
     assert [(each["key"], each["text"]) for each in world.events] == ([] if changes else [("ada", "hello")])
     assert stream.write.called == (bool(changes) or not is_unread)
+    assert stdout.unwrapped(stdout.Beside(stream, "info")) is stream
 
 
 def test_events_of_libraries_wait_for_the_log_up_to_a_bound_and_are_printed_without_one(world, monkeypatch, capsys):
@@ -103,6 +108,8 @@ def test_events_of_libraries_wait_for_the_log_up_to_a_bound_and_are_printed_with
 def test_an_actor_logs_beside_the_kernel_only_while_it_runs_and_has_no_turn(world, actor, state, is_beside):
     cell = Mock(kernel=Mock(world=world, turning=None), actor=actor, state=state)
     assert bool(speakers._libraries.beside(cell)) == is_beside
+    world.thread = None  # a simulation
+    assert speakers._libraries.beside(cell) is None
 
 
 def test_the_streams_of_a_program_are_wrapped_once_and_until_its_last_inline_process_ends(monkeypatch):
@@ -116,5 +123,18 @@ def test_the_streams_of_a_program_are_wrapped_once_and_until_its_last_inline_pro
 
 
 def test_a_librarys_event_keeps_the_key_of_its_entity_and_the_id_of_its_message(world):
-    speakers.speaker().write("info", "cached", {"key": "of the library"})
+    speakers.worlds.insert(0, lambda: None)  # a world that was collected
+    for lines in (world.lines, None):
+        world.lines = lines
+        speakers.speaker().write("info", "cached", {"key": "of the library"})
     assert [(each["key"], "message_id" in each) for each in world.events] == [("ada", True)]
+
+
+@pytest.mark.parametrize(("changes", "nodes"), [({}, ["carts/0"]), ({"thread": 0}, [""]), ({"lines": None}, [])])
+def test_a_flushed_print_reaches_the_log_or_else_its_descriptor(world, monkeypatch, capfd, changes, nodes):
+    world.configure_mock(**changes)
+    monkeypatch.setattr(stdout, "sys", Mock(stdout=None))
+    stdout._print("to nobody")
+    with io.TextIOWrapper(stdout._Sink(1, "info"), "utf-8") as stream:
+        stdout._print("hello", file=stream, flush=True)
+        assert ([each["node"] for each in world.events], capfd.readouterr().out) == (nodes, "" if nodes else "hello\n")

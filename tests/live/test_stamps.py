@@ -129,6 +129,8 @@ def test_a_copy_is_fine_after_an_orderly_stop_but_not_if_it_was_made_before_the_
     assert run(late, expected)[0].setback == ""
     with pytest.raises(StateMissing, match="is an older copy"):
         run(early, expected)
+    with pytest.raises(StateMissing, match="was replaced by a copy"):
+        run(early, Expected("docs", read_stamp(early), reports[0].inode))
     (early / STAMP).unlink()
     with pytest.raises(StateMissing, match=r"is an older copy; .*restore docs"):
         run(early, Expected("docs", 1, hint="restore {}"))

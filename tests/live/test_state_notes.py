@@ -16,7 +16,7 @@ from tests.launchers.story import instance
 from zactor.errors import UserError
 from zactor.live.stamps import STAMP, Expected, Stamped, Stamps, StateMissing, has_content, read_stamp
 from zactor.live.state_folders import StateFolders, check_sharding
-from zactor.live.statenote import MOVING, check_note, inherit, prepare_folder, read_note
+from zactor.live.statenote import MOVING, check_note, cluster_of, inherit, prepare_folder, read_note
 from zactor.storage.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote, durable_folder, note_for
 from zactor.topology.model import Sharding
 from zactor.topology.statekinds import KEYED, state_kind
@@ -76,6 +76,7 @@ def test_journals_of_another_topology_keep_a_process_from_starting(docs: Path) -
 @pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"format":1}'])
 def test_a_damaged_note_refuses_nobody_and_is_written_again(docs: Path, content: bytes) -> None:
     (docs / STATE_NOTE).write_bytes(content)
+    assert cluster_of(docs.parent) is None
 
     check_note(docs, *OWNER)
     prepare_folder(docs, *OWNER)
@@ -103,7 +104,7 @@ def test_only_a_state_that_zactor_writes_itself_bars_older_versions() -> None:
 # --- a node gets replicas
 @pytest.mark.parametrize("moved", [None, (), ("file",), ("file", "@child", "7", STATE_NOTE)])
 def test_the_first_replica_gets_all_the_state_wherever_the_move_was_interrupted(docs: Path, moved) -> None:
-    for file in ("@child/file", "1/file", "7"):
+    for file in ("@child/file", "1/file", "7", f"east/{STATE_NOTE}"):
         (docs / file).parent.mkdir(exist_ok=True)
         (docs / file).write_text("kept")
     if moved is not None:
@@ -113,7 +114,7 @@ def test_the_first_replica_gets_all_the_state_wherever_the_move_was_interrupted(
 
     start(docs.parent, "docs/0", inherits=True)
 
-    assert files_in(docs) == {"0/file", "0/@child/file", "0/7", f"0/{STAMP}", "1/file"}
+    assert files_in(docs) == {"0/file", "0/@child/file", "0/7", f"0/{STAMP}", "1/file", f"east/{STATE_NOTE}"}
 
 
 def test_the_note_moves_last_and_the_move_is_durable(docs: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,6 +13,7 @@ from zactor.kernel.formats.wire import CONTROL, MAIL, ConnectionRoute
 from zactor.live.net import tcp, tcp_monitor
 
 ADDRESS = "tcp://127.0.0.1:1"
+OTHER_SOCKETS = {5: "", 6: ("127.0.0.1", 2)}  # their addresses, by descriptors that the system has reused
 EVENTS = {"open": zmq.EVENT_ACCEPTED, "end": zmq.EVENT_DISCONNECTED, "dialled": zmq.EVENT_CONNECTED}
 EVENTS |= {"shaken": zmq.EVENT_HANDSHAKE_SUCCEEDED, "cut": zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL}
 EVENTS |= {"denied": zmq.EVENT_HANDSHAKE_FAILED_AUTH, "broken": zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL}
@@ -33,15 +34,16 @@ async def news_of(monkeypatch, steps, lane=None):
 
     def connection(_family=0, _kind=0, _protocol=0, fileno=0):
         made = MagicMock(shutdown=lambda _how: news.append(f"shut {fileno}"), recv=lambda *_: b"")
-        made.getsockname = made.getpeername = lambda: ("127.0.0.1", 1)
+        made.getsockname = made.getpeername = lambda: OTHER_SOCKETS.get(fileno, ("127.0.0.1", 1))
+        made.family = fakes.socket.AF_UNIX if fileno == 5 else fakes.socket.AF_INET
         made.__enter__ = lambda _: made
         return made
 
     router = Mock(recv=recv, get=lambda *_: bool(parts), send_multipart=probe, getsockopt=lambda _: ADDRESS.encode())
     fakes = Mock(Bare=router, REFUSED_MAX=2, undelivered_bytes=int, os=Mock(dup=int), socket=Mock(socket=connection))
     fakes._CONTEXTS.take().socket.return_value = router
-    counters = {7: int, 8: asyncio.get_running_loop().time, 9: lambda: 1 << 40}
-    fakes.tcp_counters = lambda descriptor: Mock(received_bytes=counters[descriptor]())
+    counters = {7: int, 8: asyncio.get_running_loop().time}
+    fakes.tcp_counters = lambda descriptor: Mock(received_bytes=counters.get(descriptor, lambda: 1 << 40)())
     for module, own in (
         (tcp, "_CONTEXTS polling undelivered_bytes"),
         (tcp_monitor, "REFUSED_MAX os socket drop_input"),
@@ -67,6 +69,8 @@ async def news_of(monkeypatch, steps, lane=None):
                 await asyncio.sleep(float(value))
             elif step == "gone":
                 gone.append(value)
+            elif step == "behind":
+                transport._is_behind = value == "yes"
             elif step == "count":
                 news.append(f"{transport.undelivered_bytes([value])} bytes")
             else:
@@ -84,6 +88,8 @@ FLOOD, SHUT_OUT = "open 7, junk a 7, junk a 7", "a, a, shut 7, shut out, a ended
     [
         ("open 7, open 8, hello a 7, hello b 8, wait 6, end 7", "a, b, shut 7, a ended"),
         ("open 7, open 8, open 9, wait 4.9", "shut 7, too many strangers, shut 9, too much"),
+        ("open 7, open 8, open 9, wait 0, behind yes, wait 29", "shut 9, too much"),
+        ("open 5, open 6, wait 4", ""),
         ("junk a 7, hello a 7", "late, late"),
         ("hello a 7, open 7, hello a 7", "late, a"),
         ("open 8, junk a 8, wait 5.2", "a, shut 8, not introduced in time"),
@@ -106,6 +112,7 @@ async def test_an_inbox_closes_dead_and_unknown_peers_and_blames_nobody_for_a_la
         ("dialled 7, shaken 0, wait 2, end 7, dialled 8, shaken 0, wait 2", "shut 7, hung up", "shut 7, renewed"),
         (f"cut 0, cut 0, shaken 0, cut 0, cut {errno.EAGAIN}, cut 0", "", ""),
         ("dialled 8, shaken 0, count b, count c", "8 bytes, 0 bytes", "8 bytes, 0 bytes"),
+        ("dialled 5, shaken 0, wait 2, dialled 6, shaken 0, wait 2", "", "renewed"),
         ("cut 0, cut 0, cut 0", "refused, it probably wants a key", ""),
         ("broken 1", "no handshake, its ZMTP handshake is not compatible (code 0x1)", ""),
     ],
@@ -113,3 +120,11 @@ async def test_an_inbox_closes_dead_and_unknown_peers_and_blames_nobody_for_a_la
 @in_virtual_time
 async def test_the_control_lane_reports_ends_and_refusals_and_others_a_renewal(monkeypatch, steps, of_control, of_mail):
     assert [await news_of(monkeypatch, steps, lane) for lane in (CONTROL, MAIL)] == [of_control, of_mail]
+
+
+def test_only_clients_share_a_context_and_its_last_user_ends_it():
+    contexts = tcp._Contexts()
+    taken = [contexts.take(is_client=is_client) for is_client in (True, False, True)]
+    for context, is_last in zip(taken, (False, True, True), strict=True):
+        contexts.give_back(context)
+        assert context.closed == is_last

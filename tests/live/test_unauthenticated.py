@@ -211,14 +211,13 @@ def test_a_message_of_several_parts_is_no_frame(target: Launched) -> None:
         eventually(lambda: refusals(target, "wrong parts") == before + 1)
 
 
-def test_another_version_is_refused(target: Launched) -> None:
+def test_a_frame_with_a_wrong_version_size_or_body_is_refused(target: Launched) -> None:
     newer = encode((PROTOCOL_VERSION + 1, 1, 0, (0, 0, 0), [], []))
 
     assert_refused(target, "wrong version", "newer#1#control#t", newer)
-
-
-def test_a_frame_that_is_too_large_is_refused(target: Launched) -> None:
     assert_refused(target, "too large", "large#1#control#t", bytes(FRAME_SIZE_MAX + 1))
+    assert_refused(target, "undecodable frame", "largest#1#control#t", bytes(FRAME_SIZE_MAX))
+    assert_refused(target, "bad HELLO", "@c#1#control#t", framed(1, 0, ("$hello", "", "", 0, 42)))
 
 
 def test_a_frame_that_no_socket_takes_ends_its_connection_and_nothing_else(target: Launched) -> None:
@@ -229,10 +228,6 @@ def test_a_frame_that_no_socket_takes_ends_its_connection_and_nothing_else(targe
 
         inspect(target)
         assert resident_bytes(target.pid("target")) - before < GROWTH_BYTES_MAX
-
-
-def test_the_largest_frame_of_garbage_is_refused(target: Launched) -> None:
-    assert_refused(target, "undecodable frame", "largest#1#control#t", bytes(FRAME_SIZE_MAX))
 
 
 def test_what_speaks_no_zeromq_is_dropped(target: Launched) -> None:
@@ -252,20 +247,12 @@ def test_frames_before_a_hello_are_refused(target: Launched) -> None:
     assert_refused(target, "not introduced", "early#1#control#t", say, framed(2, 1), framed(2, 2))
 
 
-def test_a_hello_of_another_run_is_refused_and_a_client_told_why(target: Launched) -> None:
-    before = refusals(target, "wrong HELLO")
-    with raw(target, "@elsewhere#1#control#t") as stranger:
-        stranger.send(hello(target, "@elsewhere", 1, run="another"))
-        assert stranger.answer() == ["$goaway"]
-    assert refusals(target, "wrong HELLO") == before + 1
-
-
 def test_a_hello_under_a_name_that_is_not_that_of_the_connection_is_refused(target: Launched) -> None:
     assert_refused(target, "false name", "stranger#2#control#t", hello(target, "@c", 1), hello(target, "stranger", 3))
 
 
-def test_a_hello_with_another_key_or_for_another_process_is_refused_and_told_why(target: Launched) -> None:
-    for number, wrong in enumerate(({"key": "another"}, {"expected": "other"})):
+def test_a_hello_with_another_run_key_or_process_is_refused_and_told_why(target: Launched) -> None:
+    for number, wrong in enumerate(({"run": "another"}, {"key": "another"}, {"expected": "other"})):
         before = refusals(target, "wrong HELLO")
         with raw(target, f"@wrong{number}#1#control#t") as stranger:
             stranger.send(hello(target, f"@wrong{number}", 1, **wrong))
@@ -275,10 +262,6 @@ def test_a_hello_with_another_key_or_for_another_process_is_refused_and_told_why
 
 def test_an_incarnation_of_yesterday_is_refused(target: Launched) -> None:
     assert_refused(target, "old incarnation", "other#0#control#t", hello(target, "other", 0))
-
-
-def test_a_hello_whose_body_is_no_hello_is_refused(target: Launched) -> None:
-    assert_refused(target, "bad HELLO", "@c#1#control#t", framed(1, 0, ("$hello", "", "", 0, 42)))
 
 
 # --- letters of one who did

@@ -148,16 +148,12 @@ async def test_an_alarm_never_comes_early(world: LiveWorld) -> None:
 @in_loop
 async def test_a_coroutine_of_a_library_gives_its_result_or_its_error(world: LiveWorld) -> None:
     actor = actor_in(world)
-    calls: tuple[tuple[Any, ...], ...] = ((double, 21), (oppose,))
-    value, error = [await outcome(actor.call(*call)) for call in calls]
+    calls: tuple[tuple[Any, ...], ...] = ((double, 21), (oppose,), (int, "7"), (Mock(side_effect=RuntimeError),))
+    value, error, plain, failure = [await outcome(actor.call(*call)) for call in calls]
 
-    assert value == 42
+    assert (value, plain, type(failure)) == (42, 7, RuntimeError)
     assert isinstance(error, Opposed)
-
-
-@in_loop
-async def test_a_coroutine_that_its_library_cancels_is_an_error_of_ours_and_not_of_asyncio(world: LiveWorld) -> None:
-    assert isinstance(await outcome(actor_in(world).call(cancel_itself)), CallCancelled)
+    assert isinstance(await outcome(actor.call(cancel_itself)), CallCancelled), "our error, and not asyncio's"
 
 
 @in_loop
@@ -216,25 +212,17 @@ def test_log_events_are_lines_of_json_with_stamp_node_and_process(tmp_path: Path
         actor.log.info("became_leader", term=4, because="quorum_of_votes", odd={1, 2}, content=b"\xff")
         actor.log.debug("not_kept")
 
-    in_world(work, log=tmp_path / "log.jsonl")
+    for _ in range(2):
+        in_world(work, log=tmp_path / "log.jsonl")
 
-    (line,) = (tmp_path / "log.jsonl").read_text().splitlines()
+    line, appended = (tmp_path / "log.jsonl").read_text().splitlines()
+    assert "became_leader" in appended, "the next incarnation appends to the log"
     event = json.loads(line)
     assert line.startswith(" "), "the mark of a user's event"
     assert event["event"] == "became_leader"
     assert event["level"] == "info"
     assert (event["node"], event["process"], event["term"]) == ("outside", "p", 4)
     assert event["hlc"] > 0
-
-
-def test_a_log_is_appended_to_by_the_next_incarnation(tmp_path: Path) -> None:
-    async def work(_world: LiveWorld, actor: Actor) -> None:
-        actor.log.info("here")
-
-    in_world(work, log=tmp_path / "log.jsonl")
-    in_world(work, log=tmp_path / "log.jsonl")
-
-    assert (tmp_path / "log.jsonl").read_text().count("here") == 2
 
 
 def test_a_log_that_cannot_be_written_counts_what_it_loses(tmp_path: Path) -> None:
@@ -308,3 +296,9 @@ def test_an_event_between_passes_is_written_at_once_and_marked_if_a_user_wrote_i
 
     monkeypatch.setattr("zactor.live.world.author_of", lambda _kind: author)
     in_world(work, log=tmp_path / "log")
+
+
+@in_loop
+async def test_a_world_without_a_disk_takes_no_short_way_to_it(world: LiveWorld) -> None:
+    world.overwrite("n", "file", b"ignored")
+    assert (world.write_synced(Mock()), world.read_cached(Mock())) == (False, None)

@@ -57,7 +57,7 @@ def test_changed_bytes_give_messages_within_the_limits_or_a_reason() -> None:
 
 
 def test_parts_beyond_the_limit_are_not_kept() -> None:
-    data = OPENING + b"".join(zmtp.message([b"x"] * 100) + zmtp.message([b"y"]))
+    data = zmtp.opening(DEALER, bytes(255)) + b"".join(zmtp.message([b"x"] * 100) + zmtp.message([b"y"]))
 
     assert decoder().feed(data) == [[b"x"] * 4, [b"y"]]
 
@@ -66,6 +66,7 @@ def test_parts_beyond_the_limit_are_not_kept() -> None:
     ("data", "says"),
     [
         (b"G", "does not speak ZMTP 3"),
+        (GREETING[:9] + b"\0", "does not speak ZMTP 3"),
         (GREETING[:10] + b"\x01", "does not speak ZMTP 3"),
         (GREETING.replace(b"NULL\0", b"CURVE"), "uses a key"),
         (GREETING + b"\0\x01x", "before its READY"),

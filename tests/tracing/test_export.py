@@ -40,8 +40,13 @@ def test_a_wrong_exporter_stops_a_topology_that_names_it_and_only_warns_of_one_i
     monkeypatch.setenv(EXPORTERS, "unknown")
 
     assert "no exporter 'unknown'" in telemetry.span_export(assignment())
-    with pytest.raises(UserError, match="no exporter 'unknown'"):
+    with pytest.raises(UserError, match=r"no exporter 'unknown'.* opentelemetry-exporter-unknown$"):
         telemetry.span_export(assignment(**{EXPORTERS: "unknown"}))
+    assert telemetry._exporter("shop", "console").__name__ == "ConsoleSpanExporter"
+    monkeypatch.setenv(EXPORTERS, "no package")
+    assert "to install it" not in telemetry.span_export(assignment())
+    monkeypatch.setattr(telemetry, "installed_version", lambda _library: None)
+    assert "no spans without the extra otel" in telemetry.span_export(assignment())
 
 
 @pytest.mark.parametrize(
@@ -66,6 +71,7 @@ def test_a_setup_without_a_provider_asks_for_no_spans(tmp_path):
     given = assignment(tmp_path, **{SETUP: "./idle_setup.py:setup"})
     with own_modules(tmp_path):
         telemetry.run_setup(given)
+    telemetry.run_setup(SimpleNamespace(instances=[], environment={}))
 
     assert telemetry.span_export(given) == ""
 

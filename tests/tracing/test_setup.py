@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import sys
 from contextvars import copy_context
@@ -15,6 +14,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import SpanKind, StatusCode
 
 from nodes.gateway.zeromq import protocol
+from tests.tracing.test_export import no_variables as no_variables
 from tests.tracing.traced import PARENT_ID, SAMPLED, TRACE_ID, current
 from zactor import UserError
 from zactor.errors import is_own_module
@@ -30,12 +30,6 @@ from zactor.tracing.variables import asking_variable, exporter_names
 ENDPOINT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
 
 HELLO = "name: hello\nnodes: {greeter: {kind: hello.greeter}}\n"
-
-
-@pytest.fixture(autouse=True)
-def no_variables(monkeypatch):
-    for name in [each for each in os.environ if each.startswith("OTEL_")]:
-        monkeypatch.delenv(name)
 
 
 @pytest.mark.parametrize(
