@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
-import gc
 import weakref
 from typing import ClassVar
 
 import pytest
 
+from tests.stateful.entities.test_reports import Ring
 from tests.stateful.entities.test_shards import Add, Items, world  # noqa: F401 - a fixture
+from tests.support.invariants import _without_collector
 from zactor import Actor, ActorFailed, GetStatus, Message, Table, Workflow, on, start_of
 from zactor.stateful.entities.entity import Entity, EntityEntries
-
-
-class Ring(Message[None]):
-    pass
 
 
 class Snooze(Message[list[int]]):
@@ -107,13 +104,10 @@ def test_an_activation_leaves_no_cycle(virtual, devices, monkeypatch):
     made, init = weakref.WeakSet(), Entity.__init__
     monkeypatch.setattr(Entity, "__init__", lambda entity, *values: init(entity, *values) or made.add(entity.entries))
     monkeypatch.setattr("zactor.stateful.entities.entity.EntityEntries", type("Entries", (EntityEntries,), {}))
-    gc.disable()
-    try:
+    with _without_collector():
         for key in [*range(6)] * 2:
             virtual.ask(f"carts:{key}", Add(item="tea"))
         assert len(made) == 2
-    finally:
-        gc.enable()
 
 
 class Job(Workflow):
@@ -129,11 +123,8 @@ class Job(Workflow):
 @pytest.mark.parametrize("item", ["waits", ""])
 def test_a_run_that_leaves_the_memory_leaves_no_cycle(virtual, world, item):  # noqa: F811
     virtual.add("carts", Job)
-    gc.disable()
-    try:
+    with _without_collector():
         virtual.ask("carts:ada", start_of(Add(item=item)))
         virtual.run(1)
         assert virtual.ask("carts:ada", GetStatus()).status == ("running" if item else "done")
         assert not Job.made
-    finally:
-        gc.enable()

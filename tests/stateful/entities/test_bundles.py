@@ -17,11 +17,11 @@ from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats import wire
 from zactor.kernel.formats.wire import AGAIN, BUNDLE_BYTES, BUNDLED_BODY_BYTES, FRAME_LETTERS, decode_frame
-from zactor.message import CLIENT_NUMBER, UNDECODABLE, encode
+from zactor.message import CLIENT_NUMBER, UNDECODABLE, Opaque, encode
 from zactor.sim.virtual import Virtual, VirtualWorld
 from zactor.stateful.durable.idempotency import session_name
 from zactor.stateful.entities import runtime
-from zactor.stateful.entities.routing.bundles import bundling_link
+from zactor.stateful.entities.routing.bundles import AnswerBundles, _takes_at_once, bundling_link, encoded_call
 from zactor.stateful.entities.routing.node_routes import KEY_WINDOW
 
 
@@ -200,7 +200,7 @@ def test_each_call_has_its_own_rights(market):
     assert market.items("ada") == ["a", "c"]
 
 
-@pytest.mark.parametrize("size", [1, BUNDLED_BODY_BYTES // 2, BUNDLED_BODY_BYTES - 9, 2 * BUNDLED_BODY_BYTES])
+@pytest.mark.parametrize("size", [1, BUNDLED_BODY_BYTES // 2, BUNDLED_BODY_BYTES - 4, 2 * BUNDLED_BODY_BYTES])
 def test_bundles_have_bounds_in_count_and_bytes(market, size):
     assert market.outcomes([market.ask("ada", Put(item="x" * size)) for _ in range(200)]) == list(range(1, 201))
 
@@ -273,3 +273,20 @@ def test_a_link_that_is_not_ready_for_its_leader_takes_no_bundle(market, state):
         setattr(leader.peer, name, value)
 
     assert bundling_link(market.client, leader) is None
+
+
+def test_only_a_small_value_without_blobs_travels_in_a_bundle_and_only_on_an_open_link(market):
+    answers, link = AnswerBundles(market.server.cells["baskets/0"]), market.server.peers.links["@client"]
+    link.protocol = wire.BUNDLES_PROTOCOL
+    ask = Mock(process="@client", id=1)
+    for more, blobs, is_bundled in ((0, (), True), (1, (), False), (0, (b"",), False)):
+        value = Opaque(name="known", body=msgspec.Raw(encode("x" * (BUNDLED_BODY_BYTES - 3 + more))), blobs=blobs)
+        assert answers._add(ask, 0, value) == bool(encoded_call(value, {"known"})) == is_bundled
+    link.ours = None
+    assert [answers._add(Mock(process=name), 0, 7) for name in ("unknown", "@client")] == [False, False]
+
+
+@pytest.mark.parametrize("obstacle", [{}, {"limit": 2}, {"bytes": 10}, {"held": ["mail"]}, {"deferred": []}])
+def test_a_mailbox_takes_a_whole_bundle_only_with_room_and_if_no_mail_would_be_passed(obstacle):
+    cell = Mock(**{"mailbox": ["mail"], "limit": 3, "bytes": 9, "held": [], "deferred": None} | obstacle)
+    assert _takes_at_once(cell, 2, 10) == (not obstacle)

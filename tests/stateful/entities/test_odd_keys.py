@@ -5,19 +5,10 @@ from __future__ import annotations
 import pytest
 
 from nodes.gateway.errors import error_of
-from zactor import Actor, ActorFailed, Message, on
+from tests.stateful.entities.carts import Add, Cart
+from zactor import ActorFailed
 from zactor.cli.common import table
 from zactor.errors import Corrupt
-
-
-class Fill(Message[None]):
-    pass
-
-
-class Big(Actor, durable=True, keyed=True):
-    @on
-    def fill(self, message: Fill) -> None:
-        self.text = "x" * 70_000
 
 
 def test_a_key_with_a_line_break_forges_no_row_of_a_table():
@@ -25,9 +16,9 @@ def test_a_key_with_a_line_break_forges_no_row_of_a_table():
 
 
 def test_the_first_line_of_a_failure_has_its_cause_and_so_has_the_answer_of_a_gateway(virtual):
-    virtual.add("big", Big, shards=1)
-    with pytest.raises(ActorFailed, match=r"^big:two\\nlines: TooLarge: Big.text has") as caught:
-        virtual.ask("big:two\nlines", Fill())
+    virtual.add("big", Cart, shards=1)
+    with pytest.raises(ActorFailed, match=r"^big:two\\nlines: TooLarge: Cart.items has") as caught:
+        virtual.ask("big:two\nlines", Add(item="x" * 70_000))
     assert "larger than its limit" in str(error_of(caught.value, {}))
 
 

@@ -2,20 +2,22 @@
 
 import re
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from tests.debug.test_entities import Shop
 from tests.stateful.entities.memory import memory_placement
 from tests.stateful.entities.test_shortcuts import fail
-from zactor import Actor, Message, Ref, Refused, on
+from zactor import Actor, Message, Ref, Refused, UserError, on
 from zactor.kernel.addresses import Sharding
 from zactor.recording.entities import stays_of
 from zactor.recording.file import read
 from zactor.recording.values import ElidedBytes, LostValue
 from zactor.stateful.entities import recorded, runtime
+from zactor.stateful.entities.cli_replay import ReplayRequest, replay_entity
 from zactor.stateful.entities.replay import EntityReplay
-from zactor.stateful.entities.whatif import EntityWhatIf
+from zactor.stateful.entities.whatif import EntityWhatIf, find_input
 from zactor.topology.model import Instance
 
 __wire__ = "players"
@@ -46,6 +48,7 @@ DEEDS = {
     "cancel": lambda self: self.cancel(self.ticker) and None,
     "log": lambda self: self.log.info("noted", total=self.total),
     "debug": lambda self: self.log.debug("noted"),
+    "upgrade": lambda self: self.log.info("entity_upgraded"),
     "clock": lambda self: self.clock.now().off_ns(self.wall_ns()) or None,
     "step": lambda self: self.step(pay, then=Act(deed="rest")) and None,
     "erase": lambda self: self.erase(),
@@ -119,6 +122,7 @@ def difference_in(stays):
         ),
         ("rest", "step", f"the step pay | {NOTHING} | step pay, digest D"),
         ("clock", "clock", None),
+        ("rest", "upgrade", None),
     ],
 )
 def test_a_difference_names_the_output_and_shows_both_versions(record, monkeypatch, old, new, difference):
@@ -185,6 +189,8 @@ def test_ends_of_turns_and_full_outboxes_are_replayed(record, monkeypatch):
     monkeypatch.setattr(Player, "on_turn_end", DEEDS["fail"])
     assert difference_in(stays) == "its state | state digest D | zactor.ActorFailed: players:ada: ValueError: no"
     assert replayed(stays).difference.handling == "on_start or on_turn_end"
+    assert find_input(stays, "") is None
+    assert "" in [each.handling for each in what_if(stays, "count")[0].effects]
 
 
 def test_the_limits_beyond_which_outputs_are_digests_stay_those_of_older_recordings():
@@ -228,6 +234,7 @@ def test_each_output_after_a_changed_message_stands_beside_the_recorded_one(reco
 def test_a_replay_with_a_changed_message_ends_at_the_first_gap(record):
     stays = record("tell", "rest", "leave", "count")
     stays[0].inputs[1].body = LOST
+    assert find_input(stays[:1], "Act") == (stays[0], stays[0].inputs[1])
 
     trial, outcome = what_if(stays, "count")
 
@@ -250,3 +257,12 @@ def test_a_watch_sees_each_start_timer_and_message_and_an_object_goes_on_into_th
 def test_a_replay_ends_without_a_verdict_when_its_debugger_is_left(record):
     outcome = replayed(record("count", "leave", "count"), stop_at=1, debugger=SimpleNamespace(quitting=True))
     assert (outcome.inputs, outcome.stopped_at) == (1, "the debugger was left")
+
+
+def test_the_command_names_a_message_that_never_came_unless_it_cannot_replay_at_all(record, tmp_path, monkeypatch):
+    monkeypatch.setattr(Player, "on_turn_end", DEEDS["rest"])
+    record("count")
+    for kind, says in ((Player, r"the last of its 1 are players.Act \S+$"), (Actor, "is not durable any more")):
+        project = Mock(kind_of=Mock(return_value=[kind]))
+        with pytest.raises(UserError, match=says):
+            replay_entity(ReplayRequest(project, tmp_path, "players:ada", None, [], print, 1, None, False))

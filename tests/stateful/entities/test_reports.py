@@ -9,6 +9,7 @@ from datetime import timedelta
 import pytest
 
 from tests.stateful.entities.memory import memory_placement
+from tests.stateful.entities.test_shortcuts import fail
 from zactor import Actor, ActorFailed, Message, Refused, Table, on
 from zactor.stateful.entities import runtime
 
@@ -132,10 +133,7 @@ def test_dapr_dotnet_797_a_reminder_erases_its_entity_and_the_other_reminders(vi
 
 
 def test_orleans_4748_a_refusal_at_the_activation_reaches_the_caller(virtual, do):
-    def start(self):
-        raise Missing(f"no lottery {self.key}")
-
-    script["start"] = start
+    script["start"] = lambda self: fail(Missing(f"no lottery {self.key}"))
     with pytest.raises(ActorFailed, match="Missing: no lottery 1"):
         do(rings)
     assert list(virtual.keys("grains")) == []
@@ -161,9 +159,6 @@ class Drawn(Refused):
 
 @pytest.mark.parametrize("refusal", [TooFew(3), NoSuchTicket("a", 3), Drawn(day="Monday")], ids=str)
 def test_orleans_4748_a_refusal_with_arguments_of_its_own_reaches_the_caller_with_its_class_and_text(do, refusal):
-    def refuse(self):
-        raise refusal
-
     with pytest.raises(type(refusal)) as caught:
-        do(refuse)
+        do(lambda _self: fail(refusal))
     assert (str(caught.value), caught.value.detail) == (str(refusal), "")

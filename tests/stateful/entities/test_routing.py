@@ -11,9 +11,11 @@ import pytest
 
 from tests.stateful.entities.test_shards import Add, Fill, Items, carts, hold_commits, in_turns, world  # noqa: F401
 from zactor import ConnectionLost, OutcomeUnknown, Overloaded
-from zactor.kernel.addresses import NoLeader
-from zactor.message import encode
+from zactor.kernel.addresses import ASKED, READ_FEED, WAITING, NoLeader
+from zactor.kernel.formats.wire import AGAIN
+from zactor.message import Opaque, encode
 from zactor.stateful.entities import client, client_asks
+from zactor.stateful.entities.routing.router import _sort_of
 from zactor.stateful.entities.runtime import runtime_in
 from zactor.stateful.sql import shard_pages
 from zactor.stateful.sql.scanning import read_page
@@ -163,3 +165,8 @@ def test_a_client_asks_the_next_run_with_the_same_key_only_if_the_ask_never_left
     goes_on = detail == "not sent" and is_over and is_routed
     assert [call.args[3] for call in ask.call_args_list] == ([wait.parent.chain] if goes_on else [])
     assert future.done() != goes_on
+
+
+@pytest.mark.parametrize("chain", [None, (("session", 1), (AGAIN, 0)), (("session", 0), (ASKED, 0))])
+def test_an_ask_without_an_idempotency_key_travels_by_its_name_alone(chain):
+    assert _sort_of(Opaque(name=READ_FEED, body=b""), Mock(**{"parent.chain": chain})) == (WAITING, ())

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.stateful.entities.test_shards import Add, Cart, Fill, Later, world  # noqa: F401
+from tests.stateful.entities.test_shards import Add, Cart, Fill, Later, in_turns, world  # noqa: F401
 from zactor.errors import Corrupt
 from zactor.stateful.entities import operating, rows
 from zactor.stateful.entities.head_walk import HeadWalk
@@ -13,6 +13,7 @@ from zactor.stateful.entities.messages import (
     ListShared,
     ReadEntities,
     RewriteEntities,
+    RewrittenPage,
 )
 from zactor.stateful.entities.rows import head_of
 from zactor.stateful.entities.store import DamagedRows
@@ -88,3 +89,19 @@ def test_a_walk_leaves_out_only_the_entities_of_a_damaged_block(virtual, damage,
     virtual.run(1)
 
     assert (keys, [walk.is_whole for walk in ends]) == (list(taken), [False])
+
+
+def test_a_scan_has_the_uncommitted_rows_from_its_start_to_before_its_end(virtual, damage):
+    shard = virtual._leader("carts:a").durable.shards[0]
+    shard.store.is_held = True
+    in_turns(virtual, [("carts#0", CountShard()), ("carts:x", Add(item="tea")), ("carts:y", Add(item="tea"))])
+
+    assert list(dict(shard.scan(head_of("x"), head_of("y"), 9)[0])) == [head_of("x")]
+
+
+def test_a_page_of_an_upgrade_ends_at_its_size_and_at_a_damaged_block(virtual, damage, monkeypatch):
+    monkeypatch.setattr(operating, "lacks_a_default", lambda *_entity: True)
+    monkeypatch.setattr(operating, "OPENED_SIZE_MAX", virtual._leader("carts:e").durable.active["e"].size)
+    assert virtual.ask("carts#0", RewriteEntities()) == RewrittenPage(1, 0, {}, head_of("b"))
+    damage(rows.ENTITY, head_of("b"))
+    assert virtual.ask("carts#0", RewriteEntities()).failures == {"": "!"}

@@ -9,7 +9,9 @@ from functools import partial
 import pytest
 
 from tests.kernel.balance import assert_balanced
+from tests.stateful.entities.carts import Add, Forget, Whose
 from tests.stateful.entities.memory import memory_placement
+from tests.support.invariants import _without_collector
 from zactor import (
     Actor,
     ActorFailed,
@@ -36,10 +38,6 @@ from zactor.stateful.erasing.messages import CountLeftovers
 from zactor.stateful.feeds.messages import ReadFeed
 
 
-class Add(Message[int]):
-    item: str
-
-
 class Items(Message[list[str]]):
     pass
 
@@ -57,14 +55,6 @@ class Later(Message[None]):
 class Fill(Message[int]):
     rows: int
     size: int
-
-
-class Clear(Message[None]):
-    pass
-
-
-class Who(Message[str]):
-    pass
 
 
 class Holder(Actor, durable=True):
@@ -105,11 +95,11 @@ class Cart(Holder, keyed=True):
         return len(self.table)
 
     @on
-    def clear(self, message: Clear) -> None:
+    def clear(self, message: Forget) -> None:
         self.erase()
 
     @on
-    def who(self, message: Who, envelope: Envelope) -> str:
+    def who(self, message: Whose, envelope: Envelope) -> str:
         return f"{self.key} {self.ref.name} {envelope.sender.name}"
 
 
@@ -133,6 +123,10 @@ class Front(Actor):
         for number in range(700):
             self.tell(self.carts[message.item], Add(item=str(number)))
         return len(await self.ask(self.carts[message.item], Items()))
+
+    @on
+    async def clear(self, message: Forget) -> None:
+        await self.ask(Ref("carts:ada"), EraseEntity())
 
 
 class World:
@@ -172,7 +166,7 @@ def test_each_key_has_its_own_state_which_outlives_passivation_and_terms(virtual
         assert [virtual.ask(f"carts:{key}", Add(item=key)) for key in KEYS] == [count] * len(KEYS)
         carts.new_terms()
     assert [virtual.ask(f"carts:{key}", Items()) for key in KEYS] == [[key, key] for key in KEYS]
-    assert virtual.ask("carts:ada", Who()).startswith("ada carts:ada @")
+    assert virtual.ask("carts:ada", Whose()).startswith("ada carts:ada @")
     pages = [virtual.ask(f"carts#{slot}", ListKeys()).keys for slot in (0, 22, 43)]
     assert sorted(key for page in pages for key in page) == sorted(KEYS)
     assert all(list(page) == sorted(page) for page in pages)
@@ -205,7 +199,7 @@ def test_reading_stores_nothing_and_erasing_leaves_nothing(virtual, world):
     probe = virtual.probe()
     virtual.add("carts", Cart, greeted=probe)
     assert virtual.ask("carts:ada", Items()) == []
-    virtual.ask("carts:ada", Clear())
+    virtual.ask("carts:ada", Forget())
     with pytest.raises(ActorFailed, match="carts:ada: ValueError"):
         virtual.ask("carts:ada", Add(item="bad"))
     virtual.run(1)
@@ -214,7 +208,7 @@ def test_reading_stores_nothing_and_erasing_leaves_nothing(virtual, world):
         virtual.ask(f"carts:{key}", Fill(rows=3, size=1))
         virtual.ask(f"carts:{key}", Later(seconds=5))
         assert probe.expect(Add).item == f"new {key}"
-    virtual.ask("carts:ada", Clear())
+    virtual.ask("carts:ada", Forget())
     assert virtual.ask("carts:bob", EraseEntity())
     assert virtual.ask("carts:ada", Items()) == []
     virtual.run(10)
@@ -232,7 +226,7 @@ def test_erased_entities_and_ended_terms_leave_memory(virtual, world):
     virtual.add("carts", Cart)
     for number in range(20):
         virtual.ask(f"carts:{number}", Add(item="tea"))
-        virtual.ask(f"carts:{number}", Clear())
+        virtual.ask(f"carts:{number}", Forget())
     virtual.run(1)
     assert alive(entity.Entity) <= 1  # that of the last turn
 
@@ -258,8 +252,7 @@ def test_timers_of_passive_entities_fire_once(virtual, carts, monkeypatch):
 
 def test_tells_and_asks_of_a_plain_actor_keep_their_order_through_terms(virtual, carts):
     virtual.add("front", Front, carts="carts")
-    virtual.ask("carts:ada", Items())
-    carts.store("ada").is_held = True
+    hold_commits(virtual, carts, "ada")
     answer = virtual.start_ask("front", Add(item="ada"))
     virtual.run(0.1)
     carts.new_terms()
@@ -304,6 +297,14 @@ def test_an_entity_above_its_limit_is_undone(virtual, carts, monkeypatch):
         virtual.ask("carts:ada", Fill(rows=6, size=1000))
     assert virtual.ask("carts:ada", Fill(rows=1, size=1)) == 7
 
+    virtual.ask("carts:bob", Add(item="tea"))
+    monkeypatch.setattr(entity, "ENTITY_SIZE_MAX", 3000)
+    for key, item in (("ada", "x"), ("bob", "x" * 3000)):
+        with pytest.raises(ActorFailed, match="would have"):
+            virtual.ask(f"carts:{key}", Add(item=item))
+
+    assert [virtual.ask(f"carts:{key}", Items()) for key in ("ada", "bob")] == [[], ["tea"]]
+
 
 def test_a_full_outbox_refuses_only_the_asks_that_would_add_to_it(virtual, carts, monkeypatch):
     monkeypatch.setattr("zactor.stateful.durable.outbox.MESSAGES_MAX", 3)
@@ -317,8 +318,7 @@ def test_a_full_outbox_refuses_only_the_asks_that_would_add_to_it(virtual, carts
 
 
 def test_an_ask_without_a_commit_has_an_unknown_outcome(virtual, carts):
-    virtual.ask("carts:ada", Items())
-    carts.store("ada").is_held = True
+    hold_commits(virtual, carts, "ada")
     for message in (Add(item="tea"), Items()):
         with pytest.raises(OutcomeUnknown, match=r"shard \d of carts"):
             virtual.ask("carts:ada", message, timeout_s=1)
@@ -377,13 +377,10 @@ def test_a_send_that_waits_for_a_flooded_key_is_in_the_books_of_its_process(virt
 def test_a_passivated_entity_is_freed_without_the_garbage_collector(virtual, carts):
     virtual.ask("carts:ada", Add(item="tea"))
     cart = weakref.ref(virtual.actor("carts:ada"))
-    gc.disable()
-    try:
+    with _without_collector():
         for key in range(5):
             virtual.ask(f"carts:{key}", Add(item="tea"))
         assert cart() is None
-    finally:
-        gc.enable()
 
 
 def keys_of_one_shard(count):
@@ -417,7 +414,7 @@ def test_changes_that_wait_for_their_commit_count_although_more_entities_have_co
     virtual.ask(f"carts:{erased}", Add(item="old"))
     release = hold_commits(virtual, carts, erased)
 
-    in_turns(virtual, [(f"carts:{erased}", Clear()), *((f"carts:{key}", Add(item="tea")) for key in keys)])
+    in_turns(virtual, [(f"carts:{erased}", Forget()), *((f"carts:{key}", Add(item="tea")) for key in keys)])
     listed, *read = in_turns(
         virtual, [("carts#0", ListKeys()), *((f"carts:{key}", Items()) for key in (erased, *keys))]
     )
@@ -437,6 +434,7 @@ def test_a_shard_with_too_many_uncommitted_turns_runs_no_handler_and_then_goes_o
     answers = in_turns(virtual, [("carts:ada", Add(item=str(number))) for number in range(1, 8)])
     shard = virtual._leader("carts:ada").durable.active["ada"].shard
     assert (cart.items, shard.backlog) == (["0", "1", "2"], 2)
+    shard.runtime.release(shard.runtime.active["ada"])  # it has to stay until its commit
     release()
 
     assert [each.result() for each in answers] == list(range(2, 9))
@@ -501,7 +499,7 @@ def test_an_entity_that_is_stored_again_before_its_erasure_is_committed_has_noth
     virtual.ask("carts:ada", Later(seconds=1, item="old"))
     release = hold_commits(virtual, carts, "ada")
 
-    in_turns(virtual, [("carts:ada", each) for each in (Clear(), Later(seconds=3, item="new"), Fill(rows=1, size=1))])
+    in_turns(virtual, [("carts:ada", each) for each in (Forget(), Later(seconds=3, item="new"), Fill(rows=1, size=1))])
     release()
     virtual.run(2)
     carts.new_terms()
@@ -512,30 +510,12 @@ def test_an_entity_that_is_stored_again_before_its_erasure_is_committed_has_noth
     assert virtual.ask("carts:ada", Items()) == ["new"]
 
 
-def test_no_attribute_lets_an_entity_grow_beyond_its_limit(virtual, carts, monkeypatch):
-    virtual.ask("carts:ada", Fill(rows=6, size=1000))
-    virtual.ask("carts:bob", Add(item="tea"))
-    monkeypatch.setattr(entity, "ENTITY_SIZE_MAX", 3000)
-
-    for key, item in (("ada", "x"), ("bob", "x" * 3000)):
-        with pytest.raises(ActorFailed, match="would have"):
-            virtual.ask(f"carts:{key}", Add(item=item))
-
-    assert [virtual.ask(f"carts:{key}", Items()) for key in ("ada", "bob")] == [[], ["tea"]]
-
-
-class Meddler(Actor):
-    @on
-    async def clear(self, message: Clear) -> None:
-        await self.ask(Ref("carts:ada"), EraseEntity())
-
-
 def test_only_a_command_erases_an_entity_from_outside(virtual, carts):
-    virtual.add("meddler", Meddler)
+    virtual.add("meddler", Front, carts="carts")
     virtual.ask("carts:ada", Add(item="tea"))
 
     with pytest.raises(Forbidden, match="only from the command line or a client"):
-        virtual.ask("meddler", Clear())
+        virtual.ask("meddler", Forget())
     with pytest.raises(Unhandled, match="carts needs a key"):
         virtual.ask("carts#0", EraseEntity())
 
@@ -547,6 +527,7 @@ def test_a_timer_comes_again_while_its_entity_cannot_start(virtual, carts, monke
     with monkeypatch.context() as broken:
         broken.setattr(Cart, "on_start", lambda _self: 1 / 0)
         carts.new_terms()
+        virtual._leader("carts:ada").durable.shards[carts.store("ada").shard].post("ada", Add(item="lost"))
         virtual.run(2)
 
     virtual.run(10)
@@ -574,7 +555,7 @@ def test_a_reader_beyond_the_bound_is_refused_and_an_answered_one_frees_its_plac
         with pytest.raises(Overloaded, match="readers wait"):
             second.result()
         assert not first.done
-        virtual.ask("carts:ada", Clear())
+        virtual.ask("carts:ada", Forget())
 
 
 @pytest.mark.parametrize("items", ["x", "wxyz"])
@@ -603,7 +584,7 @@ def test_a_shard_that_waits_for_its_turn_answers_nothing_and_then_commits_all_in
     virtual.ask("carts:ada", Add(item="tea"))
     virtual.run(5)
     store, turns = carts.store("ada"), []
-    store.is_held = True
+    release = hold_commits(virtual, carts, "ada")
     store.ask_to_keep = turns.append
     answers = []
     for message in (Add(item="milk"), Items(), Add(item="rum")):
@@ -620,8 +601,7 @@ def test_a_shard_that_waits_for_its_turn_answers_nothing_and_then_commits_all_in
     virtual.run(0.01)
 
     assert len([changes for changes, _ in store.held if changes]) == 1
-    store.is_held = False
-    store.commit()
+    release()
     assert [each.result() for each in answers] == [2, ["tea", "milk"], 3]
 
 
@@ -665,6 +645,7 @@ def test_a_stop_waits_for_a_commit_and_the_end_of_an_earlier_term_ends_no_shard(
     process.end(carts.kind.stores["carts", (earlier.shard + 1) % 3], "it is another shard")
 
     assert (process.is_syncing, process.entity("ada").items) == (True, ["tea"])
+    assert process.may_hand_over((earlier.shard + 1) % 3)
     release()
     assert (answer.result(), process.is_syncing) == (1, False)
 

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.stateful.entities.carts import KEYS, Add, Added, Cart, Front, Items, Ledger, Order, Remind
-from zactor import Actor, Down, Message, NoSuchEntity, Unhandled, on
+from tests.stateful.entities.counters import CountUp, Total
+from zactor import Down, NoSuchEntity, Unhandled
 from zactor.testing import Simulated, Stage
 
 pytestmark = pytest.mark.costly
@@ -43,18 +44,10 @@ def test_settle_waits_for_tells_through_links_and_not_for_timers(virtual: Stage)
     assert virtual.keys(carts) == []
 
 
-class Tick(Message[None]):
-    pass
-
-
-class Clock(Actor, durable=True):
+class Clock(Total):
     def on_start(self) -> None:
-        self.ticks = 0
-        self.every(1, Tick())
-
-    @on
-    def tick(self, message: Tick) -> None:
-        self.ticks += 1
+        super().on_start()
+        self.every(1, CountUp())
 
 
 def test_a_durable_actor_with_copies_starts_without_a_message(virtual: Stage) -> None:
@@ -62,7 +55,7 @@ def test_a_durable_actor_with_copies_starts_without_a_message(virtual: Stage) ->
 
     virtual.run(3.5)
 
-    assert virtual.actor("copied").ticks == 3
+    assert virtual.actor("copied").number == 3
 
 
 def test_the_story_of_a_failure_names_entities_and_has_no_heartbeats(virtual: Stage) -> None:

@@ -131,8 +131,9 @@ def test_after_one_strike_a_leader_waits_a_while_for_the_process_that_is_away(re
     assert leader.strikes.mark_unless_killer("client", 7) is not returns
 
 
-def test_a_leader_that_has_started_again_collects_the_strikes_of_the_others():
-    first, _, leader = started()
+@pytest.mark.parametrize("copies", [2, 3])
+def test_a_leader_that_has_started_again_collects_the_strikes_of_the_others(copies):
+    first, *_, leader = started(copies)
     first.die_in(7)
     first.start()
     leader.die_in(7)

@@ -289,3 +289,8 @@ def test_a_leader_takes_each_offered_message_once_and_none_behind_one_that_it_ca
     for size, count in ((0, 1), (2 * len(first.body), 2)):
         monkeypatch.setattr(subscriber, "OFFER_SIZE", size)
         assert len(subscriber._offer_of(held).messages) == count
+    own = virtual._leader("ledger").durable.subscriber
+    own._memory.last_gone["meter"] = 2
+    own._memory.add(held[2].mail, held[2].handler)
+    assert [own.listed({"meter": taken})[-1:] for taken in (2, 3)] == [(("meter", 3),), ()]
+    assert [number for number in range(1, 5) if own._lacking([("meter", number)])] == [4]

@@ -43,6 +43,8 @@ def test_timers_count_for_the_limit_and_an_entity_above_the_limit_may_shrink_or_
     do(lambda self: setattr(self, "text", "x" * 5000))
     monkeypatch.setattr(entity, "ENTITY_SIZE_MAX", virtual._leader("grains:1").durable.size + 1)
     do(lambda self: (setattr(self, "text", "x" * 5001), self.emit(1)))  # exactly the limit, without the feed
+    do(lambda self: setattr(self, "text", "x" * 5000))
+    do(lambda self: setattr(self, "text", "x" * 5001))
     monkeypatch.setattr(entity, "ENTITY_SIZE_MAX", 3000)
     do(lambda self: setattr(self, "text", "y" * 5001))
     do(lambda self: setattr(self, "text", "x" * 4000))
@@ -67,3 +69,7 @@ def test_after_a_clock_is_set_back_only_the_timers_of_this_boot_are_corrected(vi
     virtual.run(6)
 
     assert virtual.actor("grains:1").rings == count
+
+
+def test_the_size_of_an_entry_counts_texts_and_bytes_by_length_and_other_values_as_8():
+    assert list(map(entity._size_of, (None, "abc", 0.5, ["ab", b"c", None, (1,)]))) == [0, 3, 8, 11]

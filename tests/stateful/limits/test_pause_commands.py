@@ -9,9 +9,10 @@ import pytest
 
 from nodes.entities.limit.actor import StepLimiter
 from zactor import AskTimeout, Refused, UserError
+from zactor.clients import run_calls
 from zactor.stateful.limits import cli
 from zactor.stateful.limits.client import next_look, pause_of, resume_of
-from zactor.stateful.limits.messages import GetLimitPause, LimitPause
+from zactor.stateful.limits.messages import GetLimitPause, LimitPause, PauseLimit, ResumeLimit
 
 
 @pytest.fixture
@@ -73,3 +74,39 @@ def test_one_process_of_any_version_without_pauses_refuses_a_pause(old):
     assert pause_of("crm", "acme", ["0.4.0", "0.30.0", "1.0.0"]).key == "acme"
     with pytest.raises(Refused, match="cannot pause a limit"):
         pause_of("crm", "acme", ["0.4.0", old])
+
+
+def test_a_resume_says_whether_it_has_ended_anything_and_what_stays_paused(virtual, client):
+    for key in (None, None, "acme", "other"):
+        virtual.ask("crm", PauseLimit(key=key))
+
+    answers = [virtual.ask("crm", ResumeLimit(key=key)) for key in ("acme", "acme", None)]
+
+    assert [(each.was_stopped, each.is_all_paused) for each in answers] == [(True, True), (False, True), (True, False)]
+    assert answers[-1].paused_keys == ("other",)
+    assert [len(virtual.logged(event)) for event in ("limit_paused", "limit_resumed")] == [3, 2]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_pause_asks_again_until_all_permits_are_back_or_its_time_is_over(monkeypatch, is_async):
+    monkeypatch.setattr(run_calls, "RECALL_S", 0.0)
+    waiting = LimitPause(True, ("worker",))
+    answers = [waiting, waiting, LimitPause(True), LimitPause(False), waiting]
+    asked = []
+
+    def ask(_limit, message, _timeout_s):
+        asked.append(message)
+        return asyncio.sleep(0, answers.pop(0)) if is_async else answers.pop(0)
+
+    client = run_calls.AsyncRunCalls() if is_async else run_calls.RunCalls()
+    client.book = SimpleNamespace(nodes={"crm2": "of another node"})
+    client.ask = ask
+    finish = asyncio.run if is_async else lambda _result: None
+
+    finish(client.pause_limit("crm", "acme", 600))
+    finish(client.resume_limit("crm", "acme"))
+    with pytest.raises(AskTimeout, match="worker may still start steps"):
+        finish(client.pause_limit("crm", timeout_s=0))
+
+    looks = [GetLimitPause(key="acme")] * 2
+    assert asked == [PauseLimit(key="acme"), *looks, ResumeLimit(key="acme"), PauseLimit(key=None)]
