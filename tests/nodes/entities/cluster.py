@@ -282,6 +282,11 @@ class Cluster:
         self.until(lambda: self.placement(name))
         self.run(0.5)
 
+    def restart_with(self, name, files, cause=None, *, run_s=0):
+        self.kill(name)
+        self.put_back(name, files, cause)
+        self.start(name, run_s=run_s)
+
     def put_back(self, name, files, cause=None):
         """Replace the folder of a process that is down."""
         machine = self.sim.machines[name]

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, is_frame_whole, read_index
+from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, describe_damage, is_frame_whole, read_index
 from nodes.entities.patches import BlockPatch, RowSpan
 from nodes.entities.repair import BEHIND_NS, BlockDamage, BlockRepair, FetchRows, RowSlice, SpanRows
 from nodes.entities.replica import BlockFetcher
@@ -20,7 +20,7 @@ from tests.nodes.entities import censuses
 from tests.nodes.entities.censuses import A, B, C
 from tests.nodes.entities.test_table import MACHINE, Copy
 from tests.nodes.raft.disks import StepDisk, run
-from zactor.errors import Corrupt, Refused
+from zactor.errors import Corrupt, Failure, Refused
 from zactor.message import encode
 from zactor.replication.logfiles import TAKEN
 from zactor.stateful.entities.store import NotCached
@@ -50,13 +50,16 @@ def reading(content: bytes):
     return read
 
 
-def test_each_damaged_byte_of_a_locator_or_an_index_is_noticed_and_costs_nothing():
+def test_each_damaged_byte_of_a_locator_or_an_index_is_noticed_and_costs_nothing(monkeypatch):
     assert run(is_frame_whole(len(CONTENT), reading(CONTENT)))
     for offset in [*range(LOCATOR_SIZE), *range(VITAL.twin + VITAL.size, len(CONTENT))]:
         content = flipped(offset)
 
         assert not run(is_frame_whole(len(content), reading(content))), offset
         assert read_index(FILE, len(content), lambda at, size, content=content: content[at : at + size]) == INDEX
+    monkeypatch.setattr("nodes.entities.blocks.MAGIC", b"zrows\0\0\2")
+    with pytest.raises(Corrupt, match="has format 1, but this version reads format 2"):
+        read_index(FILE, len(CONTENT), lambda at, size: CONTENT[at : at + size])
 
 
 @pytest.mark.parametrize(
@@ -249,6 +252,7 @@ ROWS, GAP = SpanRows({b"e1": b"repaired"}, []), SpanRows({}, [ENTITIES.span])
         ({B: GAP}, 0, ["merge", "merge"], "they are erased, or a backup is restored"),
         ({}, BEHIND_NS, [], "another copy supplies their rows"),
         ({B: Refused("it starts")}, BEHIND_NS, [], "another copy supplies their rows"),
+        ({B: Failure("it is behind")}, BEHIND_NS, [], "another copy supplies their rows"),
         ({B: Refused("it is behind")}, BEHIND_NS - 1, [], "another copy supplies their rows"),
         ({B: Refused("it is behind")}, BEHIND_NS, ["merge"], "they are erased, or a backup is restored"),
     ],
@@ -283,6 +287,7 @@ def test_a_copy_gives_only_the_present_rows_of_a_span_and_none_of_its_own_gaps()
     assert table.known_rows(RowSpan(b"a", b"z"), whole | {ENTITIES: b""}) == ({b"a": b"new"}, [ENTITIES.span])
     assert table.known_rows(ENTITIES.span, whole | {VITAL: b""}) == ({b"e1": b"changed"}, [])
     assert table.known_rows(RowSpan(b"b", b"c"), whole) == ({}, [])
+    assert table.known_rows(VITAL.span, {replace(VITAL, is_lost=True): whole[VITAL]}) == ({}, [VITAL.span])
 
 
 def test_each_scan_fails_from_the_loss_of_a_vital_block_until_its_repair():
@@ -290,6 +295,7 @@ def test_each_scan_fails_from_the_loss_of_a_vital_block_until_its_repair():
     table.set_patch(VITAL, BlockPatch({}, [VITAL.span]))
     with pytest.raises(Corrupt, match="rows from 't1'"):
         table.scan(b"a", b"b", 9)
+    assert "rows from 't2' to 't3'" in describe_damage(FILE, VITAL, RowSpan(b"t2\0\0", b"t3\0\0"))
 
     for patch in (BlockPatch({}, [VITAL.span], is_awaited=True), BlockPatch({b"t1": b""}, [])):
         table.set_patch(VITAL, patch)

@@ -67,6 +67,8 @@ def test_it_heeds_only_a_candidate_that_has_as_much_as_any_copy_that_it_has_hear
 
     assert [heeds(candidacy, *last) for last in ((1, 20), (2, 8), (2, 9), (3, 1))] == [False, False, True, True]
     assert not candidacy.is_free
+    candidacy._census.on_down(1, 0)
+    assert heeds(candidacy, 2, 5)
 
 
 def test_it_may_stand_when_it_has_caught_up_or_has_waited_long_enough() -> None:
@@ -90,9 +92,9 @@ def test_it_never_stands_when_its_group_was_replaced() -> None:
 
 
 # --- with a real log of five entries of term 1
-def beside(census: Census, doubt: EndDoubt, voters: tuple[str, ...] = censuses.VOTERS) -> tuple[Candidacy, Any]:
+def beside(census: Census, doubt: EndDoubt, voters=censuses.VOTERS, learners=()) -> tuple[Candidacy, Any]:
     copy: Any = StartedCopy()
-    members = Members(voters, tuple(name for name in censuses.VOTERS if name not in voters))
+    members = Members(voters, learners)
     copy.core = Raft(A, RaftLog(members, entries=[entry(1)] * 5), HardState(2), RaftSettings(), Random(0), 0)
     copy.progress = (1, 5)
     copy.storage.doubt = doubt
@@ -215,9 +217,10 @@ def test_only_the_first_copy_stands_again_and_only_when_it_cannot_win_any_more(c
     assert copy.core.election.is_pre == (case == "split")
 
 
+@pytest.mark.parametrize("learns", [False, True])
 @pytest.mark.parametrize(("doubt", "voter", "lineage"), [("LOST", C, ()), ("LOST", B, (7,)), ("NONE", B, (7,))])
-def test_it_does_not_wait_for_the_entries_of_a_learner_or_of_a_former_lineage(doubt, voter, lineage) -> None:
-    candidacy, copy = beside(others(progress=(1, 6)), EndDoubt[doubt], (A, voter))
+def test_it_does_not_wait_for_the_entries_of_a_learner_or_of_a_former_lineage(doubt, voter, lineage, learns) -> None:
+    candidacy, copy = beside(others(progress=(1, 6)), EndDoubt[doubt], (A, voter), tuple({B, C} - {voter}) * learns)
     copy.lineage = lineage
 
     candidacy.review()

@@ -78,6 +78,7 @@ def test_without_a_leader_the_most_advanced_copy_names_the_voters_even_if_it_is_
         (copy(B, loss="journal.1 has lost entries"), "", "under a leader"),
         (copy(B, flaw="older", takes_part=False), "older", "never"),
         (copy("1~ff"), "lost", "never"),
+        (copy(B, takes_part=False), "lost", "never"),
         (None, "lost", "never"),
         (report(1, copy(B), genesis=2), "lost", "never"),
     ],
@@ -126,6 +127,7 @@ def test_the_higher_number_of_copies_holds_and_a_process_that_goes_or_steps_asid
 
     census = census_with(report(0, drained=(2, 9)), None, None)
     assert (census.going, sorted(census.wanted[0])) == ({2}, [0, 1])
+    assert census_with(report(0, is_leaving=True)).wanted == ((0,),)  # the copies have no other place
 
 
 @pytest.mark.parametrize(
@@ -145,7 +147,8 @@ def test_the_higher_number_of_copies_holds_and_a_process_that_goes_or_steps_asid
 def test_processes_may_go_when_all_shards_serve_and_their_copies_have_a_place(
     census: Census, going: set[int], coming: set[int], word: str
 ) -> None:
-    assert verdicts.may_go(census, going, coming).word == word
+    verdict = verdicts.may_go(census, going, coming)
+    assert (verdict.word, "is left with" in verdict.text) == (word, word == "yes" and len(census.names) == 3)
 
 
 @pytest.mark.parametrize(
@@ -232,11 +235,12 @@ def test_a_shard_receives_its_snapshot_alone_until_the_end_or_a_silence() -> Non
 def test_a_layout_waits_for_the_zone_of_each_process_that_is_not_given_up() -> None:
     census = Census("carts", 0, 1, REPAIR_NS)
     census.set_instances(["carts/0", "carts/1", "carts/3"], 0)
-    census.hear(report(0, copies=2, zones={0: "a", 3: "an old one"}))
-    census.hear(report(3, copies=2, zones={0: "an old one", 3: "b"}))
+    census.hear(report(0, copies=2, zones={0: "a", 2: "removed", 3: "an old one"}))
+    census.hear(report(3, copies=2, wanted=((0, 3),), zones={0: "an old one", 3: "b"}))
 
     census.lay_out(REPAIR_NS - 1)
     assert (census.zones, census.wanted) == ({0: "a", 3: "b"}, None)
+    assert (census.agrees(1, 0), census.agrees(3, 0)) == (False, False)
     census.lay_out(REPAIR_NS)
     assert census.wanted == ((0, 3),)
 

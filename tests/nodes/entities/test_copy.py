@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -16,6 +17,7 @@ from tests.nodes.raft.disks import run
 from zactor.errors import Failure
 
 LOSS = "journal.1 has lost entries"
+OUTSIDE = {"b._core": None, "b.condition.flaw": "older"}
 VOTE, TRANSFER, REPLY = (
     RequestVote(term=2, last_index=9, last_term=1),
     TimeoutNow(term=1),
@@ -81,6 +83,10 @@ def test_only_a_follower_with_an_idle_disk_saves_within_its_turn(node, put, obst
         ({"b.core._owed": (1, 99)}, {"flaw": "", "takes_part": True, "loss": LOSS}, f"shard 0: {LOSS}"),
         ({"b.core._owed": (1, 99), "b.condition.lost_at_start": "cut"}, {"loss": "cut"}, "shard 0: cut"),
         ({"b.condition.disk_trouble": "stalled"}, {"disk": "stalled"}, None),
+        ({"b._folder.damage": "cut"}, {}, "shard 0: cut"),
+        (OUTSIDE, {"progress": (-1, 0), "takes_part": False}, None),
+        (OUTSIDE | {"b._folder.found": Mock(head=Mock(term=2, index=7), entries=[])}, {"progress": (2, 7)}, None),
+        (OUTSIDE | {"b._folder.found": Mock(head=Mock(index=7), entries=[Mock(term=3)])}, {"progress": (3, 8)}, None),
     ],
 )
 def test_a_copy_reports_its_flaws_to_the_others_and_its_damage_to_the_operator(node, put, changes, fields, damage):
@@ -101,7 +107,7 @@ def test_the_store_of_a_term_that_is_over_or_of_a_failed_copy_does_nothing(node,
     put({"a.committer.confirm": waiting.append, "a.saving.pace.trouble": lambda _ns: "stalled"})
     for module in ("replica", "committing"):
         monkeypatch.setattr(f"nodes.entities.{module}.wake", lambda _copy, function: waiting.append(function))
-    put({"a.wants_other_leader": pytest.fail, "a.committer._commit": pytest.fail})
+    put({"a.wants_other_leader": pytest.fail, "a.committer._commit": pytest.fail, "a.replica.store._has_turn": False})
     begin_work()
     assert store.trouble == STALLED
     put({ended: None, "a.replica.fetcher.request": pytest.fail, "a.table.fetched": {"of the next term": b""}})
@@ -115,6 +121,7 @@ def test_the_store_of_a_term_that_is_over_or_of_a_failed_copy_does_nothing(node,
     assert (store.trouble, waiting, len(node.a.table.fetched)) == ("", [], 1)
     assert all(store.ask_to_keep(pytest.fail) for _ in range(2))
     assert AppliedRows(node.a, None).is_open == (ended == "a.replica.store")
+    store._on_turn(pytest.fail)
 
 
 @pytest.mark.parametrize(
@@ -164,3 +171,43 @@ def test_only_the_beginning_and_the_end_of_a_stall_are_news_about_a_slow_disk(no
         node.b.condition.note_disk(trouble)
 
     assert news == ["slow", "stalled", ""]
+
+
+@pytest.mark.parametrize(
+    ("changes", "path", "expected"),
+    [
+        ({}, "idle.condition.has_rows", True),
+        ({"c.core.log.slice": lambda *_: []}, "c.condition.has_rows", True),
+        ({"b.candidacy.is_wary": True}, "b.wants_review", True),
+        ({"b.candidacy.is_wary": True}, "b.placement._wary", [0]),
+        ({"b.table.vital_loss": "its timers"}, "b.table.first_gap", "its timers"),
+        ({"a.records._dones": [list]}, "a.records.is_idle", False),
+        ({"a.records.reads._turn": [list]}, "a.records.reads.is_idle", False),
+        ({"a.records.reads._rounds": [list]}, "a.records.reads.is_idle", False),
+        ({"placement._due_ns": {"informed": 1}}, "placement.is_informed", True),
+        ({"placement.census.reports": {}}, "placement.is_informed", True),
+    ],
+)
+def test_a_copy_and_its_placement_know_what_they_have_and_what_they_wait_for(node, put, changes, path, expected):
+    put(changes)
+
+    assert attrgetter(path)(node) == expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "event", "work", "begins"),
+    [
+        ({"b.table.patches": {"a block": None}}, lambda b: b.scrubbed(), "b.repair.begin", True),
+        ({"b.candidacy.is_wary": True}, lambda b: b.look_at_the_group(0), "b.candidacy.review", True),
+        ({"b.placement.census.names": {}}, lambda b: b.send_to("0~a", REPLY), "b.tell", False),
+        ({"b.candidacy._timer": 7}, lambda b: b.candidacy.hurry(), "b.cancel", True),
+        ({"b.repair._is_running": True}, lambda b: run(b.repair.run()), "b.block_damage.on_changed", False),
+        ({"b.placement.census.copies_of": lambda _: {}}, lambda b: b.repair.begin(), "b.after", True),
+    ],
+)
+def test_an_event_begins_only_the_work_that_a_copy_needs_in_its_condition(node, put, changes, event, work, begins):
+    put(changes | {"b.after": Mock(return_value=0), work: Mock(return_value=0)})
+
+    event(node.b)
+
+    assert attrgetter(work)(node).called == begins

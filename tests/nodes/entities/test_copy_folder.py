@@ -113,6 +113,7 @@ def test_each_restore_begins_one_lineage_however_often_the_copy_starts() -> None
     lineages = [started(disk, Setback("restored", wall_ns)).lineage for wall_ns in (7_000, 7_000, 9_000)]
 
     assert lineages == [(7,), (7,), (9, 7)]
+    assert started(disk, Setback("lost", 11_000)).lineage == (9, 7)
 
 
 def test_a_folder_with_a_damaged_mark_or_half_of_a_copy_is_damaged_and_keeps_its_files() -> None:
@@ -147,6 +148,7 @@ def test_a_copy_hears_only_what_is_meant_for_it_in_its_lineage(stamp: tuple[int,
     roster = CopyRoster(copy)
     sender = Ref("carts/1/shards/0")
 
+    assert roster.source_of(stamp, None) == ""
     assert [roster.source_of(stamp, sender) for _ in range(2)] == [source] * 2
     candidacy.is_superseded = True
     assert roster.source_of(stamp, sender) == ""

@@ -13,6 +13,7 @@ from tests.launchers.shardkeepers import Add, Cart, Later, Ledger, Pass
 from zactor.errors import Corrupt, Failure
 from zactor.kernel.addresses import shard_of, slot_of
 from zactor.stateful.entities import client as entities
+from zactor.stateful.entities.rows import head_of
 
 pytestmark = pytest.mark.costly
 
@@ -36,11 +37,20 @@ def files_of(stage, process: str) -> dict[str, bytearray]:
     return {name: content for (folder, name), content in files.items() if folder == f"{process}/@shards/@0"}
 
 
-def totals(stage, keys=KEYS, count=1) -> dict[str, int | str]:
+def flip(stage, name: str, key: str = "", keys=KEYS) -> list[str]:
+    """Damage the block of a key in one copy, or else its second block of entities. Return all keys of the block."""
+    table = copy_in(stage, name).table
+    blocks = [each for each in table.blocks if not each.twin]
+    block = next(each for each in blocks if each.first <= head_of(key) <= each.last) if key else blocks[1]
+    files_of(stage, name)[table.file][block.offset + 3] ^= 1
+    return [each for each in keys if block.first <= head_of(each) <= block.last]
+
+
+def totals(stage, keys=KEYS, count=1, timeout_s=60.0) -> dict[str, int | str]:
     found = {}
     for key in keys:
         try:
-            found[key] = stage.ask(f"carts:{key}", Add(count=count), 60.0)
+            found[key] = stage.ask(f"carts:{key}", Add(count=count), timeout_s)
         except Corrupt as error:
             found[key] = str(error)
     return found
@@ -48,12 +58,10 @@ def totals(stage, keys=KEYS, count=1) -> dict[str, int | str]:
 
 def test_without_copies_a_damaged_block_fails_its_keys_by_name_and_no_others(simulated):
     filled(simulated)
-    copy = copy_in(simulated, "carts")
-    file = files_of(simulated, "carts")[copy.table.file]
-    lost = [block for block in copy.table.blocks if not block.twin][1]
-    for block in (lost, *(block for block in copy.table.blocks if block.twin)):
-        file[block.offset + 3] ^= 1
-    keys = [key for key in KEYS if lost.first <= b"e%s\0\0" % key.encode() <= lost.last]
+    table = copy_in(simulated, "carts").table
+    for block in (block for block in table.blocks if block.twin):
+        files_of(simulated, "carts")[table.file][block.offset + 3] ^= 1
+    keys = flip(simulated, "carts")
     assert 0 < len(keys) < 10
     for total in (3, 4):
         found = totals(simulated)
@@ -69,11 +77,8 @@ def test_without_copies_a_damaged_block_fails_its_keys_by_name_and_no_others(sim
 def test_a_listing_goes_on_behind_a_damaged_block_and_then_names_its_keys(simulated, monkeypatch, page):
     monkeypatch.setattr(entities, "PAGE", page)
     filled(simulated)
-    copy = copy_in(simulated, "carts")
-    lost = [block for block in copy.table.blocks if not block.twin][1]
-    files_of(simulated, "carts")[copy.table.file][lost.offset + 3] ^= 1
+    keys, listed = flip(simulated, "carts"), []
     simulated.kill("carts")
-    keys, listed = [key for key in sorted(KEYS) if lost.first <= b"e%s\0\0" % key.encode() <= lost.last], []
 
     async def ask(address, message):
         return simulated.ask(address, message, 60.0)
@@ -96,9 +101,7 @@ def test_the_timers_and_messages_of_a_damaged_key_hold_up_no_others(simulated):
     for key in ("k10", "k25", *KEYS[:4]):
         simulated.ask(f"carts:{key}", Later(seconds=20.0))
     simulated.ask("carts/shards/0", TakeSnapshotNow())
-    copy = copy_in(simulated, "carts")
-    lost = next(block for block in copy.table.blocks if block.last >= b"ek10\0\0")
-    files_of(simulated, "carts")[copy.table.file][lost.offset + 3] ^= 1
+    flip(simulated, "carts", "k10")
     simulated.kill("carts")
     for sender in ("one", "two"):
         simulated.ask(sender, Pass())
@@ -166,7 +169,6 @@ def test_with_copies_a_damaged_file_costs_no_call_and_its_copy_rejoins(simulated
     assert set(totals(simulated).values()) == {4}
 
 
-@pytest.mark.extra
 def test_a_copy_alone_whose_index_is_gone_says_so_and_keeps_its_files(simulated):
     filled(simulated)
     files = files_of(simulated, "carts")

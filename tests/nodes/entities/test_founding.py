@@ -25,47 +25,32 @@ def lost(number: int) -> ProcessReport:
     return empty(number, is_lost=True)
 
 
-@pytest.mark.parametrize(
-    ("memory", "census", "action"),
-    [
-        (NEW, census_with(empty(0), empty(1), empty(2)), "found"),
-        (NEW, census_with(empty(0), empty(1), empty(2), me=1), None),
-        (NEW, census_with(empty(0), empty(1), empty(2), empty(3), down=(3,)), None),
-        (NEW, census_with(empty(0), empty(1)), None),
-        (NEW, census_with(lost(0), lost(1), empty(2)), None),
-        (NEW, census_with(lost(0), lost(1), empty(2), empty(3)), "found"),
-        (NEW, census_with(lost(0), lost(1), empty(2, genesis=1)), "found"),
-        (NEW, census_with(empty(0), empty(1), report(2)), OPEN),
-        (NEW, census_with(empty(0, genesis=1), empty(1), me=1), FOUNDED),
-        (NEW, census_with(empty(0, genesis=2), empty(1), report(2), me=1), OPEN),
-        (FOUNDED, census_with(empty(0, genesis=1), empty(1), me=1), None),
-        (FOUNDED, census_with(empty(0, genesis=1, opens=True), empty(1), me=1), OPEN),
-        (FOUNDED, census_with(empty(0), empty(1), me=1), None),
-        (FOUNDED, census_with(empty(0, genesis=2), empty(1), me=1), "undo"),
-        (FOUNDED, census_with(empty(0, genesis=1, opens=True), empty(1, genesis=1)), None),
-        (FOUNDED, census_with(empty(0, genesis=1)), OPEN),
-        (OPEN, census_with(report(0, genesis=2), report(1), me=1), None),
-    ],
-    ids=[
-        "all are new",
-        "it is not the founder",
-        "one is missing",
-        "too few for the copies",
-        "a majority is lost",
-        "half are lost",
-        "the node was never open",
-        "another knows the node",
-        "the founder has begun",
-        "an open node goes before the founder",
-        "the genesis is written",
-        "the founder opens",
-        "the founder has no genesis",
-        "the founder has begun again",
-        "the founder waits for a second folder",
-        "the founder is alone",
-        "an open node is never undone",
-    ],
-)
+STEPS = {
+    "all are new": (NEW, census_with(empty(0), empty(1), empty(2)), "found"),
+    "it is not the founder": (NEW, census_with(empty(0), empty(1), empty(2), me=1), None),
+    "one is missing": (NEW, census_with(empty(0), empty(1), empty(2), empty(3), down=(3,)), None),
+    "too few for the copies": (NEW, census_with(empty(0), empty(1)), None),
+    "a majority is lost": (NEW, census_with(lost(0), lost(1), empty(2)), None),
+    "half are lost": (NEW, census_with(lost(0), lost(1), empty(2), empty(3)), "found"),
+    "the node was never open": (NEW, census_with(lost(0), lost(1), empty(2, genesis=1)), "found"),
+    "another knows the node": (NEW, census_with(empty(0), empty(1), report(2)), OPEN),
+    "the founder has begun": (NEW, census_with(empty(0, genesis=1), empty(1), me=1), FOUNDED),
+    "an open node goes before the founder": (NEW, census_with(empty(0, genesis=2), empty(1), report(2), me=1), OPEN),
+    "the genesis is written": (FOUNDED, census_with(empty(0, genesis=1), empty(1), me=1), None),
+    "the founder opens": (FOUNDED, census_with(empty(0, genesis=1, opens=True), empty(1), me=1), OPEN),
+    "the founder has no genesis": (FOUNDED, census_with(empty(0), empty(1), me=1), None),
+    "the founder has begun again": (FOUNDED, census_with(empty(0, genesis=2), empty(1), me=1), "undo"),
+    "the founder waits for a second folder": (
+        FOUNDED,
+        census_with(empty(0, genesis=1, opens=True), empty(1, genesis=1)),
+        None,
+    ),
+    "the founder is alone": (FOUNDED, census_with(empty(0, genesis=1)), OPEN),
+    "an open node is never undone": (OPEN, census_with(report(0, genesis=2), report(1), me=1), None),
+}
+
+
+@pytest.mark.parametrize(("memory", "census", "action"), STEPS.values(), ids=STEPS)
 def test_the_next_step_of_a_founding(memory: PlacementMemory, census: Census, action: object) -> None:
     assert next_in_founding(memory, census) == action
 
@@ -108,23 +93,17 @@ def able(number: int, **fields: Any) -> ProcessReport:
     return empty(number, **{"may_found": True, "start": 10 + number} | fields)
 
 
-@pytest.mark.parametrize(
-    ("census", "has_plan"),
-    [
-        (census_with(able(0), able(1), able(2)), True),
-        (census_with(able(0), able(1), empty(2)), False),
-        (census_with(able(0, held=copy(A)), able(1), able(2)), False),
-        (census_with(able(0, copies=1)), False),
-        (census_with(able(0), able(1, genesis=2, held=copy(A)), able(2)), True),
-    ],
-    ids=[
-        "all can",
-        "one is older, or has imported rows",
-        "the founder has begun",
-        "the founder is alone",
-        "copies of a failed founding",
-    ],
-)
+PLANS = {
+    "all can": (census_with(able(0), able(1), able(2)), True),
+    "a zone is unknown": (census_with(able(0), able(1), able(2, zones={})), False),
+    "one is older, or has imported rows": (census_with(able(0), able(1), empty(2)), False),
+    "the founder has begun": (census_with(able(0, held=copy(A)), able(1), able(2)), False),
+    "the founder is alone": (census_with(able(0, copies=1)), False),
+    "copies of a failed founding": (census_with(able(0), able(1, genesis=2, held=copy(A)), able(2)), True),
+}
+
+
+@pytest.mark.parametrize(("census", "has_plan"), PLANS.values(), ids=PLANS)
 def test_the_plan_names_the_start_of_each_first_leader(census: Census, has_plan: bool) -> None:
     assert plan_founders(census) == ((10 + census.wanted[0][0],) if has_plan else ())
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from nodes.entities.layout import layout, led_by, without
 from nodes.entities.steering import ChangeMembers, GroupView, HandOver, next_change, rank_leaders
+from tests.nodes.entities.censuses import A, B, C, D
 
 
 def cases(count):
@@ -70,7 +71,7 @@ def test_a_copy_stays_if_no_process_is_free_and_leaders_are_even_among_the_rest(
     assert Counter(row[0] for row in led_by(rows, frozenset([0, 1, 2]))) == {0: 4, 1: 4, 2: 4}
 
 
-A, B, C, D = "0~a", "1~b", "2~c", "3~d"
+NEW_C = "2~e"
 
 
 def view(voters, wanted, current, learners=(), **rest):
@@ -94,26 +95,6 @@ def view(voters, wanted, current, learners=(), **rest):
         (view((A, B, C), (0, 1, 2), [A, B, C], damaged=[B, C]), ((A, C), ())),
         (view((A, C), (0, 1, 2), [A, C], damaged=[C]), None),
         (view((A, B, C), (0, 1, 2), [A, B, C], damaged=[A]), B),
-    ],
-)
-def test_the_next_step(group, expected):
-    step = next_change(group)
-
-    assert (step.to if isinstance(step, HandOver) else step and (step.voters, step.learners)) == expected
-    assert not isinstance(step, ChangeMembers) or step.because
-
-
-def test_code_that_no_majority_runs_leads_last():
-    assert rank_leaders({A: 2, B: 1, C: 1}, (0, 1, 2), ()) == (B, C, A)
-    assert rank_leaders({A: 2, B: 2, C: 1}, (2, 0, 1), ()) == (A, B, C)
-
-
-NEW_C = "2~e"
-
-
-@pytest.mark.parametrize(
-    ("group", "expected"),
-    [
         (view((A,), (0, 1), [A], (B,), void=[B]), ((A,), ())),
         (view((A,), (0, 1), [A, B], (B,), damaged=[B]), ((A,), ())),
         (view((A,), (0,), [A, B], (B,)), ((A,), ())),
@@ -129,14 +110,17 @@ NEW_C = "2~e"
         (view((A, B, C), (1, 2, 0), [A, C]), C),
     ],
 )
-def test_a_step_takes_in_only_wanted_copies_and_removes_none_that_is_needed(group, expected):
+def test_the_next_step(group, expected):
     step = next_change(group)
 
     assert (step.to if isinstance(step, HandOver) else step and (step.voters, step.learners)) == expected
+    assert not isinstance(step, ChangeMembers) or step.because
 
 
-def test_code_that_half_of_the_voters_run_is_not_agreed():
-    assert rank_leaders({A: 2, B: 2, C: 1, D: 1}, (0, 1, 2, 3), (D,)) == (C, A, B)
+def test_code_that_no_majority_runs_leads_last():
+    assert rank_leaders({A: 2, B: 1, C: 1}, (0, 1, 2), ()) == (B, C, A)
+    assert rank_leaders({A: 2, B: 2, C: 1}, (2, 0, 1), ()) == (A, B, C)
+    assert rank_leaders({A: 2, B: 2, C: 1, D: 1}, (0, 1, 2, 3), (D,)) == (C, A, B)  # half are no majority
     assert rank_leaders({A: 3, B: 1, C: 2}, (0, 1, 2), ()) == (C, B, A)
 
 

@@ -46,39 +46,24 @@ def write_copy(
     (folder / COPY).write_bytes(record(encode(CopyMemory(token_of(member), state, lineage))))
 
 
-@pytest.mark.parametrize(
-    ("copies", "read"),
-    [
-        ({"11": {}, "111": {}}, b"111"),
-        ({"111": {}, "12": {}, "1": {}}, b"12"),
-        ({"122": {}, "1": {"lineage": (7,)}, "11": {"lineage": (7,)}}, b"11"),
-        ({"1": {}, "11": {}, "111": {"state": "removed"}}, b"11"),
-        ({"11": {}}, None),
-        ({"1": {}, "11": {"voters": (*VOTERS, "3~d")}}, None),
-        ({"11": {}, "111": {}, "1": {"lineage": (7,)}}, None),
-        ({"11": {}, "1": {"state": "new"}, "111": {"state": "given up"}}, None),
-        ({"11": {}, "1": {"owes": True}}, None),
-        ({"11": {}, "1": {"member": "3~d"}}, None),
-        ({"1": {}, "11": {"member": "3~d"}}, None),
-        ({"": {"voters": ()}}, None),
-        ({"1": {"state": "alone", "member": "0~ff"}}, b"1"),
-    ],
-    ids=[
-        "index",
-        "term",
-        "lineage",
-        "removed",
-        "one of three",
-        "half",
-        "one of its lineage",
-        "no members",
-        "a loss",
-        "a learner",
-        "a learner is ahead",
-        "an empty learner",
-        "it goes on alone",
-    ],
-)
+COPIES = {
+    "index": ({"11": {}, "111": {}}, b"111"),
+    "term": ({"111": {}, "12": {}, "1": {}}, b"12"),
+    "lineage": ({"122": {}, "1": {"lineage": (7,)}, "11": {"lineage": (7,)}}, b"11"),
+    "removed": ({"1": {}, "11": {}, "111": {"state": "removed"}}, b"11"),
+    "one of three": ({"11": {}}, None),
+    "half": ({"1": {}, "11": {"voters": (*VOTERS, "3~d")}}, None),
+    "one of its lineage": ({"11": {}, "111": {}, "1": {"lineage": (7,)}}, None),
+    "no members": ({"11": {}, "1": {"state": "new"}, "111": {"state": "given up"}}, None),
+    "a loss": ({"11": {}, "1": {"owes": True}}, None),
+    "a learner": ({"11": {}, "1": {"member": "3~d"}}, None),
+    "a learner is ahead": ({"1": {}, "11": {"member": "3~d"}}, None),
+    "an empty learner": ({"": {"voters": ()}}, None),
+    "it goes on alone": ({"1": {"state": "alone", "member": "0~ff"}}, b"1"),
+}
+
+
+@pytest.mark.parametrize(("copies", "read"), COPIES.values(), ids=COPIES)
 def test_rows_come_from_the_most_advanced_copy_of_a_majority_or_from_none(
     tmp_path: Path, copies: dict[str, dict[str, Any]], read: bytes | None
 ) -> None:
@@ -108,6 +93,9 @@ def test_dealt_rows_are_read_back_before_the_founding_and_the_first_of_equal_key
 
     assert list(read_rows([tmp_path / "empty", tmp_path], 2, is_keyed=True)) == [rows[0], rows[2], rows[3], rows[3]]
     assert list(read_rows([tmp_path], 2, is_keyed=True, own_first=True)) == [rows[3], rows[2], rows[3], rows[0]]
+    (tmp_path / "@shards/@0" / COPY).write_bytes(record(encode(CopyMemory(1, "member"))))
+    with pytest.raises(Corrupt, match="its journal is missing"):
+        read_rows([tmp_path], 2, is_keyed=True)
 
 
 def test_damaged_entities_are_left_out_whole_and_only_on_request_but_no_row_of_the_shard_is(tmp_path: Path) -> None:

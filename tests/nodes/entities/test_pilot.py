@@ -107,6 +107,7 @@ def test_a_removed_copy_is_reported_as_a_member_until_its_removal_is_committed()
     assert (leader.core.members.all, summary.members, summary.committed) == ((A, B), VOTERS, (1, 1))
     assert not summary.is_settled
     leader.pilot.steer()
+    leader.pilot.check(leader.now_ns())
     assert (leader.pilot.summary().is_settled, leader.pilot.is_steering) == (False, True)
 
     leader.acknowledge(B)
@@ -142,6 +143,7 @@ def test_a_learner_votes_only_when_it_answers_and_is_close(
 
     assert (C in leader.core.members.voters) == is_promoted
     assert leader.pilot.summary().lags == ({C: lag} if lag else {})
+    assert leader.pilot.lags(leader.now_ns() + 100 * leader.election_timeout) == {}
 
 
 @pytest.mark.parametrize(
@@ -202,8 +204,9 @@ B_FIRST = ((1, 0, 2),)
     ],
     ids=["able", "disagrees", "restarts", "unfit", "slow", "newer code", "no layout"],
 )
-def test_the_preferred_copy_takes_over_only_if_it_agrees_and_can_run_the_shard(other: Any, successor: str) -> None:
-    leader = LeadingCopy(placed(copy(A, disk="slow"), other, report(2, copy(C), wanted=B_FIRST), wanted=B_FIRST))
+@pytest.mark.parametrize("disk", ["", "slow"])
+def test_the_preferred_copy_takes_over_only_if_it_agrees_and_can_run_the_shard(other, successor, disk) -> None:
+    leader = LeadingCopy(placed(copy(A, disk=disk), other, report(2, copy(C), wanted=B_FIRST), wanted=B_FIRST))
     leader.handover_ns = leader.now_ns()
 
     assert (leader.successor(), leader.is_serving) == (successor, not successor)

@@ -159,9 +159,7 @@ def test_a_lost_or_older_folder_rejoins(name, is_old, cause):
     with settled(3, 3, shards=2) as cluster:
         old = cluster.sim.machines[name].copy()
         cluster.run(0.5)
-        cluster.kill(name)
-        cluster.put_back(name, old if is_old else {}, cause)
-        cluster.start(name, run_s=0.5)
+        cluster.restart_with(name, old if is_old else {}, cause, run_s=0.5)
         cluster.settle()
         cluster.kill("carts/1")
 
@@ -188,13 +186,12 @@ def test_new_processes_do_not_found_the_node_again():
 def test_the_only_copy_is_never_taken_for_an_empty_shard(name):
     with settled(2, 1) as cluster:
         lost = [shard for shard, row in enumerate(cluster.holders()) if int(name[-1]) in row]
-        cluster.kill(name)
-        cluster.put_back(name, {})
         served = len(cluster.served)
-        cluster.start(name, run_s=5)
+        cluster.restart_with(name, {}, run_s=5)
 
         assert len(cluster.served) == served
         assert "zactor state recover carts --empty" in cluster.warnings()[name]["state_lost"]
+        assert cluster.warnings()[name]["quorum_lost"].endswith(f"(also shard {lost[1]})")
         assert "--empty" in str(cluster.ask([name], RecoverShards())[0])
         cluster.forget(lost)
         (lines,) = cluster.ask([name], RecoverShards(may_be_empty=True))
@@ -205,9 +202,7 @@ def test_the_only_copy_is_never_taken_for_an_empty_shard(name):
 @pytest.mark.parametrize("is_full", [False, True])
 def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request(is_full):
     with settled(1, 1) as cluster:
-        cluster.kill("carts/0")
-        cluster.put_back("carts/0", {}, "lost")
-        cluster.start("carts/0", run_s=2)
+        cluster.restart_with("carts/0", {}, "lost", run_s=2)
 
         assert "has lost the folders of carts/0" in cluster.warnings()["carts/0"]["state_lost"]
         cluster.forget(range(4))
@@ -226,10 +221,8 @@ def test_an_older_folder_does_not_serve_a_shard_that_has_moved_on(cause):
         cluster.resize(2)
         moved = [shard for shard, row in enumerate(cluster.holders()) if 1 in row]
         cluster.run(0.5)
-        cluster.kill("carts/0")
-        cluster.put_back("carts/0", old, cause)
         cluster.forget(set(range(4)) - set(moved))
-        cluster.start("carts/0", run_s=1)
+        cluster.restart_with("carts/0", old, cause, run_s=1)
 
         assert_settles_in_place(cluster, 2)
 
@@ -279,12 +272,9 @@ def test_a_damaged_copy_rejoins(file):
             assert replaced == ["carts/1/shards/0"] or (file == "journal" and cluster.logged("journal_damaged"))
 
 
-@pytest.mark.extra
 def test_a_lost_folder_rejoins_although_nothing_is_written():
     with settled(3, 3, shards=2, write_s=0) as cluster:
-        cluster.kill("carts/1")
-        cluster.put_back("carts/1", {})
-        cluster.start("carts/1", run_s=0.5)
+        cluster.restart_with("carts/1", {}, run_s=0.5)
         assert_settles_in_place(cluster, 3)
 
 
@@ -365,7 +355,6 @@ def test_the_number_of_copies_changes(before, after):
         assert_settles_in_place(cluster, 3)
 
 
-@pytest.mark.extra
 def test_a_process_receives_one_snapshot_at_a_time():
     with settled(1, 1, shards=6, knobs=Knobs(sync_ns=5_000_000)) as cluster:
         cluster.run(3)

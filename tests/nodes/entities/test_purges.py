@@ -84,8 +84,12 @@ class Process:
         self.residue.after_merge("")
 
 
-def test_a_purge_is_awaited_until_its_merge_has_removed_the_older_files():
-    process = Process()
+@pytest.fixture
+def process() -> Process:
+    return Process()
+
+
+def test_a_purge_is_awaited_until_its_merge_has_removed_the_older_files(process):
     assert process.waits() == "is being rewritten"
     process.residue.after_merge("no space")
     assert process.waits() == "cannot be rewritten: no space"
@@ -103,9 +107,10 @@ def test_a_purge_is_awaited_until_its_merge_has_removed_the_older_files():
 
 
 @pytest.mark.parametrize(("applied", "is_installing"), [(INDEX - 1, False), (INDEX, True)])
-def test_a_copy_that_has_not_seen_the_purge_is_awaited(applied, is_installing):
-    process = Process()
+def test_a_copy_that_has_not_seen_the_purge_is_awaited(process, applied, is_installing):
     process.copy.table = RowTable(lambda *_place: None)
+    assert process.waits() == ""
+    process.files = [TAKEN]
     process.copy.applied_index = applied
     process.copy.parts.snapshotter.is_installing = is_installing
 
@@ -114,8 +119,7 @@ def test_a_copy_that_has_not_seen_the_purge_is_awaited(applied, is_installing):
     assert process.waits() == "has a full disk"
 
 
-def test_a_copy_that_starts_or_is_outside_of_its_group_is_awaited_and_an_empty_folder_is_not():
-    process = Process()
+def test_a_copy_that_starts_or_is_outside_of_its_group_is_awaited_and_an_empty_folder_is_not(process):
     process.copy.has_group = False
     assert process.waits() == ""
 
@@ -129,8 +133,7 @@ def test_a_copy_that_starts_or_is_outside_of_its_group_is_awaited_and_an_empty_f
     ("file", "counts"),
     [("snapshot.2", (0, 0)), (f"{REPLACED}journal.1", (1, 0)), (TAKEN, (1, 0)), (f"{GIVEN_UP}5", (0, 1))],
 )
-def test_other_files_with_rows_hold_up_the_purge_of_a_merged_copy(file, counts):
-    process = Process()
+def test_other_files_with_rows_hold_up_the_purge_of_a_merged_copy(process, file, counts):
     process.merge()
     process.files = ["copy", file]
 
@@ -139,8 +142,7 @@ def test_other_files_with_rows_hold_up_the_purge_of_a_merged_copy(file, counts):
     assert (len(progress.waits), len(progress.blocked)) == counts
 
 
-def test_each_purge_has_a_higher_stamp_whatever_the_clock_says_also_after_a_power_failure():
-    process = Process()
+def test_each_purge_has_a_higher_stamp_whatever_the_clock_says_also_after_a_power_failure(process):
     process.purge(100)
     process.disk.machine.lose_power()
     process = Process(process.disk)
@@ -153,8 +155,7 @@ def test_each_purge_has_a_higher_stamp_whatever_the_clock_says_also_after_a_powe
 
 
 @pytest.mark.parametrize("part", ["begin_anew", "remove_all"])
-def test_a_purge_that_leaves_a_recording_says_so_and_does_not_count(part):
-    process = Process()
+def test_a_purge_that_leaves_a_recording_says_so_and_does_not_count(process, part):
     process.failures[part] = ["it is read-only"]
 
     assert process.purge(100).blocked == ("it is read-only",)
@@ -165,8 +166,7 @@ def test_a_purge_that_leaves_a_recording_says_so_and_does_not_count(part):
     ("genesis", "is_lost", "setback", "removals"),
     [(0, False, None, 0), (1, False, None, 1), (0, True, None, 1), (0, False, "restored", 1)],
 )
-def test_each_process_but_a_new_one_makes_up_for_a_missed_purge_once(genesis, is_lost, setback, removals):
-    process = Process()
+def test_each_process_but_a_new_one_makes_up_for_a_missed_purge_once(process, genesis, is_lost, setback, removals):
     process.memory, process.setback = SimpleNamespace(genesis=genesis, is_lost=is_lost), setback
     for stamp in (0, 100, 100, 99):
         process.purges.hear(stamp)

@@ -13,7 +13,7 @@ from nodes.entities.storage import ShardStorage, machine_name
 from nodes.raft.members import Members
 from nodes.raft.messages import TakeSnapshotNow
 from tests.launchers.shardkeepers import Add, Cart, Later
-from tests.nodes.entities.test_damaged_files import copy_in, files_of
+from tests.nodes.entities.test_damaged_files import copy_in, files_of, flip
 from tests.nodes.entities.test_damaged_files import totals as totals_or_errors
 from tests.nodes.raft.disks import StepDisk, run
 from zactor.stateful.entities.messages import EraseEntity, ListKeys, ReadEntities
@@ -38,16 +38,9 @@ def filled(stage, names: list[str]) -> None:
         stage.ask(f"{name}/shards/0", TakeSnapshotNow())
 
 
-def flip(stage, name: str, key: str) -> list[str]:
-    """Damage the block of a key in one copy. Return all its keys."""
-    table = copy_in(stage, name).table
-    block = next(each for each in table.blocks if each.first <= head_of(key) <= each.last)
-    files_of(stage, name)[table.file][block.offset + 3] ^= 1
-    return [each for each in KEYS if block.first <= head_of(each) <= block.last]
-
-
 def totals(stage) -> dict[str, int | None]:
-    return {key: None if isinstance(each, str) else each for key, each in totals_or_errors(stage, KEYS, 0).items()}
+    found = totals_or_errors(stage, KEYS, 0, 30.0)
+    return {key: None if isinstance(each, str) else each for key, each in found.items()}
 
 
 def is_whole(stage, name: str) -> bool:
@@ -60,7 +53,7 @@ def test_a_damaged_block_in_each_copy_costs_no_call_and_no_copy(simulated, tmp_p
     filled(simulated, NAMES)
     elections, created = len(simulated.logged("became_leader")), len(simulated.logged("copy_created"))
     for name, key in zip(NAMES, ("k00", "k08", "k15"), strict=True):
-        flip(simulated, name, key)
+        flip(simulated, name, key, KEYS)
         for file, content in files_of(simulated, name).items():
             (tmp_path / name / "@shards/@0").mkdir(parents=True, exist_ok=True)
             (tmp_path / name / "@shards/@0" / file).write_bytes(content)
@@ -77,7 +70,7 @@ def test_rows_that_only_a_missing_copy_has_wait_for_it_and_are_not_given_up(simu
     filled(simulated, NAMES)
     away = next(name for name in NAMES if name != simulated.leader("carts:k08"))
     simulated.kill(away, stay=True)
-    lost = set.intersection(*(set(flip(simulated, name, "k08")) for name in NAMES if name != away))
+    lost = set.intersection(*(set(flip(simulated, name, "k08", KEYS)) for name in NAMES if name != away))
 
     assert {key for key, total in totals(simulated).items() if total is None} == lost
     for _ in range(15):  # enough for merges
@@ -121,7 +114,7 @@ def test_a_damaged_key_hides_no_others_and_can_be_erased(simulated):
     simulated.ask("carts:k08", Later(seconds=20.0))
     simulated.ask("carts:other", Add())
     simulated.ask("carts/0/shards/0", TakeSnapshotNow())
-    lost = flip(simulated, "carts/0", "k08")
+    lost = flip(simulated, "carts/0", "k08", KEYS)
     simulated.kill("carts/0")
     pages = []
     while not pages or pages[-1].start:

@@ -148,7 +148,6 @@ def fill(group: Replicas) -> dict[bytes, bytes]:
     return rows
 
 
-@pytest.mark.extra
 def test_a_copy_alone_names_a_damaged_block_and_goes_on(simulated):
     group = Replicas(simulated)
     rows, copy = fill(group), simulated.actor("rows/0")
@@ -163,7 +162,6 @@ def test_a_copy_alone_names_a_damaged_block_and_goes_on(simulated):
     assert copy.runtime.ends == []
 
 
-@pytest.mark.extra
 def test_a_leader_with_a_damaged_block_lets_another_copy_answer(simulated):
     group = Replicas(simulated, 3)
     rows, leader = fill(group), group.leader()

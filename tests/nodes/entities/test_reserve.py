@@ -170,22 +170,24 @@ def test_the_reserve_does_not_take_back_a_portion_before_the_journal_has_used_it
     run(full.reclaimer.open_reserve(OpenReserve(shards=(0,))))
     full.reclaimer.review()
     assert (full.free, full.told) == (PORTION, [])
+    run(full.reclaimer.open_reserve(OpenReserve(shards=(0,), is_command=True)))
 
     full.reclaimer.on_merged()
     full.reclaimer.review()
 
-    assert len(full.told) == 1
+    assert (full.free, len(full.told)) == (2 * PORTION, 1)
 
 
 @pytest.mark.parametrize("has_erasure", [False, True])
 def test_only_a_waiting_erasure_asks_all_processes_for_space(full, has_erasure):
     full.copies[1].parts.disk_space.full_nodes = ["carts/1"]
     full.copies[1].records.has_erasure = has_erasure
+    full.copies[1].storage.grown = SHARD_SIZE
 
     full.reclaimer.review()
 
     assert full.asked == [("carts/0/shards", (1,)), ("carts/1/shards", (1,))] * has_erasure
-    assert full.alarms
+    assert (len(full.alarms), full.told) == (1, [])
 
 
 @pytest.mark.parametrize(("is_erasure", "left"), [(False, MARGIN_MIN), (True, 0)])

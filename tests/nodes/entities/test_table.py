@@ -107,9 +107,9 @@ def filled(seed: int = 1, count: int = 300, machine: str = MACHINE) -> tuple[Cop
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(8))
 def test_scans_equal_those_of_a_dict_through_merges_and_starts(seed, thorough, monkeypatch):
-    if seed % 2:
+    if seed >= 6:
         monkeypatch.setattr("nodes.entities.blocks.PORTION_ROWS", 2)
     rng, disk, rows = Random(seed), StepDisk(seed), {}
     snapshot_bytes = rng.choice((1 << 9, 1 << 12, 1 << 16))
@@ -283,16 +283,16 @@ def test_a_file_that_is_cut_or_random_is_corrupt_and_never_another_error():
 @pytest.mark.parametrize(
     ("was_keyed", "machine", "text"),
     [
-        (False, MACHINE, "written by a class without keyed=True"),
-        (True, machine_name(0, 4, is_keyed=True), "written with `shards: 1`, and the topology says 4"),
-        (True, machine_name(0, 1, is_keyed=False), "written by a class with keyed=True"),
-        (True, machine_name(1, 1, is_keyed=True), "should contain shard 1, but contains shard 0"),
+        (False, MACHINE, ": it was written by a class without keyed=True"),
+        (True, machine_name(0, 4, is_keyed=True), " was written with `shards: 1`, and the topology says 4"),
+        (True, machine_name(0, 1, is_keyed=False), ": it was written by a class with keyed=True"),
+        (True, machine_name(1, 1, is_keyed=True), " should contain shard 1, but contains shard 0"),
     ],
 )
 def test_the_files_of_another_sharding_are_refused_and_stay(was_keyed, machine, text):
     own = machine_name(0, 1, is_keyed=was_keyed)
     copy, rows = filled(machine=own)
-    with pytest.raises(UserError, match=f"state/{FOLDER}(: it)? (was )?{text}"):
+    with pytest.raises(UserError, match=f"state/{FOLDER}{text}"):
         Copy(copy.disk, machine=machine)
     assert Copy(copy.disk, machine=own).scan() == sorted(rows.items())
 

@@ -10,6 +10,7 @@ from tests.nodes.entities.censuses import VOTERS, A, B, C, D, census_with, copy,
 ELECTS = "shard 0 of carts elects a leader"
 NO_MAJORITY = "shard 0 of carts has no majority of its copies: "
 NO_COPY = "shard 0 of carts has no copy that can serve: "
+NO_WRITE = "shard 0 of carts cannot write: the disk of carts/0 is "
 START = "; start the missing processes; if they are gone for good: zactor state recover carts"
 GO_ON = "; put the folders back, restore a backup, or go on with what is left: zactor state recover carts"
 EMPTY = "; put the folder back, restore a backup, or begin it empty: zactor state recover carts --empty"
@@ -45,6 +46,11 @@ def beside_leader(own):
         (census_with(copy(A, **OLDER)), f"{NO_COPY}the copy of carts/0 is older{GO_ON}"),
         (census_with(copy(A, voters=(A,), loss="cut")), f"{NO_COPY}the copy of carts/0 is damaged (cut){GO_ON}"),
         (census_with(copy(A, voters=(), progress=(0, 0))), f"{NO_COPY}its folder was lost{EMPTY}"),
+        *[
+            (census_with(copy(A, voters=(A,), leader=leader, disk=disk), None), f"{NO_WRITE}{disk}{remedy}")
+            for leader in (None, leading())
+            for disk, remedy in (("stalled", ""), ("full", "; it goes on when there is free space"))
+        ],
     ],
 )
 def test_callers_learn_why_a_shard_does_not_answer_and_what_helps(census, text):
@@ -52,18 +58,7 @@ def test_callers_learn_why_a_shard_does_not_answer_and_what_helps(census, text):
 
     verdicts.ShardTroubles(census, texts).renew()
 
-    assert texts.get(0) == text
-
-
-@pytest.mark.parametrize("leader", [None, leading()])
-@pytest.mark.parametrize("trouble", ["stalled", "full; it goes on when there is free space"])
-def test_callers_learn_of_a_disk_that_stops_a_shard_with_or_without_a_leader(leader, trouble):
-    census = census_with(copy(A, voters=(A,), leader=leader, disk=trouble.partition(";")[0]), None)
-    texts = {}
-
-    verdicts.ShardTroubles(census, texts).renew()
-
-    assert texts == {0: f"shard 0 of carts cannot write: the disk of carts/0 is {trouble}"}
+    assert texts == ({0: text} if text else {})
 
 
 @pytest.mark.parametrize(
