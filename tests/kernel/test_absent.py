@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from tests.kernel import test_sessions
+from tests.kernel import test_heartbeat, test_sessions
 from tests.kernel.balance import assert_balanced
 from tests.kernel.basics import Item, Load, Look
-from zactor.actor import Actor, Down, Up, on
+from zactor.actor import Actor, on
 from zactor.errors import AskTimeout, ConnectionLost, Overloaded
 from zactor.kernel.connections.lane import OUTBOX_MESSAGES
 from zactor.kernel.delivery.peers import ProcessEntry
@@ -39,7 +39,7 @@ class Receiver(test_sessions.Receiver):
         return envelope.left_ns
 
 
-class Linked(Actor):
+class Linked(test_heartbeat.Server):
     """Links to whom it tells something at once, and watches whom it is told to."""
 
     others: tuple[Ref[Item], ...]
@@ -48,18 +48,6 @@ class Linked(Actor):
         self.heard: list[str] = []
         for number, other in enumerate(self.others):
             self.tell(other, Item(number=number))
-
-    @on
-    def look(self, message: Look) -> None:
-        self.watch(Ref(message.name))
-
-    @on
-    def down(self, message: Down) -> None:
-        self.heard.append(f"down {message.ref.name}: {message.reason}")
-
-    @on
-    def up(self, message: Up) -> None:
-        self.heard.append(f"up {message.ref.name}")
 
 
 class Needy(Actor):

@@ -504,6 +504,7 @@ def test_an_orderly_stop_waits_for_deferred_messages():
         ([("@a", BULK, 1024), ("b", BULK, 3072)], [], []),
         ([("@a", BULK, 1025), ("b", BULK, 3073)], ["@a", "b"], ["@a", "b"]),
         ([("@a", BULK, 1025), ("@a", BULK, 1)], ["@a"], ["@a"]),
+        ([("@a", BULK, 1024), ("@a", BULK, 32)], ["@a"], ["@a"]),
         ([("@a", CONTROL, 1025)], ["@a"], ["@a"]),
         ([("@a", BULK, 1024), ("@a", CONTROL, 512)], [], ["@a"]),
         ([("b", BULK, 3072), ("c", BULK, 3072), ("d", BULK, 3072)], [], []),

@@ -71,10 +71,6 @@ class Fetch(Message[Part]):
     size: int
 
 
-class Empty(Message[Part]):
-    pass
-
-
 class Bad(Message[Part]):
     pass
 
@@ -287,8 +283,11 @@ def test_bulk_beyond_the_limit_of_a_message_is_too_large() -> None:
     assert_all_balanced(virtual)
 
 
-def inject(front: Kernel, back: Kernel, letters: list[tuple[Any, tuple[bytes, ...]]], blobs: list[bytes]) -> None:
+def injected(letters: list[tuple[Any, tuple[bytes, ...]]], blobs: list[bytes]) -> tuple[Virtual, Kernel, Any]:
     """A frame on the bulk lane whose letters say that so many of the blobs are theirs."""
+    virtual, front, back, outside = two("remote")
+    virtual.result(outside.ask(outside.to("store"), Image(name="a", pixels=b"", mask=b"")))
+    got(back).clear()
     batch = FrameBuilder()
     for message, pieces in letters:
         batch.add(message.wire, "store", "source", front.next_id(), 0, 0, 0, message, None, pieces)
@@ -296,6 +295,8 @@ def inject(front: Kernel, back: Kernel, letters: list[tuple[Any, tuple[bytes, ..
     peer = back.peers.links["front"]
     source = "front#1#bulk#virtual"
     back.receive(source, frame(peer.session, peer.lanes[BULK].received + 1, (0, 0, 0), batch.close()), blobs)
+    virtual.run()
+    return virtual, back, outside
 
 
 @pytest.mark.parametrize(
@@ -311,13 +312,9 @@ def inject(front: Kernel, back: Kernel, letters: list[tuple[Any, tuple[bytes, ..
 def test_a_letter_with_the_wrong_number_of_pieces_costs_itself_alone(
     pieces: tuple[bytes, ...], blobs: list[bytes], counted: str
 ) -> None:
-    virtual, front, back, outside = two("remote")
-    virtual.result(outside.ask(outside.to("store"), Image(name="a", pixels=b"", mask=b"")))
-    got(back).clear()
     image = Image(name="bad", pixels=b"", mask=b"")
 
-    inject(front, back, [(Small(number=1), ()), (image, pieces), (Small(number=2), ())], blobs)
-    virtual.run()
+    virtual, back, outside = injected([(Small(number=1), ()), (image, pieces), (Small(number=2), ())], blobs)
 
     assert got(back) == [Small(number=1), Small(number=2)]
     assert back.dead + back.peers.rejections == {counted: 1}
@@ -325,12 +322,7 @@ def test_a_letter_with_the_wrong_number_of_pieces_costs_itself_alone(
 
 
 def test_pieces_for_a_message_that_has_none_cost_that_message_alone() -> None:
-    virtual, front, back, outside = two("remote")
-    virtual.result(outside.ask(outside.to("store"), Image(name="a", pixels=b"", mask=b"")))
-    got(back).clear()
-
-    inject(front, back, [(Small(number=1), (b"x",)), (Small(number=2), ())], [b"x"])
-    virtual.run()
+    virtual, back, _ = injected([(Small(number=1), (b"x",)), (Small(number=2), ())], [b"x"])
 
     assert got(back) == [Small(number=2)]
     assert back.dead == {"undecodable": 1}
@@ -338,12 +330,7 @@ def test_pieces_for_a_message_that_has_none_cost_that_message_alone() -> None:
 
 
 def test_pieces_that_no_letter_claims_are_counted() -> None:
-    virtual, front, back, outside = two("remote")
-    virtual.result(outside.ask(outside.to("store"), Image(name="a", pixels=b"", mask=b"")))
-    got(back).clear()
-
-    inject(front, back, [(Small(number=1), ())], [b"x", b"y"])
-    virtual.run()
+    _, back, _ = injected([(Small(number=1), ())], [b"x", b"y"])
 
     assert got(back) == [Small(number=1)]
     assert back.peers.rejections == {"wrong parts": 1}

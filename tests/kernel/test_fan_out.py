@@ -32,7 +32,7 @@ def test_each_subscriber_gets_exactly_what_it_wanted_at_the_time(monkeypatch, fa
         else:
             patterns[name] = rng.choice(["*", "*", "a", "b", "a*"])
         world.subscribe(**{each: patterns[each] for each in patterns if each == name})
-        keys = rng.choices(["a", "b", "ab"], k=4)
+        keys = rng.choices(["a", "b", "ab", "a" * 2000], k=4)
         world.emit(1, *keys)
 
         for each, pattern in patterns.items():
@@ -48,6 +48,8 @@ def test_a_wider_subscription_brings_only_the_kept_messages_that_are_new_to_it(p
     world.subscribe(ear="*")
 
     assert world.heard("ear") == [0, 1, 2]
+    world.kernels["p"].publishing.forget_kept("sensor")
+    assert world.add("late", process).start(late="*").heard("late") == []
 
 
 @pytest.mark.parametrize("process", ["p", "q"])

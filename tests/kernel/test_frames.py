@@ -16,10 +16,20 @@ from tests.kernel.raw import RawClient, welcomed_client
 from zactor.actor import Actor, on
 from zactor.clocks.hlc import AHEAD_NS_MAX
 from zactor.errors import Refused
+from zactor.kernel.cell import RemoteAsk
 from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame, greeting
 from zactor.kernel.connections.loans import UNREADABLE
 from zactor.kernel.delivery.greetings import CLIENTS_MAX
-from zactor.kernel.formats.wire import BULK, CONTROL, LANES, PROTOCOL_VERSION, PROTOCOLS, decode_frame
+from zactor.kernel.formats.wire import (
+    BULK,
+    CONTROL,
+    FRAME_SIZE_MAX,
+    LANES,
+    PROTOCOL_VERSION,
+    PROTOCOLS,
+    REPEATED,
+    decode_frame,
+)
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref, encode
 from zactor.sim.heap import WALL_NS
@@ -99,6 +109,13 @@ def two(kind: type[Actor] = Server) -> tuple[Virtual, Kernel, Kernel, Capture]:
     virtual.result(outside.ask(outside.to("passing"), Pass(name="second")))
     back.receive = receive
     return virtual, front, back, captured
+
+
+def with_client(kind: type[Actor] = Server) -> tuple[Virtual, Kernel, RawClient]:
+    virtual, _, back, _ = two(kind)
+    client = welcomed_client(virtual, back)
+    virtual.run(seconds=0.01)
+    return virtual, back, client
 
 
 def assert_still_answers(virtual: Virtual, process: str) -> None:
@@ -206,9 +223,7 @@ def test_a_client_is_welcomed_answered_and_can_say_goodbye() -> None:
 
 
 def test_a_ref_to_a_client_that_has_left_leads_to_a_dead_letter() -> None:
-    virtual, _, back, _ = two()
-    client = welcomed_client(virtual, back)
-    virtual.run(seconds=0.01)
+    virtual, back, client = with_client()
     outside = virtual.outside("back")
     ref: Ref[Any] = Ref("@raw/1")
     outside.tell(ref, Greet(name=""))
@@ -223,9 +238,7 @@ def test_a_ref_to_a_client_that_has_left_leads_to_a_dead_letter() -> None:
 
 
 def test_inspection_is_answered_while_a_mailbox_is_full() -> None:
-    virtual, _, back, _ = two(Small)
-    client = welcomed_client(virtual, back)
-    virtual.run(seconds=0.01)
+    virtual, _, client = with_client(Small)
     outside = virtual.outside("back")
     outside.say("server", Hold())
     virtual.run(seconds=0.01)
@@ -249,43 +262,6 @@ def test_frames_before_hello_are_counted_and_dropped() -> None:
 
     assert back.peers.rejections == {"not introduced": 1}
     assert [each.names[0] for each in client.frames] == ["$forgotten"]  # if it knew us once, it greets us again
-
-
-def test_a_hello_of_another_run_is_refused_and_a_client_is_told_why() -> None:
-    virtual, _, back, _ = two()
-    client = RawClient(virtual, back)
-
-    client.hello(run="another")
-    virtual.run(seconds=0.01)
-
-    assert back.peers.rejections == {"wrong HELLO": 1}
-    because = "this is back of topology run virtual; the HELLO was for 'back' of topology run 'another'"
-    assert client.letters() == [("$goaway", 0, [because, False])]
-    assert "@raw" not in back.peers.links
-
-
-def test_a_hello_for_somebody_else_is_refused() -> None:
-    virtual, _, back, _ = two()
-    client = RawClient(virtual, back)
-
-    client.hello(expected="front")
-    virtual.run(seconds=0.01)
-
-    assert back.peers.rejections == {"wrong HELLO": 1}
-
-
-def test_a_process_that_is_not_in_the_next_book_either_is_refused() -> None:
-    virtual, _, back, _ = two()
-    client = RawClient(virtual, back, "intruder")
-
-    client.hello()
-    client.letter(Greet.wire, "server", ("x",))
-    assert back.peers.rejections == {"not introduced": 1}
-    del virtual.processes["intruder"]
-    virtual.publish()
-
-    assert back.peers.rejections == {"not introduced": 1, "unknown process": 1}
-    assert "intruder" not in back.peers.links
 
 
 def test_frames_of_an_older_incarnation_are_refused() -> None:
@@ -352,9 +328,7 @@ def test_another_version_of_the_protocol_is_refused() -> None:
 
 
 def test_a_stamp_far_ahead_is_delivered_counted_and_does_not_move_our_clock() -> None:
-    virtual, _, back, _ = two()
-    client = welcomed_client(virtual, back)
-    virtual.run(seconds=0.01)
+    virtual, back, client = with_client()
     handled = back.handled
     ahead = WALL_NS + virtual.now_ns + AHEAD_NS_MAX
 
@@ -367,9 +341,7 @@ def test_a_stamp_far_ahead_is_delivered_counted_and_does_not_move_our_clock() ->
 
 
 def test_a_stamp_a_little_ahead_moves_our_clock() -> None:
-    virtual, _, back, _ = two()
-    client = welcomed_client(virtual, back)
-    virtual.run(seconds=0.01)
+    virtual, back, client = with_client()
     ahead = WALL_NS + virtual.now_ns + AHEAD_NS_MAX // 2
 
     client.letter(Greet.wire, "server", ("x",), stamp=ahead)
@@ -379,9 +351,7 @@ def test_a_stamp_a_little_ahead_moves_our_clock() -> None:
 
 
 def test_a_message_that_fails_its_own_check_is_undecodable() -> None:
-    virtual, _, back, _ = two()
-    client = welcomed_client(virtual, back)
-    virtual.run(seconds=0.01)
+    virtual, back, client = with_client()
 
     client.letter(Checked.wire, "server", (-1,))
     virtual.run(seconds=0.01)
@@ -443,9 +413,7 @@ def test_clients_are_bounded() -> None:
 
     for number in range(CLIENTS_MAX + 100):
         name = f"@{number}"
-        batch = FrameBuilder()
-        batch.add("$hello", "", "", 0, 0, 0, 0, ("virtual", "", name, 1, "back", PROTOCOLS))
-        back.receive(f"{name}#1#control#x", frame(1, 0, (0, 0, 0), batch.close()))
+        back.receive(f"{name}#1#control#x", greeting(1, "$hello", ("virtual", "", name, 1, "back", PROTOCOLS)))
 
     assert sum(name.startswith("@") for name in back.peers.links) == CLIENTS_MAX
     assert back.peers.rejections == {"no room for a client": 100}
@@ -484,12 +452,12 @@ def test_a_name_that_is_too_long_to_travel_is_unknown_and_does_not_spoil_a_frame
     outside = virtual.outside("front")
     handled = back.handled
 
-    outside.say("server/" + "x" * 249, Greet(name="lost"))
-    outside.say("server/" + "x" * 248, Greet(name="travels"))
+    for length in (300, 249, 248):  # only the last name travels
+        outside.say("server/" + "x" * length, Greet(name="lost"))
     outside.say("server", Greet(name="good"))
     virtual.run(seconds=0.01)
 
-    assert front.dead == back.dead == {"unknown": 1}
+    assert (front.dead, back.dead) == ({"unknown": 2}, {"unknown": 1})
     assert back.peers.rejections == {}
     assert back.handled == handled + 1
     assert_all_balanced(virtual)
@@ -510,6 +478,14 @@ def hello(*, kind: int = 0, count: int = 1, key: str = "", protocols: tuple[int,
         ("@x#1#control#x", hello(), "no room for a client"),
         ("@x#1#control#", hello(), "false name"),
         ("no route", hello(), "false name"),
+        (
+            "@x#1#control#".ljust(255, "x"),
+            hello(key="k" * (4094 - len(hello()))),
+            "wrong HELLO",
+        ),  # both at their limits
+        ("front#1#control#x", greeting(0, "$what", ("", 0)), "frame out of place"),
+        ("no route", bytes(FRAME_SIZE_MAX), "undecodable frame"),
+        ("no route", bytes(FRAME_SIZE_MAX + 1), "too large"),
         ("no route", greeting(0, "$book", None), "frame out of place"),
         ("@x#1#control#x", greeting(0, "$book", None), "frame out of place"),
         ("@x#1#control#x", greeting(0, "$busy", None), "frame out of place"),
@@ -551,3 +527,16 @@ def test_letters_about_what_is_gone_or_belongs_to_others_change_nothing() -> Non
     assert ([*map(virtual.result, waits)], back.peers.rejections) == ([None, "Hello, x!"], {})
     assert client.letters()[-1] == ("$release", 0, [b"block", UNREADABLE])
     assert back.dead == {"expired": 1}
+
+
+def test_unusual_asks_are_answered_and_a_repeated_task_is_reported() -> None:
+    (virtual, back, client), repeats = with_client(), []
+    back.life.spawn(Actor, "idle")
+    back.hooks.on_repeated_task = lambda: repeats.append(1)
+    client.letter("Job", "idle", (), ask=(10**9, (), False, False, REPEATED))
+    for error in (None, KeyError(7)):
+        back.mailroom.answer(None, RemoteAsk("@raw", 2, 0, (), True), 5, error)
+    virtual.run(seconds=0.01)
+
+    _, unhandled, answer, failure = (body for _, _, body in client.letters())
+    assert (unhandled[1], answer, failure[1], repeats) == ("idle handles nothing, not Job", 5, "KeyError: 7", [1])

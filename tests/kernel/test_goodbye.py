@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_balanced
-from tests.kernel.basics import Hold, Load
+from tests.kernel.basics import Hold, Item, Load, Look
 from tests.kernel.fake_network import Cables
 from tests.kernel.raw import welcomed_client
-from zactor.actor import Actor, Down, Up, on
+from tests.kernel.test_sessions import Receiver, Watcher
+from zactor.actor import on
 from zactor.errors import ActorStopped, ConnectionLost, Failure
 from zactor.kernel.formats.wire import BULK, MAIL, decode_frame
 from zactor.kernel.scheduler import Kernel
@@ -23,37 +24,19 @@ FLOOD = 20_000
 """More than an outbox holds, so that senders wait."""
 
 
-class Item(Message[int]):
-    number: int
-    load: bytes = b""
-
-
 class Flood(Message[None]):
     to: Ref[Any]
     count: int
 
 
-class Look(Message[None]):
-    ref: Ref[Any]
-
-
-class Node(Actor):
+class Node(Watcher):
+    item, load = Receiver.item, Receiver.load
     mailbox_size = 100
 
     def on_start(self) -> None:
         self.numbers: list[int] = []
         self.heard: list[str] = []
         self.ended: str | None = None
-
-    @on
-    def item(self, message: Item) -> int:
-        self.numbers.append(message.number)
-        return message.number
-
-    @on
-    def load(self, message: Load) -> int:
-        self.numbers.append(message.number)
-        return message.number
 
     @on
     async def hold(self, message: Hold) -> None:
@@ -66,18 +49,6 @@ class Node(Actor):
                 await self.send(message.to, Item(number=number))
         except Failure as failure:
             self.ended = f"{type(failure).__name__}: {failure}"
-
-    @on
-    def look(self, message: Look) -> None:
-        self.watch(message.ref)
-
-    @on
-    def down(self, message: Down) -> None:
-        self.heard.append(f"down {message.ref.name}")
-
-    @on
-    def up(self, message: Up) -> None:
-        self.heard.append(f"up {message.ref.name}")
 
 
 def processes(*names: str, talk: bool = True) -> tuple[Virtual, list[Kernel]]:
@@ -112,13 +83,14 @@ def numbers(kernel: Kernel) -> list[int]:
 
 
 def leave(virtual: Virtual, *kernels: Kernel) -> None:
-    """Let kernels say goodbye at the same time, and wait until all may end."""
+    """Let kernels say goodbye at the same time, wait until all may end, and let the others go on."""
     began_ns = virtual.now_ns
     for kernel in kernels:
         kernel.peers.leave()
     virtual.run(until=lambda: all(kernel.peers.left() for kernel in kernels), seconds=10.0)
     assert all(kernel.peers.left() for kernel in kernels), "somebody waits for a goodbye that does not come"
     assert virtual.now_ns - began_ns < 1_000_000_000
+    virtual.run(seconds=10.0)
 
 
 def assert_nothing_lost(virtual: Virtual) -> None:
@@ -138,7 +110,6 @@ def test_a_process_that_leaves_in_peace_is_gone_for_the_other_too() -> None:
     virtual, (front, back) = processes("front", "back")
 
     leave(virtual, back)
-    virtual.run()
 
     assert front.peers.links["back"].ours == back.peers.links["front"].ours == "gone"
     assert front.peers.sources == back.peers.sources == {}
@@ -150,7 +121,6 @@ def test_a_process_that_nobody_talked_to_leaves_at_once() -> None:
     virtual, kernels = processes("front", "back", "other", talk=False)
 
     leave(virtual, kernels[0])
-    virtual.run()
 
     assert_nothing_lost(virtual)
     outside = virtual.outside("back")
@@ -165,7 +135,6 @@ def test_what_was_told_just_before_goes_out_before_the_goodbye() -> None:
         outside.say("front", message)
 
     leave(virtual, back)
-    virtual.run()
 
     assert sorted(numbers(front)) == list(range(1000))
     assert_nothing_lost(virtual)
@@ -180,7 +149,6 @@ def test_what_is_on_its_way_to_a_process_that_leaves_arrives() -> None:
     virtual.run(seconds=LATENCY_NS / 2e9)
 
     leave(virtual, back)
-    virtual.run()
 
     assert sorted(numbers(back)) == list(range(51))
     assert front.dead == {}
@@ -209,7 +177,6 @@ def test_a_goodbye_that_overtakes_mail_waits_for_it(slow: int, leaver: int) -> N
             outside.say(other, Load(number=100 + number, body=b"x"))
 
     leave(virtual, kernels[leaver])
-    virtual.run()
 
     for kernel in kernels:
         assert sorted(numbers(kernel)) == [*range(10), *range(100, 110)]
@@ -223,7 +190,6 @@ def test_mail_that_waits_for_the_first_greeting_arrives_before_the_goodbye() -> 
         outside.say("front", Item(number=number))
 
     leave(virtual, back)
-    virtual.run()
 
     assert numbers(front) == list(range(5))
     assert_nothing_lost(virtual)
@@ -243,7 +209,6 @@ def test_one_leaves_under_floods_both_ways(when_ns: int, leaver: int) -> None:
         goes.life.stop(name, "the topology goes down")
     virtual.run(seconds=LATENCY_NS / 1e9)
     leave(virtual, goes)
-    virtual.run(seconds=10.0)
 
     assert numbers(stays) == list(range(len(numbers(stays))))
     assert str(node(stays).ended).startswith("ActorStopped")
@@ -258,7 +223,6 @@ def test_one_leaves_under_a_flood_without_stopping_its_actors(when_ns: int) -> N
     virtual.run(seconds=(3 * LATENCY_NS + when_ns) / 1e9)
 
     leave(virtual, back)
-    virtual.run(seconds=10.0)
 
     assert numbers(back) == list(range(len(numbers(back))))
     assert_nothing_lost(virtual)
@@ -302,7 +266,6 @@ def test_nothing_but_acknowledgements_follows_a_goodbye() -> None:
     virtual.run(seconds=5 * LATENCY_NS / 1e9)
 
     leave(virtual, kernels[0])
-    virtual.run(seconds=10.0)
 
     for frames in said.values():
         assert [kinds for kinds in frames if "$bye" in kinds] == [["$bye"]]
@@ -358,7 +321,6 @@ def test_an_answer_that_was_given_before_the_goodbye_arrives() -> None:
     virtual.run(until=lambda: numbers(back) == [7])
 
     leave(virtual, back)
-    virtual.run()
 
     assert wait.value == 7
     assert_nothing_lost(virtual)
@@ -371,7 +333,6 @@ def test_the_one_that_leaves_still_gets_its_answers() -> None:
     virtual.run(seconds=LATENCY_NS / 2e9)
 
     leave(virtual, back)
-    virtual.run()
 
     assert all(wait.done for wait in waits)
     assert [wait.value for wait in waits if wait.error is None] in ([0, 1, 2], [])
@@ -383,11 +344,10 @@ def test_the_one_that_leaves_still_gets_its_answers() -> None:
 def test_watchers_of_a_process_that_leaves_hear_down_though_its_actors_were_not_stopped() -> None:
     virtual, (front, back) = processes("front", "back")
     outside = virtual.outside("front")
-    outside.say("front", Look(ref=Ref("back")))
+    outside.say("front", Look(name="back"))
     virtual.run(seconds=0.01)
 
     leave(virtual, back)
-    virtual.run()
     virtual.kill("back")
     virtual.run()
 
@@ -413,7 +373,6 @@ def test_two_leave_at_once_or_nearly_so(flood: int, apart_ns: int) -> None:
     front.peers.leave()
     virtual.run(seconds=apart_ns / 1e9)
     leave(virtual, back)
-    virtual.run(seconds=10.0)
 
     assert front.peers.left()
     assert_nothing_lost(virtual)
@@ -426,7 +385,6 @@ def test_all_of_many_leave_at_once() -> None:
         outside.say(kernel.process, Item(number=1))
 
     leave(virtual, *kernels)
-    virtual.run()
 
     assert [numbers(kernel) for kernel in kernels] == [[1]] * 6
     assert_nothing_lost(virtual)
@@ -448,7 +406,6 @@ def test_mail_for_a_process_that_has_left_waits_for_the_next_incarnation_in_vain
     virtual, (front, back) = processes("front", "back")
     outside = virtual.outside("front")
     leave(virtual, back)
-    virtual.run()
     virtual.kill("back")
     outside.say("back", Item(number=1))
     wait: Any = outside.ask(outside.to("back"), Item(number=2))
@@ -538,6 +495,7 @@ def test_a_process_leaves_its_clients_too() -> None:
 
     front.peers.leave()
     virtual.run()
+    front.peers.give_up()
     assert client.letters()[-1] == ("$bye", 0, [0, 0])
     assert not front.peers.left()
     client.goodbye()

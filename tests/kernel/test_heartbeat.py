@@ -9,7 +9,7 @@ import pytest
 from tests.kernel.balance import assert_all_balanced, assert_balanced
 from tests.kernel.basics import Greet, Look
 from tests.kernel.fake_network import Cables
-from tests.kernel.raw import RawClient
+from tests.kernel.raw import RawClient, welcomed_client
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskTimeout, ConnectionLost
 from zactor.kernel.delivery.peers import BEATS
@@ -132,7 +132,7 @@ def test_with_a_timeout_of_zero_nobody_is_ever_lost() -> None:
     virtual.run(seconds=100.0)
 
     assert losses(virtual, "back") == []
-    assert front.peers.links["back"].ours == "open"
+    assert (front.peers.links["back"].ours, front.inspect()["late_ms"]) == ("open", 0)
     virtual.run()  # and there comes a time when nothing is left to do
 
 
@@ -154,8 +154,7 @@ def test_a_process_that_has_not_come_up_yet_is_not_lost() -> None:
 
 def test_a_client_that_is_silent_is_lost_and_forgotten() -> None:
     virtual, (front, _) = processes("front", "back")
-    client = RawClient(virtual, front)
-    client.hello(expected="front")
+    client = welcomed_client(virtual, front)
     virtual.run(seconds=0.1)
     assert "@raw" in front.peers.links
 
@@ -167,8 +166,7 @@ def test_a_client_that_is_silent_is_lost_and_forgotten() -> None:
 
 def test_a_heartbeat_that_is_no_number_is_refused() -> None:
     virtual, (front, _) = processes("front", "back")
-    client = RawClient(virtual, front)
-    client.hello(expected="front")
+    client = welcomed_client(virtual, front)
     virtual.run(seconds=0.01)
 
     client.letter("$beat", "", "late")

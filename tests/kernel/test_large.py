@@ -45,7 +45,7 @@ from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery import arrivals, peers
 from zactor.kernel.formats.wire import BULK, MAIL, decode_frame, split
 from zactor.kernel.scheduler import Kernel
-from zactor.message import CLIENT_NUMBER, first_id
+from zactor.message import CLIENT_NUMBER, Opaque, first_id
 from zactor.sim.virtual import LATENCY_NS, Virtual
 from zactor.testing import Stage
 from zactor.topics import Interest
@@ -164,6 +164,7 @@ def test_a_full_outbox_does_not_fail_the_workers_of_a_balancer() -> None:
     virtual.start()
     outside = virtual.outside("front")
     ask(virtual, outside, "pool", Small())
+    front.peers.links["back"].pause(names[1])
 
     waits = [outside.ask(outside.to("pool"), Blob(content=noise(LARGE))) for _ in names]
 
@@ -284,9 +285,10 @@ def test_a_full_outbox_refuses_a_further_large_message_of_either_lane() -> None:
     virtual, _, _, outside = pair()
     outside.say("keeper", Blob(content=bytes(20 * MIB)))
 
-    for shape in ("field", "list"):
+    opaque = Opaque(name=Blob.wire, body=msgspec.Raw(b"1"), blobs=(b"x",))
+    for message in (SHAPES["field"](array_of(LARGE)), SHAPES["list"](array_of(LARGE)), opaque):
         with pytest.raises(Overloaded, match="outbox"):
-            outside.say("keeper", SHAPES[shape](array_of(LARGE)))
+            outside.say("keeper", message)
 
     assert ask(virtual, outside, "keeper", Small(number=1)) == 1
     assert_at_rest(virtual)
@@ -685,3 +687,15 @@ def test_cancelling_a_large_ask_spares_the_next_which_a_hasty_stop_gives_up() ->
     front.peers.give_up()
 
     assert (front.dead["stopped"], front.peers.left()) == (1, True)
+
+
+def test_a_sender_that_gets_no_acknowledgements_does_not_stall_and_its_stamp_counts() -> None:
+    virtual, front, back, outside = pair()
+    stamp = front.hlc = front.hlc + 70_100_000_000
+    back.backlogs.pause(True)
+    outside.say("keeper", Blob(content=noise(LARGE)))
+    virtual.run(seconds=70)
+
+    back.backlogs.pause(False)
+    assert_at_rest(virtual)
+    assert (len(got(back)), back.hlc >= stamp) == (1, True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import random
 import types
+from collections import Counter
 from typing import Annotated, Any, AnyStr
 
 import msgspec
@@ -133,6 +134,8 @@ MONEY, COINS = Money("CHF", 3), Coins(3, "CHF")
         (Tree, Mirrored, Tree(1, 2, Tree(3, 4), (Tree(5, 6),)), Mirrored(2, 1, Mirrored(4, 3), (Mirrored(6, 5),))),
         (Tree, Mirrored, Tree(1, 2, {"a": Tree(3, 4)}), Mirrored(2, 1, {"a": Mirrored(4, 3)})),
         (int, float, 1, 1.0),
+        (tuple[int, int], Any, (1, 2), [1, 2]),
+        (list[Money] | None, list[Coins] | None, [MONEY], [COINS]),
         (Place, Place, Place("Main"), Place("Main")),
         (Ref[Any], Ref[Any], Ref("a"), Ref("a")),
     ],
@@ -149,6 +152,7 @@ def test_values_within_values_are_mapped_too(before: Any, after: Any, value: Any
         (Money | Place, Coins | None, "which one was sent cannot be known"),
         (Money, Coins | Place, "which one was sent cannot be known"),
         (Money, Place, "Money was written as an array"),
+        (version(a=int), version(a=(int, 0), b=int), "was sent, without b"),
         (Address, msgspec.defstruct("Tagged", [("floor", int)], tag=True), "Address has a tag"),
     ],
 )
@@ -219,3 +223,22 @@ def test_types_have_the_names_that_other_releases_and_stored_layouts_know() -> N
     compound = [["many", "str"], ["dict", "str", "int"], ["object", "Place", [["street", "str", None, True]]]]
 
     assert layout_of(kind).text == encode(["tuple", ["int", "Any", "Any", "Ref", "Ref", "Bulk", *compound]])
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "value", "expected"),
+    [
+        (Coins, version(currency=(str, "EUR"), units=int), [3], ("EUR", 3)),
+        (list[Money], list[Coins], [["CHF", 3]], ((3, "CHF"),)),
+        (tuple[Money], tuple[Coins], [["CHF", 3]], ((3, "CHF"),)),
+        (Counter[Money], Counter[Coins], {("CHF", 3): 1}, {(3, "CHF"): 1}),
+    ],
+)
+def test_a_plain_value_is_mapped_and_one_in_the_stored_form_is_left_as_it_is(before, after, value, expected) -> None:
+    mapped, stored = reading(after, layout_of(before).text).map, msgspec.msgpack.Ext(1, b"")
+    assert (mapped(value), mapped(stored)) == (expected, stored)
+
+
+@pytest.mark.parametrize("after", [tuple[Coins], dict[Coins, Coins]])
+def test_a_tuple_that_has_another_length_or_sort_now_is_left_to_the_decoder(after: Any) -> None:
+    assert reading(after, layout_of(tuple[Money, Money]).text).map is None

@@ -11,6 +11,8 @@ import pytest
 
 from tests.kernel.raw import WELCOME
 from zactor.errors import TooLarge
+from zactor.kernel.connections import lane as lanes
+from zactor.kernel.connections import link as links
 from zactor.kernel.connections.lane import LETTERS_FIRST, OUTBOX_BYTES, OUTBOX_MESSAGES, OWED_MAX, WINDOW_BYTES
 from zactor.kernel.connections.link import GAP, REPEATED, LocalIdentity, PeerLink, SessionLost, large_unsent_bytes
 from zactor.kernel.connections.loans import SharedPieces
@@ -71,6 +73,16 @@ def greeted() -> PeerLink:
     return link
 
 
+@pytest.fixture
+def link() -> PeerLink:
+    return greeted()
+
+
+@pytest.fixture
+def wire() -> Wire:
+    return Wire()
+
+
 def take(
     link: PeerLink,
     lane: int = MAIL,
@@ -90,8 +102,7 @@ def post(link: PeerLink, count: int = 1, body: bytes = b"", lane: int = MAIL, bl
         link.post(link.lanes[lane], "k", "t", "s", (number + 1, 0, 0, 0), body, None, blobs)
 
 
-def test_letters_of_one_pass_leave_as_one_frame_and_names_are_written_once() -> None:
-    link, wire = greeted(), Wire()
+def test_letters_of_one_pass_leave_as_one_frame_and_names_are_written_once(link, wire) -> None:
     post(link, 3)
 
     shipped = link.flush(wire.send)
@@ -102,9 +113,7 @@ def test_letters_of_one_pass_leave_as_one_frame_and_names_are_written_once() -> 
     assert [letter.id for letter in wire.frames[0].letters] == [1, 2, 3]
 
 
-def test_a_lane_keeps_few_names_for_its_next_frame_and_begins_anew_when_they_are_many() -> None:
-    link, wire = greeted(), Wire()
-
+def test_a_lane_keeps_few_names_for_its_next_frame_and_begins_anew_when_they_are_many(link, wire) -> None:
     for sender in "abcdefgh":
         link.post(link.mail, "k", "t", sender, (1, 0, 0, 0), b"")
         link.flush(wire.send)
@@ -114,8 +123,7 @@ def test_a_lane_keeps_few_names_for_its_next_frame_and_begins_anew_when_they_are
     assert [frame.names[frame.letters[0].sender] for frame in wire.frames] == [*"abcdefgh"]
 
 
-def test_a_frame_of_letters_that_share_no_name_is_taken_after_one_that_left_names() -> None:
-    link, wire = greeted(), Wire()
+def test_a_frame_of_letters_that_share_no_name_is_taken_after_one_that_left_names(link, wire) -> None:
     for number in range(NAMES_KEPT - 2):
         link.post(link.mail, "k", "t", f"{number}", (1, 0, 0, 0), b"")
     link.flush(wire.send)
@@ -129,8 +137,7 @@ def test_a_frame_of_letters_that_share_no_name_is_taken_after_one_that_left_name
     assert len(wire.frames[1].names) == NAMES_MAX - 1  # a bundle has one more
 
 
-def test_a_frame_is_closed_when_it_is_full_and_the_first_of_a_pass_are_smaller() -> None:
-    link, wire = greeted(), Wire()
+def test_a_frame_is_closed_when_it_is_full_and_the_first_of_a_pass_are_smaller(link, wire) -> None:
     post(link, LETTERS_FIRST + 2 * LETTERS_FIRST + 2 * FRAME_LETTERS + 1)
 
     link.flush(wire.send)
@@ -144,6 +151,8 @@ def test_nothing_leaves_before_welcome() -> None:
     link, wire = PeerLink(US, "b", 1), Wire()
     post(link)
 
+    link.beat(0, 0)
+    assert (link.lanes[CONTROL].empty(), take(link, MAIL, 1)) == (True, links.OLD)
     assert link.flush(wire.send) == 0
     link.acknowledge(wire.send)
 
@@ -151,8 +160,7 @@ def test_nothing_leaves_before_welcome() -> None:
     assert link.outbox_messages == 1
 
 
-def test_a_window_of_frames_is_under_way_and_an_acknowledgement_opens_it() -> None:
-    link, wire = greeted(), Wire()
+def test_a_window_of_frames_is_under_way_and_an_acknowledgement_opens_it(link, wire) -> None:
     post(link, 3 * LETTERS_FIRST + FRAME_LETTERS * WINDOW_FRAMES)
 
     link.flush(wire.send)
@@ -166,8 +174,7 @@ def test_a_window_of_frames_is_under_way_and_an_acknowledgement_opens_it() -> No
     assert [frame.sequence for frame in wire.frames] == list(range(1, WINDOW_FRAMES + 2))
 
 
-def test_bytes_under_way_are_bounded_too() -> None:
-    link, wire = greeted(), Wire()
+def test_bytes_under_way_are_bounded_too(link, wire) -> None:
     post(link, 20, bytes(1 << 20))
 
     link.flush(wire.send)
@@ -176,8 +183,7 @@ def test_bytes_under_way_are_bounded_too() -> None:
     assert link.outbox_messages == 12
 
 
-def test_a_connection_that_is_full_keeps_its_frames_and_their_order() -> None:
-    link, wire = greeted(), Wire()
+def test_a_connection_that_is_full_keeps_its_frames_and_their_order(link, wire) -> None:
     wire.full = {MAIL}
     post(link, LETTERS_FIRST * 3)
 
@@ -189,8 +195,7 @@ def test_a_connection_that_is_full_keeps_its_frames_and_their_order() -> None:
 
 
 @pytest.mark.parametrize("lane", [CONTROL, MAIL, BULK])
-def test_letters_keep_their_order_wherever_a_connection_is_full(lane: int) -> None:
-    link, wire = greeted(), Wire()
+def test_letters_keep_their_order_wherever_a_connection_is_full(link, wire, lane: int) -> None:
     numbers = range(1, 20 * LETTERS_FIRST)
 
     for number in numbers:
@@ -227,8 +232,7 @@ def test_an_outbox_is_full_by_its_bytes_too() -> None:
     assert not link.lanes[BULK].full()
 
 
-def test_a_message_that_is_too_large_is_refused_and_leaves_the_others_alone() -> None:
-    link, wire = greeted(), Wire()
+def test_a_message_that_is_too_large_is_refused_and_leaves_the_others_alone(link, wire) -> None:
     post(link)
 
     with pytest.raises(TooLarge, match="k to t has"):
@@ -239,25 +243,19 @@ def test_a_message_that_is_too_large_is_refused_and_leaves_the_others_alone() ->
     assert link.flush(wire.send) == 1
 
 
-def test_a_repeated_frame_is_not_taken() -> None:
-    link = greeted()
-
+def test_a_repeated_frame_is_not_taken(link) -> None:
     assert [take(link, MAIL, sequence) for sequence in (1, 1, 2, 1)] == [None, REPEATED, None, REPEATED]
     assert link.mail.received == 2
 
 
 @pytest.mark.parametrize("ahead", [2, WINDOW_FRAMES, WINDOW_FRAMES + 1, 1 << 40])
-def test_a_frame_after_a_gap_is_not_taken(ahead: int) -> None:
-    link = greeted()
-
+def test_a_frame_after_a_gap_is_not_taken(link, ahead: int) -> None:
     assert take(link, MAIL, ahead) == GAP
     assert (link.mail.received, link.owed) == (0, 0)
     assert take(link, MAIL, 1) is None
 
 
-def test_an_acknowledgement_leaves_by_itself_after_a_quarter_of_the_window() -> None:
-    link, wire = greeted(), Wire()
-
+def test_an_acknowledgement_leaves_by_itself_after_a_quarter_of_the_window(link, wire) -> None:
     for sequence in range(1, WINDOW_FRAMES // 4 + 1):
         assert link.owed < OWED_MAX
         take(link, MAIL, sequence)
@@ -268,9 +266,7 @@ def test_an_acknowledgement_leaves_by_itself_after_a_quarter_of_the_window() -> 
     assert link.owed < OWED_MAX
 
 
-def test_an_acknowledgement_leaves_by_itself_after_a_quarter_of_the_windows_bytes() -> None:
-    link, wire = greeted(), Wire()
-
+def test_an_acknowledgement_leaves_by_itself_after_a_quarter_of_the_windows_bytes(link, wire) -> None:
     take(link, BULK, 1, WINDOW_BYTES // 4)
     link.flush(wire.send)
 
@@ -278,8 +274,7 @@ def test_an_acknowledgement_leaves_by_itself_after_a_quarter_of_the_windows_byte
     assert link.owed < OWED_MAX
 
 
-def test_an_acknowledgement_that_finds_no_room_is_still_owed() -> None:
-    link, wire = greeted(), Wire()
+def test_an_acknowledgement_that_finds_no_room_is_still_owed(link, wire) -> None:
     wire.full = {CONTROL}
     take(link, BULK, 1, WINDOW_BYTES // 4)
 
@@ -289,8 +284,7 @@ def test_an_acknowledgement_that_finds_no_room_is_still_owed() -> None:
     assert link.owed >= OWED_MAX
 
 
-def test_what_was_taken_but_not_granted_is_not_acknowledged() -> None:
-    link, wire = greeted(), Wire()
+def test_what_was_taken_but_not_granted_is_not_acknowledged(link, wire) -> None:
     take(link, MAIL, 1, has_capacity=False)
     post(link)
 
@@ -299,8 +293,7 @@ def test_what_was_taken_but_not_granted_is_not_acknowledged() -> None:
     assert wire.frames[0].acknowledged == (0, 0, 0)
 
 
-def test_acknowledgements_ride_on_frames_that_go_anyway() -> None:
-    link, wire = greeted(), Wire()
+def test_acknowledgements_ride_on_frames_that_go_anyway(link, wire) -> None:
     take(link, MAIL, 1)
     take(link, BULK, 1)
     post(link)
@@ -310,8 +303,7 @@ def test_acknowledgements_ride_on_frames_that_go_anyway() -> None:
     assert [(frame.sequence, frame.acknowledged) for frame in wire.frames] == [(1, (0, 1, 1))]
 
 
-def test_a_session_that_is_lost_forgets_the_connection_and_says_how_much_waited_and_was_under_way() -> None:
-    link, wire = greeted(), Wire()
+def test_a_session_that_is_lost_forgets_the_connection_and_says_how_much_waited_and_was_under_way(link, wire) -> None:
     post(link, 3)
     post(link, 1, lane=BULK)
     link.flush(wire.send)
@@ -334,8 +326,7 @@ def lost(link: PeerLink) -> tuple[int, int]:
     return ended.waiting, ended.in_flight
 
 
-def test_what_was_acknowledged_is_not_under_way() -> None:
-    link, wire = greeted(), Wire()
+def test_what_was_acknowledged_is_not_under_way(link, wire) -> None:
     post(link, 3)
     link.flush(wire.send)
 
@@ -344,8 +335,7 @@ def test_what_was_acknowledged_is_not_under_way() -> None:
     assert lost(link) == (0, 0)
 
 
-def test_of_two_acknowledgements_the_later_one_holds_whichever_lane_came_first() -> None:
-    link, wire = greeted(), Wire()
+def test_of_two_acknowledgements_the_later_one_holds_whichever_lane_came_first(link, wire) -> None:
     for _ in range(3):
         post(link)
         link.flush(wire.send)
@@ -356,8 +346,7 @@ def test_of_two_acknowledgements_the_later_one_holds_whichever_lane_came_first()
     assert lost(link) == (0, 1)
 
 
-def test_each_lane_is_numbered_and_held_by_a_window_of_its_own() -> None:
-    link, wire = greeted(), Wire()
+def test_each_lane_is_numbered_and_held_by_a_window_of_its_own(link, wire) -> None:
     post(link, 1000, bytes(1 << 14), MAIL)
     link.flush(wire.send)
     assert link.lanes[MAIL].messages > 0
@@ -374,8 +363,7 @@ def test_each_lane_is_numbered_and_held_by_a_window_of_its_own() -> None:
     assert wire.blobs[-1] == [b"bulk"]
 
 
-def test_a_lane_that_is_full_does_not_hold_up_the_others_and_control_goes_first() -> None:
-    link, wire = greeted(), Wire()
+def test_a_lane_that_is_full_does_not_hold_up_the_others_and_control_goes_first(link, wire) -> None:
     wire.full = {MAIL}
     for lane in (BULK, MAIL):
         post(link, 1, lane=lane)
@@ -387,8 +375,7 @@ def test_a_lane_that_is_full_does_not_hold_up_the_others_and_control_goes_first(
     assert link.outbox_messages == 1
 
 
-def test_what_is_an_ask_is_known_to_have_left_when_its_frame_has() -> None:
-    link, wire = greeted(), Wire()
+def test_what_is_an_ask_is_known_to_have_left_when_its_frame_has(link, wire) -> None:
     link.post(link.mail, "k", "t", "s", (7, 0, 0, 0), b"", (1, ()))
     assert link.mail.asked == 0
 
@@ -399,8 +386,7 @@ def test_what_is_an_ask_is_known_to_have_left_when_its_frame_has() -> None:
     assert link.mail.asked == 7
 
 
-def test_both_have_parted_when_each_said_goodbye_and_all_of_it_has_come() -> None:
-    link = greeted()
+def test_both_have_parted_when_each_said_goodbye_and_all_of_it_has_come(link) -> None:
     assert not link.has_parted()
     assert link.say_bye(0)
     link.flush(Wire().send)
@@ -414,12 +400,13 @@ def test_both_have_parted_when_each_said_goodbye_and_all_of_it_has_come() -> Non
     assert link.has_parted()
 
 
-def test_nothing_goes_the_short_way_to_one_that_closes() -> None:
-    link = greeted()
+def test_nothing_goes_the_short_way_to_one_that_closes(link) -> None:
     link.hear_bye((0, 0))
     post_note(link, 1)
 
     assert not tell(link, 2)
+    take(link)
+    assert (link.needs_flush, link.has_parted()) == (True, False)
 
 
 def tell(link: PeerLink, number: int, message: Message[None] | None = None, target: str = "t") -> bool:
@@ -430,9 +417,7 @@ def post_note(link: PeerLink, number: int) -> None:
     link.post(link.mail, signed(Note), "t", "s", (number, 0, 0, 0), Note())
 
 
-def test_the_short_way_is_open_but_for_the_first_letter_of_a_kind_and_the_last_of_a_frame() -> None:
-    link, wire = greeted(), Wire()
-
+def test_the_short_way_is_open_but_for_the_first_letter_of_a_kind_and_the_last_of_a_frame(link, wire) -> None:
     assert not tell(link, 1)
     post_note(link, 1)
     assert all(tell(link, number) for number in range(2, LETTERS_FIRST))
@@ -445,8 +430,7 @@ def test_the_short_way_is_open_but_for_the_first_letter_of_a_kind_and_the_last_o
     assert not tell(link, LETTERS_FIRST + 2, Other())
 
 
-def test_names_that_are_new_to_a_frame_go_the_short_way() -> None:
-    link, wire = greeted(), Wire()
+def test_names_that_are_new_to_a_frame_go_the_short_way(link, wire) -> None:
     post_note(link, 1)
 
     assert tell(link, 2, target="another")
@@ -455,8 +439,7 @@ def test_names_that_are_new_to_a_frame_go_the_short_way() -> None:
     assert [frame.names[letter.target] for letter in frame.letters] == ["t", "another"]
 
 
-def test_one_that_went_silent_takes_nothing_the_short_way_when_all_has_left() -> None:
-    link, wire = greeted(), Wire()
+def test_one_that_went_silent_takes_nothing_the_short_way_when_all_has_left(link, wire) -> None:
     post_note(link, 1)
     link.pause("t")
     link.flush(wire.send)
@@ -464,8 +447,7 @@ def test_one_that_went_silent_takes_nothing_the_short_way_when_all_has_left() ->
     assert not tell(link, 2)
 
 
-def test_a_frame_that_found_no_room_leaves_first_the_next_time() -> None:
-    link, wire = greeted(), Wire()
+def test_a_frame_that_found_no_room_leaves_first_the_next_time(link, wire) -> None:
     post_note(link, 1)
     assert link.flush(lambda *_frame: False) == 0
     assert (link.outbox_messages, link.mail.size > 0) == (1, True)
@@ -476,8 +458,7 @@ def test_a_frame_that_found_no_room_leaves_first_the_next_time() -> None:
     assert (link.outbox_messages, link.mail.size) == (0, 0)
 
 
-def test_the_long_way_stays_the_only_one_while_somebody_waits_for_room() -> None:
-    link = greeted()
+def test_the_long_way_stays_the_only_one_while_somebody_waits_for_room(link) -> None:
     link.mail.waiters.append(None)
     post_note(link, 1)
     assert not tell(link, 2)
@@ -487,9 +468,7 @@ def test_the_long_way_stays_the_only_one_while_somebody_waits_for_room() -> None
     assert tell(link, 3)
 
 
-def test_the_short_way_never_brings_the_outbox_beyond_its_bound() -> None:
-    link = greeted()
-
+def test_the_short_way_never_brings_the_outbox_beyond_its_bound(link) -> None:
     for number in range(OUTBOX_MESSAGES):
         if not tell(link, number):
             assert not link.mail.full()
@@ -500,8 +479,7 @@ def test_the_short_way_never_brings_the_outbox_beyond_its_bound() -> None:
     assert not tell(link, OUTBOX_MESSAGES)
 
 
-def test_the_short_way_takes_no_more_bytes_into_a_frame_than_the_long_one() -> None:
-    link, wire = greeted(), Wire()
+def test_the_short_way_takes_no_more_bytes_into_a_frame_than_the_long_one(link, wire) -> None:
     post_note(link, 1)
 
     assert tell(link, 2, Note(body=bytes(FRAME_BYTES)))
@@ -512,8 +490,7 @@ def test_the_short_way_takes_no_more_bytes_into_a_frame_than_the_long_one() -> N
     assert [[letter.id for letter in frame.letters] for frame in wire.frames] == [[1, 2], [3]]
 
 
-def test_what_is_too_large_is_left_to_the_way_that_says_so() -> None:
-    link = greeted()
+def test_what_is_too_large_is_left_to_the_way_that_says_so(link) -> None:
     post_note(link, 1)
 
     assert not tell(link, 2, Note(body=bytes(MESSAGE_SIZE_MAX)))
@@ -523,8 +500,7 @@ def test_what_is_too_large_is_left_to_the_way_that_says_so() -> None:
 
 
 @pytest.mark.parametrize("lacking", [None, "mail", "bulk", "acknowledgement", "answer"])
-def test_a_goodbye_is_not_over_while_any_one_thing_is_lacking(lacking: str | None) -> None:
-    link = greeted()
+def test_a_goodbye_is_not_over_while_any_one_thing_is_lacking(link, lacking: str | None) -> None:
     link.say_bye(0)
     link.flush(Wire().send)
     link.hear_bye((int(lacking == "mail"), int(lacking == "bulk")))
@@ -536,8 +512,7 @@ def test_a_goodbye_is_not_over_while_any_one_thing_is_lacking(lacking: str | Non
 
 
 @pytest.mark.parametrize("lane", [MAIL, BULK])
-def test_a_goodbye_waits_for_the_messages_of_each_lane_and_names_their_last_frames(lane: int) -> None:
-    link, wire = greeted(), Wire()
+def test_a_goodbye_waits_for_the_messages_of_each_lane_and_names_their_last_frames(link, wire, lane: int) -> None:
     post(link, lane=lane)
     assert not link.say_bye(0)
     link.flush(wire.send)
@@ -551,8 +526,7 @@ def test_a_goodbye_waits_for_the_messages_of_each_lane_and_names_their_last_fram
 
 
 @pytest.mark.parametrize(("we", "they"), [(True, False), (False, True), (True, True)])
-def test_messages_in_flight_are_known_to_have_arrived_only_after_both_goodbyes(we: bool, they: bool) -> None:
-    link = greeted()
+def test_messages_in_flight_are_known_to_have_arrived_only_after_both_goodbyes(link, we: bool, they: bool) -> None:
     post(link, 3)
     link.flush(Wire().send)
     if we:
@@ -563,8 +537,7 @@ def test_messages_in_flight_are_known_to_have_arrived_only_after_both_goodbyes(w
     assert lost(link) == (0, 0 if we and they else 3)
 
 
-def test_a_full_process_acknowledges_control_at_once_and_the_rest_when_it_has_room() -> None:
-    link, wire = greeted(), Wire()
+def test_a_full_process_acknowledges_control_at_once_and_the_rest_when_it_has_room(link, wire) -> None:
     for lane in (CONTROL, MAIL, BULK):
         take(link, lane, 1, has_capacity=False)
     link.acknowledge(wire.send)
@@ -575,8 +548,7 @@ def test_a_full_process_acknowledges_control_at_once_and_the_rest_when_it_has_ro
     assert [frame.acknowledged for frame in wire.frames] == [(1, 0, 0), (1, 1, 1)]
 
 
-def test_renewing_an_outbox_drops_only_asks_without_time_and_keeps_order_and_bulk() -> None:
-    link, wire = greeted(), Wire()
+def test_renewing_an_outbox_drops_only_asks_without_time_and_keeps_order_and_bulk(link, wire) -> None:
     lane, left_ns = link.lanes[BULK], {1: 0, 2: 1, 4: -1, 5: 9}
     for number in range(1, 6):
         ask = (100, ()) if number in left_ns else None
@@ -593,8 +565,7 @@ def test_renewing_an_outbox_drops_only_asks_without_time_and_keeps_order_and_bul
 
 
 @pytest.mark.parametrize("target", ["t", "another"])
-def test_an_ask_on_the_short_way_is_known_to_have_left_and_to_have_arrived(target: str) -> None:
-    link = greeted()
+def test_an_ask_on_the_short_way_is_known_to_have_left_and_to_have_arrived(link, target: str) -> None:
     post_note(link, 1)
     assert link.tell(Note(), "t", "s", 2, 0, 0, 0, (100, ()))
     assert link.tell(Note(), target, "s", 3, 0, 0, 0, (100, ()))
@@ -659,8 +630,7 @@ def drained(link: PeerLink, now_ns: int = 0) -> list[str]:
 
 
 @pytest.mark.parametrize(("expired", "at_once", "later"), [([], [], 2), ([1], ["$abandon"], 2), ([2], [], 1)])
-def test_a_large_ask_that_has_begun_to_leave_is_abandoned_past_a_full_window(expired, at_once, later) -> None:
-    link, wire = greeted(), Wire()
+def test_a_large_ask_that_has_begun_to_leave_is_abandoned_past_a_full_window(link, wire, expired, at_once, later):
     lane = link.lanes[BULK]
     for number, ask in enumerate([(100, ()), (100, ()), None], 1):
         link.post(lane, "k", "t", "s", (number, 0, 0, 0), b"", ask, (bytes(9 << 20),))
@@ -685,8 +655,7 @@ def test_a_large_ask_that_has_begun_to_leave_is_abandoned_past_a_full_window(exp
         ([9 << 20], 6, []),
     ],
 )
-def test_a_late_answer_is_dropped_only_if_it_has_a_frame_of_its_own(sizes, now_ns, kinds) -> None:
-    link = greeted()
+def test_a_late_answer_is_dropped_only_if_it_has_a_frame_of_its_own(link, sizes, now_ns, kinds) -> None:
     for size in sizes:
         link.lanes[BULK].expire_answer(link.answer("$reply", "s", (1, 0, 0, 0), None, (bytes(size),)), 5)
 
@@ -708,8 +677,7 @@ def test_a_layout_travels_once_before_its_answers_and_both_sides_bound_it(monkey
     assert [*link.layouts] == ["a#1"] * fits
 
 
-def test_a_bundle_keeps_the_messages_before_it_and_closes_a_full_frame() -> None:
-    link, wire = greeted(), Wire()
+def test_a_bundle_keeps_the_messages_before_it_and_closes_a_full_frame(link, wire) -> None:
     post_note(link, 1)
     assert all(tell(link, number) for number in (2, 3))
     for number, size in ((4, FRAME_BYTES), (5, 1), (6, 1)):
@@ -720,9 +688,7 @@ def test_a_bundle_keeps_the_messages_before_it_and_closes_a_full_frame() -> None
 
 
 @pytest.mark.parametrize("kind", ["$goaway", "$welcome"])
-def test_an_answer_to_an_earlier_greeting_is_ignored_and_any_other_is_out_of_place(kind: str) -> None:
-    link = greeted()
-
+def test_an_answer_to_an_earlier_greeting_is_ignored_and_any_other_is_out_of_place(link, kind: str) -> None:
     assert [link.hear_answer("b#1#control#", kind, session, WELCOME, "", 0) for session in (0, 1, 2)] == [
         [],
         None,
@@ -737,3 +703,51 @@ def test_only_the_connections_of_an_open_link_have_a_session() -> None:
     assert [each for each in sources if has_session(links, each)] == sources[:2]
     assert [introduction(links, each) is None for each in "bcd"] == [False, True, True]
     assert [link.about(5_000_000)["silent_ms"] for link in links.values()] == [5, None]
+
+
+@pytest.mark.parametrize("excess", [-1, 0, 1])
+def test_the_bounds_of_outbox_and_window_are_exact(link, wire, excess: int) -> None:
+    def holding(messages: int, size: int) -> PeerLink:
+        link = greeted()
+        link.mail.keep(lanes.ClosedFrame(lanes.EMPTY, [], messages, size, 0, 0))
+        return link
+
+    assert holding(0, OUTBOX_BYTES + excess).mail.full() == (excess >= 0)
+    assert holding(OUTBOX_MESSAGES - FRAME_LETTERS + excess, 0).mail.has_capacity() == (excess <= 0)
+    assert holding(0, OUTBOX_BYTES - FRAME_BYTES - MESSAGE_SIZE_MAX + excess).mail.has_capacity() == (excess <= 0)
+    assert (take(link, MAIL, 1, links.WITHHELD_BYTES_MAX + excess, has_capacity=False) is None) == (excess <= 0)
+    link = holding(0, WINDOW_BYTES + excess)
+    post(link)
+    assert link.flush(wire.send) == (excess < 0)
+
+
+@pytest.mark.parametrize(
+    ("process", "runs", "state"), [("b", True, "greeting"), ("b", False, "closed"), ("@b", True, "open")]
+)
+def test_a_hello_of_an_older_session_is_greeted_back_but_a_client_is_welcomed(process, runs, state) -> None:
+    link = PeerLink(US, process, 1, session=2)
+    link.read_book(None, is_reachable=runs)
+
+    assert (bool(link.hear_hello("source", 1, 0)), link.ours) == (runs, state)
+    link.hear_hello("source", 2, 0)
+    assert (lost(link), link.is_over) == ((0, 0), link.is_client)
+
+
+@pytest.mark.parametrize("is_over", [False, True])
+def test_a_closed_link_forgets_its_protocol_and_takes_letters_only_if_it_may_open_again(link, is_over) -> None:
+    link.protocol = 5
+    link.close("it stops", is_over=is_over)
+    link.answer("$reply", "s", (1, 0, 0, 0), None, (bytes(9 << 20),))
+    post_note(link, 1)
+
+    assert link.lanes[BULK].has_large() == tell(link, 2) == (not is_over)
+    assert (large_unsent_bytes([link]), links.objection_to_large(link)) == (0, "")
+
+
+def test_answers_to_greetings_count_on_the_connections_of_both_sides() -> None:
+    link = PeerLink(US, "b", 1)
+    link.hear_hello("b#1#control#x", 1, 0)
+
+    assert link.hear_answer("b#1#control#x", "$welcome", 0, msgspec.structs.replace(WELCOME, life=7), "", 0) == []
+    assert link.hear_answer("b#1#control#", "$welcome", 1, WELCOME, "", 0) == [links.SessionBegun(is_open=True)]
+    assert link.hear_answer("b#1#control#x", "$forgotten", 0, None, "", 0)[0].because == "b lost its connection to us"

@@ -9,7 +9,7 @@ from zactor.clients.subscriptions import _holder_of
 from zactor.kernel.formats.wire import FRAME_BYTES
 from zactor.kernel.topics.missed import MissedCount, PublishedSoFar, count_matching
 from zactor.sim.virtual import Virtual
-from zactor.topics import Interest, Keep
+from zactor.topics import PATTERN_LENGTH_MAX, Interest, Keep
 
 
 class Listening:
@@ -24,7 +24,8 @@ class Listening:
         self.cell = self.client.life.add("@client/1", _holder_of(Reading), mailbox_size=100_000).cell
         self.cell.linked = None  # it is no node, and never starts
         self.feed = self.client.subscribing.subscribe(self.cell, "sensor", (Interest(key=key, message="Reading"),))
-        self.feed.news = lambda: None
+        self.announced: list[int] = []
+        self.feed.news = lambda: self.announced.append(len(self.cell.mailbox))
         self.virtual.run(1)
 
     def start(self, kernel) -> None:
@@ -174,6 +175,7 @@ def test_beyond_its_bytes_only_an_empty_mailbox_takes_messages(monkeypatch, limi
     listening.emit(3, ("a",))
 
     assert (listening.counts(), listening.feed.refusal) == ((came, 5 - came, True), "")
+    assert listening.announced[-1] == came
 
 
 def test_a_client_is_told_of_a_message_that_does_not_fit_its_class():
@@ -192,3 +194,14 @@ def test_only_the_topics_and_classes_of_a_subscription_count_for_it(topic, count
     counts = {("old", Reading): {"a": 1, None: 2}, ("new", Reading): {"a": 4, "b": 8}, ("new", Emit): {None: 16}}
 
     assert count_matching(counts, (Interest(topic, "a*", "Reading"),)) == counted
+
+
+@pytest.mark.parametrize("key", [5, [5], "k" * PATTERN_LENGTH_MAX], ids=["number", "list", "longest"])
+def test_the_last_key_that_is_counted_apart_may_be_long_or_no_text(monkeypatch, key):
+    monkeypatch.setattr("zactor.kernel.topics.publishing.KEYS_MAX", 3)
+    listening = Listening()
+    listening.cut()
+    listening.emit(2, (key, "a"))
+    listening.reconnect()
+
+    assert listening.counts() == (0, 2, True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -52,7 +53,7 @@ def test_a_sign_of_a_busy_process_counts_only_from_that_process_and_for_a_while(
     assert (peer(front).heard_ns > heard_ns) == is_heard
     virtual.run(seconds=0.99 * VALID_NS / 1e9)
     assert front.peers.busy.causes() == ({"back": "a slow handler"} if is_kept else {})
-    virtual.run(seconds=0.02 * VALID_NS / 1e9)
+    virtual.run(seconds=0.01 * VALID_NS / 1e9)
     assert front.peers.busy.causes() == {}
 
 
@@ -143,3 +144,26 @@ def test_links_are_made_when_needed_and_listed_as_their_processes_became_known(p
         peers.link_with(name)
 
     assert [link.process for link in peers.links_in_order()] == ["b", "gone", "a", "late"]
+
+
+@pytest.mark.parametrize(("busy_ns", "is_disk", "keeps"), [(4, False, True), (5, False, False), (4, True, False)])
+def test_a_busy_process_keeps_its_shards_until_it_hangs_unless_its_disk_is_the_cause(busy_ns, is_disk, keeps) -> None:
+    _, front, _, _ = two()
+    front.cells["near"].sharding = SimpleNamespace(hung_after_ns=5)
+    front.routing.instances = lambda _node: ["near", "far"]
+
+    sign = greeting(0, BUSY, BusySign("", "slow", keeps))
+    assert front.peers.busy.frames("slow", busy_ns, is_disk=is_disk) == {"back": sign}
+
+
+def test_an_outbox_that_has_room_again_is_for_the_senders_that_wait(monkeypatch) -> None:
+    virtual, front, back, outside = two()
+    peer(front).hold()
+    for bound in (0, 9):
+        monkeypatch.setattr("zactor.kernel.connections.lane.OUTBOX_MESSAGES", bound)
+        outside.send(outside.to("far"), Item(number=bound))
+    assert len(peer(front).mail.waiters) == 2
+
+    front.peers.writable("back")
+    virtual.run()
+    assert received(back) == [0, 9]

@@ -16,7 +16,7 @@ from tests.kernel.fake_network import Cables
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ConnectionLost
-from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame
+from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame, greeting
 from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.formats.wire import BULK, CONTROL, MAIL, PROTOCOLS, ConnectionRoute, Frame, decode_frame
 from zactor.kernel.scheduler import Kernel
@@ -106,6 +106,11 @@ def agree(*kernels: Kernel) -> int:
     return int(session)
 
 
+def assert_talk_in_session(session: int, virtual: Virtual, outside: Any, *kernels: Kernel) -> None:
+    assert agree(*kernels) == session
+    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+
+
 def letter(number: int) -> bytes:
     batch = FrameBuilder()
     batch.add(Item.wire, "far", "near", number, 0, 0, 0, Item(number=number))
@@ -127,8 +132,7 @@ def test_a_gap_is_never_delivered_and_ends_the_session(ahead: int) -> None:
 
     assert back.peers.rejections == {"frame out of place": 1}
     assert received(back) == []
-    assert agree(front, back) == 2
-    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+    assert_talk_in_session(2, virtual, outside, front, back)
     lost = [fields for _, _, event, fields in virtual.logs if event == "peer_lost" and fields["peer"] == "front"]
     assert [fields["because"] for fields in lost] == ["frames from front were lost on the way"]
 
@@ -143,8 +147,7 @@ def test_a_replayed_frame_is_counted_and_the_session_goes_on() -> None:
 
     assert back.peers.rejections == {"frame out of place": last}
     assert received(back) == []
-    assert agree(front, back) == 1
-    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+    assert_talk_in_session(1, virtual, outside, front, back)
 
 
 @pytest.mark.parametrize("lane", ["mail", "control", "bulk"])
@@ -214,8 +217,7 @@ def test_one_side_loses_the_other_and_both_go_on_in_a_new_session() -> None:
         lose((front, back)[loser])
         virtual.run()
 
-        assert agree(front, back) == 2
-        assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+        assert_talk_in_session(2, virtual, outside, front, back)
         assert front.peers.rejections == back.peers.rejections == {}
 
 
@@ -226,8 +228,7 @@ def test_both_sides_lose_each_other_at_once() -> None:
     lose(back)
     virtual.run()
 
-    assert agree(front, back) == 2
-    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+    assert_talk_in_session(2, virtual, outside, front, back)
 
 
 @pytest.mark.parametrize("apart_ns", [1, LATENCY_NS // 2, LATENCY_NS, LATENCY_NS + 1, 2 * LATENCY_NS, 3 * LATENCY_NS])
@@ -256,8 +257,7 @@ def test_the_higher_of_two_sessions_holds_however_far_they_are_apart(times: tupl
         lose(kernel)
     virtual.run()
 
-    assert agree(front, back) == 2 + max(times)
-    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+    assert_talk_in_session(2 + max(times), virtual, outside, front, back)
 
 
 def test_a_greeting_of_a_higher_session_is_answered_in_it_though_ours_is_under_way() -> None:
@@ -380,7 +380,7 @@ def test_an_ask_before_the_first_greeting_was_never_sent() -> None:
     with pytest.raises(ConnectionLost, match="back has ended") as caught:
         virtual.result(wait)
     assert not caught.value.sent
-    assert front.peers.lost_messages == {}
+    assert (front.peers.lost_messages, front.peers.warned_of, front.dead) == ({}, set(), {"peer lost": 1})
 
 
 def test_an_ask_of_an_older_session_does_not_make_a_newer_one_sent() -> None:
@@ -542,39 +542,19 @@ class Answers:
         texts = []
         for _, each in self.frames:
             assert each.names[0] == "$goaway"
-            because, superseded = decode(each)
-            texts.append((because, superseded))
+            texts.append(msgspec.msgpack.decode(each.letters[0].body, type=tuple[str, bool]))
         return texts
 
 
-def decode(each: Frame) -> tuple[str, bool]:
-    because, superseded = msgspec.msgpack.decode(each.letters[0].body, type=tuple[str, bool])
-    return because, superseded
-
-
 @pytest.mark.parametrize(
-    ("wrong", "because", "reason"),
+    ("wrong", "what"),
     [
-        (
-            {"key": "secret"},
-            "this is back of topology run virtual; the HELLO has another secret",
-            "wrong HELLO",
-        ),
-        (
-            {"run": "older"},
-            "this is back of topology run virtual; the HELLO was for 'back' of topology run 'older'",
-            "wrong HELLO",
-        ),
-        (
-            {"expected": "front"},
-            "this is back of topology run virtual; the HELLO was for 'front' of topology run 'virtual'",
-            "wrong HELLO",
-        ),
+        ({"key": "secret"}, "has another secret"),
+        ({"run": "older"}, "was for 'back' of topology run 'older'"),
+        ({"expected": "front"}, "was for 'front' of topology run 'virtual'"),
     ],
 )
-def test_a_hello_with_something_wrong_is_refused_with_a_text_that_says_what(
-    wrong: dict[str, str], because: str, reason: str
-) -> None:
+def test_a_hello_with_something_wrong_is_refused_with_a_text_that_says_what(wrong: dict[str, str], what: str) -> None:
     virtual, _, back, _ = two()
     answers = Answers(back)
     client = RawClient(virtual, back)
@@ -582,9 +562,10 @@ def test_a_hello_with_something_wrong_is_refused_with_a_text_that_says_what(
     assert not client.hello(**wrong)
     virtual.run()
 
-    assert answers.goaways() == [(because, False)]
+    because = f"this is back of topology run virtual; the HELLO {what}"
+    assert (answers.goaways(), client.letters()) == ([(because, False)], [("$goaway", 0, [because, False])])
     assert [to for to, _ in answers.frames] == [client.source()]
-    assert back.peers.rejections[reason] == 1
+    assert back.peers.rejections == {"wrong HELLO": 1}
     assert "@raw" not in back.peers.links
 
 
@@ -594,12 +575,13 @@ def test_a_process_that_the_next_book_does_not_have_either_is_told_so() -> None:
     intruder = RawClient(virtual, back, "intruder")
 
     assert intruder.hello()  # our book may be on its way
-    assert answers.goaways() == []
+    intruder.letter(Item.wire, "far", (1,))
+    assert (answers.goaways(), back.peers.rejections) == ([], {"not introduced": 1})
     del virtual.processes["intruder"]
     virtual.publish()
 
     assert answers.goaways() == [("intruder is not in the address book of back", False)]
-    assert back.peers.rejections["unknown process"] == 1
+    assert back.peers.rejections == {"not introduced": 1, "unknown process": 1}
     assert "intruder" not in back.peers.links
 
 
@@ -633,7 +615,10 @@ def test_a_stop_is_a_reason_to_refuse() -> None:
 
     assert not RawClient(virtual, back).hello()
 
-    assert answers.goaways() == [("back stops", False)]
+    assert back.receive(stranger(token="virtual"), hello(1))  # the goodbye still needs this session
+    virtual.run()
+    assert not back.receive(stranger(), hello(9))
+    assert answers.goaways() == [("back stops", False)] * 2
 
 
 def test_who_was_refused_says_why_to_those_who_ask() -> None:
@@ -681,9 +666,7 @@ def stranger(name: str = "front", token: str = "stolen", lane: int = CONTROL) ->
 
 
 def hello(session: int, key: str = "") -> bytes:
-    batch = FrameBuilder()
-    batch.add("$hello", "", "", 0, 0, 0, 0, ("virtual", key, "front", 1, "back", PROTOCOLS))
-    return frame(session, 0, (0, 0, 0), batch.close())
+    return greeting(session, "$hello", ("virtual", key, "front", 1, "back", PROTOCOLS))
 
 
 def test_nobody_takes_the_place_of_a_member_by_another_connection() -> None:
@@ -697,8 +680,7 @@ def test_nobody_takes_the_place_of_a_member_by_another_connection() -> None:
     assert back.peers.rejections["false name"] == 1
     assert back.peers.rejections["not introduced"] == 3
     assert received(back) == []
-    assert agree(front, back) == 1
-    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+    assert_talk_in_session(1, virtual, outside, front, back)
 
 
 def test_without_the_key_nobody_begins_a_new_session_for_a_member() -> None:
@@ -708,8 +690,7 @@ def test_without_the_key_nobody_begins_a_new_session_for_a_member() -> None:
     virtual.run()
 
     assert back.peers.rejections["wrong HELLO"] == 1
-    assert agree(front, back) == 1
-    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+    assert_talk_in_session(1, virtual, outside, front, back)
 
 
 @pytest.mark.parametrize("token", ["stolen", "virtual"])
@@ -718,15 +699,12 @@ def test_nobody_forges_a_goaway(token: str) -> None:
     virtual, front, back, outside = two()
     lose(back)
     assert peer(back).ours == "greeting"
-    batch = FrameBuilder()
-    batch.add("$goaway", "", "", 0, 0, 0, 0, ("go", True))
 
-    assert not back.receive(stranger(token=token), frame(peer(back).session, 0, (0, 0, 0), batch.close()))
+    assert not back.receive(stranger(token=token), greeting(peer(back).session, "$goaway", ("go", True)))
     virtual.run()
 
     assert back.fatal is None
-    assert agree(front, back) == 2
-    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+    assert_talk_in_session(2, virtual, outside, front, back)
 
 
 def test_a_client_that_was_lost_and_greets_again_in_its_old_session_begins_a_new_one() -> None:
@@ -751,10 +729,8 @@ def test_nobody_forges_a_welcome_without_the_key(body: Any) -> None:
     virtual, front, back, _ = two()
     back.peers.us.secret = front.peers.us.secret = "secret"
     lose(back)
-    batch = FrameBuilder()
-    batch.add("$welcome", "", "", 0, 0, 0, 0, body)
 
-    assert not back.receive(stranger(), frame(peer(back).session, 0, (0, 0, 0), batch.close()))
+    assert not back.receive(stranger(), greeting(peer(back).session, "$welcome", body))
 
     assert peer(back).ours == "greeting"
     assert back.peers.rejections.total() == 1
@@ -765,9 +741,6 @@ def test_nobody_forges_a_welcome_without_the_key(body: Any) -> None:
 @pytest.mark.parametrize("kind", ["$welcome", "$goaway", "$forgotten"])
 def test_greetings_out_of_place_are_counted_and_change_nothing(kind: str) -> None:
     virtual, front, back, outside = two()
-    batch = FrameBuilder()
-    batch.add(kind, "", "", 0, 0, 0, 0, None)
-    greeting = batch.close()
     sources = [
         stranger(),
         stranger("nobody"),
@@ -778,12 +751,11 @@ def test_greetings_out_of_place_are_counted_and_change_nothing(kind: str) -> Non
 
     for source in sources:
         for session in (0, 1, 2):
-            assert not back.receive(source, frame(session, 0, (0, 0, 0), greeting))
+            assert not back.receive(source, greeting(session, kind, None))
     virtual.run()
 
     assert back.peers.rejections == {"frame out of place": 3 * len(sources)}
-    assert agree(front, back) == 1
-    assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
+    assert_talk_in_session(1, virtual, outside, front, back)
 
 
 def test_a_flood_of_hellos_leaves_members_and_memory_alone() -> None:
@@ -792,11 +764,9 @@ def test_a_flood_of_hellos_leaves_members_and_memory_alone() -> None:
 
     for number in range(2000):
         name = f"intruder{number}"
-        batch = FrameBuilder()
-        batch.add("$hello", "", "", 0, 0, 0, 0, ("virtual", "", name, 1, "back", PROTOCOLS))
-        back.receive(f"{name}#1#control#x", frame(1, 0, (0, 0, 0), batch.close()))
+        back.receive(f"{name}#1#control#x", greeting(1, "$hello", ("virtual", "", name, 1, "back", PROTOCOLS)))
     virtual.run()
 
-    assert back.peers.links == peers
+    assert (back.peers.links, back.peers.rejections) == (peers, {"unknown process": 1000})
     assert len(back.peers.sources) <= 3
     assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8

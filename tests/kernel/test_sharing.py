@@ -149,6 +149,11 @@ class World:
         self.virtual.run()
 
 
+@pytest.fixture
+def world() -> World:
+    return World()
+
+
 def filled(value: int, size: int = MIB) -> Frame:
     return Frame(pixels=np.full(size, value, np.uint8))
 
@@ -163,8 +168,7 @@ def descriptors() -> int:
 
 # --- one copy
 @pytest.mark.parametrize("shape", SHAPES)
-def test_a_large_message_arrives_through_a_block_which_is_used_again(shape: str) -> None:
-    world = World()
+def test_a_large_message_arrives_through_a_block_which_is_used_again(world, shape: str) -> None:
     expected = digest(SHAPES[shape](array_of(LARGE)))
 
     for _ in range(2):
@@ -188,10 +192,12 @@ def test_bulk_stays_bytes_and_holds_no_block(monkeypatch: pytest.MonkeyPatch) ->
     for size in (2 * MIB - 1, 2 * MIB, 3 * MIB + 1):  # only the second is worth a block
         world.ask("keeper", Blob(content=bytes(size)))
     assert world.memories["keeper"].socket_bytes == 5 * MIB
+    for size in (MIB // 2 - 1, MIB // 2):  # the same for arrays
+        world.ask("keeper", filled(1, size))
+    assert world.memories["keeper"].socket_bytes == 5.5 * MIB - 1
 
 
-def test_answers_are_shared_too() -> None:
-    world = World()
+def test_answers_are_shared_too(world) -> None:
     world.ask("keeper", GetArray(size=MIB))
     world.memories["front"].socket_bytes = 0
 
@@ -259,8 +265,7 @@ def test_both_sides_replay_a_shared_message() -> None:
         lambda array: np.lib.stride_tricks.sliding_window_view(array, 2)[0],
     ],
 )
-def test_any_view_keeps_its_block(part: Callable[[np.ndarray], Any]) -> None:
-    world = World()
+def test_any_view_keeps_its_block(world, part: Callable[[np.ndarray], Any]) -> None:
     world.ask("keeper", filled(7))
     kept = part(world.take().pixels)
 
@@ -270,8 +275,7 @@ def test_any_view_keeps_its_block(part: Callable[[np.ndarray], Any]) -> None:
     assert blocks_in(world.pool) == 2
 
 
-def test_a_block_that_another_thread_drops_comes_back() -> None:
-    world = World()
+def test_a_block_that_another_thread_drops_comes_back(world) -> None:
     world.ask("keeper", filled(7))
     kept = [world.take()]
 
@@ -285,8 +289,7 @@ def test_a_block_that_another_thread_drops_comes_back() -> None:
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_fork_gives_up_all_that_its_process_holds() -> None:
-    world = World()
+def test_a_fork_gives_up_all_that_its_process_holds(world) -> None:
     world.ask("keeper", filled(7))
     kept = world.take().pixels
     reading, writing = os.pipe()
@@ -307,8 +310,7 @@ def test_a_fork_gives_up_all_that_its_process_holds() -> None:
 
 
 @pytest.mark.parametrize("loser", ["front", "keeper"])
-def test_the_blocks_of_a_lost_session_are_given_up(loser: str) -> None:
-    world = World()
+def test_the_blocks_of_a_lost_session_are_given_up(world, loser: str) -> None:
     world.ask("keeper", filled(7))
     kept = world.take().pixels
 
@@ -322,8 +324,7 @@ def test_the_blocks_of_a_lost_session_are_given_up(loser: str) -> None:
     assert world.memories["keeper"].socket_bytes == 0
 
 
-def test_a_cancelled_ask_returns_its_block() -> None:
-    world = World()
+def test_a_cancelled_ask_returns_its_block(world) -> None:
     first, second = (world.outside.ask(world.outside.to("keeper"), filled(number, LARGE)) for number in (1, 2))
 
     world.outside.cancel(second)
@@ -403,8 +404,7 @@ def test_a_mapping_begins_at_a_huge_page_and_leaves_no_addresses_behind() -> Non
     assert reserved_bytes() - before < 4 * MIB
 
 
-def test_a_block_that_nobody_writes_is_mapped_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World()
+def test_a_block_that_nobody_writes_is_mapped_once(world, monkeypatch: pytest.MonkeyPatch) -> None:
     world.churn(1)
     attach = shared_memory.attach
     attached = []
@@ -432,8 +432,7 @@ def test_two_letters_in_one_block_see_nothing_of_each_other() -> None:
     assert [view[1000] for view in (block.view, *views)] == [0, 1, 2, 3, 4]
 
 
-def test_a_block_that_is_mapped_needs_no_further_descriptor_unless_it_was_written() -> None:
-    world = World()
+def test_a_block_that_is_mapped_needs_no_further_descriptor_unless_it_was_written(world) -> None:
     world.churn(1)
     world.memories["keeper"].drops = True
 
@@ -467,8 +466,7 @@ def test_subscribers_in_one_process_share_no_bytes(size: int, readers: tuple[str
     assert got(kernel, "reader")[0].blobs[0] == noise(size)
 
 
-def test_the_only_receiver_in_a_process_reads_the_block_itself() -> None:
-    world = World()
+def test_the_only_receiver_in_a_process_reads_the_block_itself(world) -> None:
     world.subscribe()
     world.ask("keeper", GetArray(size=MIB))
 
@@ -480,8 +478,7 @@ def test_the_only_receiver_in_a_process_reads_the_block_itself() -> None:
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_forked_child_and_its_parent_see_no_write_of_each_other() -> None:
-    world = World()
+def test_a_forked_child_and_its_parent_see_no_write_of_each_other(world) -> None:
     world.ask("keeper", filled(7))
     kept = world.take().pixels
     scribble(kept, [0])
@@ -547,8 +544,7 @@ def test_a_container_gives_the_pool_an_eighth_of_its_memory(tmp_path: Path, monk
     assert [pool.lend(["a"], MIB) is not None for _ in range(3)] == [True, True, False]
 
 
-def test_memory_that_the_system_refuses_costs_no_message() -> None:
-    world = World()
+def test_memory_that_the_system_refuses_costs_no_message(world) -> None:
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     assert signal.getsignal(signal.SIGXFSZ) == signal.SIG_IGN
 
@@ -625,8 +621,7 @@ def test_a_way_that_drops_descriptors_carries_all_by_the_socket() -> None:
     assert (world.pool.size, world.kernels["keeper"].peers.rejections) == (0, {})
 
 
-def test_a_descriptor_that_gets_lost_later_is_an_error_and_the_next_session_takes_the_socket() -> None:
-    world = World()
+def test_a_descriptor_that_gets_lost_later_is_an_error_and_the_next_session_takes_the_socket(world) -> None:
     world.memories["keeper"].drops = True
 
     with pytest.raises(ConnectionLost):
@@ -636,7 +631,9 @@ def test_a_descriptor_that_gets_lost_later_is_an_error_and_the_next_session_take
     assert [world.ask("keeper", filled(number)) for number in range(3)] == [digest(filled(n)) for n in range(3)]
 
 
-@pytest.mark.parametrize(("client", "is_shared"), [("plain", True), ("with a key", False), ("older", False)])
+@pytest.mark.parametrize(
+    ("client", "is_shared"), [("plain", True), ("with a key", False), ("older", False), ("far", False)]
+)
 def test_a_client_with_a_key_and_an_older_one_get_no_block(
     client: str, is_shared: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -647,6 +644,7 @@ def test_a_client_with_a_key_and_an_older_one_get_no_block(
     memory.remembers = True
     if client == "older":
         kernel.peers.us.protocols = (3, 5)
+    world.memories["keeper"].reaches = lambda _process: client != "far"
     world.virtual.publish()
     outside: Any = world.virtual.outside("@client")
     world.virtual.result(outside.ask(outside.to("keeper"), GetArray(size=8)))
@@ -660,8 +658,7 @@ def test_a_client_with_a_key_and_an_older_one_get_no_block(
 
 
 @pytest.mark.parametrize("body", [None, SharedHead(bytes(16), [1], [0], b"x"), SharedHead(bytes(17))])
-def test_a_bad_shared_letter_ends_its_session_alone(body: Any) -> None:
-    world = World()
+def test_a_bad_shared_letter_ends_its_session_alone(world, body: Any) -> None:
     program = welcomed_client(world.virtual, world.kernels["keeper"])
 
     program.letter(SHARED, "", body, lane=BULK)

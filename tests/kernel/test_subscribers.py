@@ -193,3 +193,22 @@ def test_a_subscriber_that_only_the_topology_has_named_counts_and_keeps_its_inte
     world.virtual.run(seconds=1)
 
     assert [kernel.publishing.forget(process) for process in "rqq"] == [{}, {"ear": 2}, {}]
+
+
+@pytest.mark.parametrize(("process", "left"), [("q", []), ("another", ["ear"])])
+def test_only_the_present_process_of_a_subscriber_ends_its_subscription(process: str, left: list[str]) -> None:
+    world = World().add("ear", "q").start(ear="*")
+    world.kernels["p"].publishing.subscribe("sensor", "ear", process, *ALL)
+    world.kernels["q"].life.stop("ear")
+    world.virtual.run(seconds=1)
+
+    assert [*world.kernels["p"].publishing.subscribers_of("sensor")] == left
+
+
+@pytest.mark.parametrize("event", [lambda link: link.say_bye(0), lambda link: link.close("it is gone")])
+def test_a_subscription_waits_while_its_publisher_is_unknown_or_cannot_be_told(event) -> None:
+    kernel = World().add("ear", "q").start(ear="*").kernels["q"]
+    event(kernel.peers.links["p"])
+
+    for publisher in ("sensor", "@gone/1"):
+        assert kernel.subscribing.subscribe(kernel.cells["ear"], publisher, (Interest(),)).process == ""
