@@ -194,6 +194,7 @@ class Closing:
 
 
 OUTSIDE = [{}.keys(), functools.partial(print), itertools.count(), asyncio.Queue(), lambda sent=MAILER: sent]
+MAILERS = {number: Mailer() for number in range(1000)}
 
 
 @pytest.mark.parametrize(
@@ -213,7 +214,7 @@ def test_each_attempt_gets_a_copy_of_data_and_all_else_itself(virtual, runs, mak
         raise ConnectionError
 
     async def run(self, go):
-        made = make(self) or OUTSIDE
+        made = make(self) or [*OUTSIDE, MAILERS[0]]
         await self.step(compare, made, list(map(id, made)), retries=1, pause_s=0)
 
     runs.begin(run)
@@ -257,11 +258,12 @@ def test_an_iterator_that_can_be_copied_is_whole_for_each_attempt(runs, make):
     assert totals == [2, 2]
 
 
-@pytest.mark.parametrize("kind", ["generator", "map", "TextIOWrapper"])
+@pytest.mark.parametrize("kind", ["generator", "map", "TextIOWrapper", "repeat"])
 def test_an_argument_that_is_used_up_parks_the_run_before_the_next_attempt(virtual, runs, kind):
     async def run(self, go):
         rows = (each for each in "12")
         given = {"map": map(int, rows), "TextIOWrapper": io.TextIOWrapper(io.BytesIO(b"1\n2\n"))}
+        given["repeat"] = itertools.repeat(1, 2)
         await self.step(upload, "a", given.get(kind, rows), retries=3)
 
     runs.begin(run, then_s=60)
@@ -272,13 +274,13 @@ def test_an_argument_that_is_used_up_parks_the_run_before_the_next_attempt(virtu
 
 
 def test_a_generator_that_an_attempt_has_not_touched_goes_to_the_next_one_and_is_empty_afterwards(runs):
-    def first_of(rows):
+    def first_of(rows, _unread_file):
         totals.append(0)
         return 1 // (len(totals) - 1) * next(rows)
 
     async def run(self):
         rows = (each for each in "abc")
-        return await self.step(first_of, rows, retries=1), list(rows)
+        return await self.step(first_of, rows, io.BufferedReader(io.BytesIO()), retries=1), list(rows)
 
     assert after_a_crash(runs, run) == ("a", [])
 

@@ -6,6 +6,7 @@ import asyncio
 import importlib
 import sys
 import textwrap
+import types
 
 import pytest
 
@@ -17,6 +18,7 @@ from zactor.stateful.workflows.loop.driven import DrivenLoop
 HEAD = """
 import asyncio, os, random, time, uuid
 from zactor import *
+from dataclasses import dataclass, field
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Go, Note, Reject, Reserve
 class Lines(Stream[str]): ...
@@ -54,6 +56,9 @@ def module_of(tmp_path, monkeypatch):
         ("run = 1", "^Flow.run must have the form"),
         ("checkpoint = 1", "flow.py:.*Flow has checkpoint"),
         ("@on\n    def peek(self, message: GetStatus) -> RunStatus: ...", "already uses GetStatus"),
+        ("@on\n    async def peek(self, message: Reserve) -> int: ...", "write a plain `@on def`"),
+        ("_seen: list = field(default_factory=list)\nclass Heir(dataclass(Flow)): ...", "_seen has a default"),
+        ("seen: list = field(default_factory=list, init=False)\nclass Heir(dataclass(Flow)): ...", "never calls"),
         ("def sleep(self): ...", "defines sleep, but a workflow reserves this name"),
         ("first: int = 1", "defines first, but a workflow reserves this name"),
     ],
@@ -160,8 +165,8 @@ def test_check_finds_a_run_that_looks_at_files_or_calls_a_service_itself(module_
     assert found == ["os.path.exists", "pathlib.Path.is_file", "urllib.request.urlopen", "sqlite3.connect"]
 
 
-async def awaits_asyncio(self, go):
-    await asyncio.to_thread(print)
+async def throw(error):
+    raise error
 
 
 async def returns_a_socket(self, go):
@@ -180,7 +185,7 @@ async def forgets_a_step_that_fails(self, go):
 @pytest.mark.parametrize(
     ("run", "text"),
     [
-        (awaits_asyncio, "give the function to self.step"),
+        (lambda self, go: asyncio.to_thread(print), "give the function to self.step"),
         (returns_a_socket, "the result of Scripted.run cannot be stored"),
         (tells_a_wrong_field, "Note.text"),
         (forgets_a_step_that_fails, "ValueError: invalid literal"),
@@ -212,11 +217,15 @@ async def forgets_a_step_that_fails(self, go):
         (lambda self, go: self.after(1, Go()), "has no timers"),
         (lambda self, go: self.continue_as_new(Approve()), "takes a Go, not a Approve"),
         (lambda self, go: self.step(lambda: self.tell(self.other, Go())), "a step cannot call the workflow's"),
-        (lambda self, go: (each for each in ()).throw(BaseException()), "the run raised BaseException"),
+        (lambda self, go: throw(BaseException()), "the run raised BaseException"),
         (lambda self, go: asyncio.gather(*asyncio.as_completed([self.sleep(1), asyncio.gather()])), "tasks first"),
         (lambda self, go: asyncio.get_running_loop().call_exception_handler({"exception": OSError("own")}), "own"),
         (lambda self, go: asyncio.sleep(1, (loop := asyncio.get_running_loop()).call_soon(loop.stop)), "of its own"),
         (lambda self, go: go.missing, "has no attribute 'missing'."),
+        (lambda self, go: types.coroutine(lambda: (yield 1))(), "int of another event loop"),
+        (lambda self, go: throw(ExceptionGroup("without tasks", [Refused()])), "ExceptionGroup"),
+        (lambda self, go: throw(RuntimeError("it is bound to a different event loop")), "give none to a step"),
+        (lambda self, go: self.gather(asyncio.gather(), self.step(asyncio.Queue().put, 1)), "gets the run's Queue"),
         (lambda self, go: sys.exit(3), "SystemExit: 3"),
     ],
 )

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 
 import pytest
 
 from tests.stateful.workflows.kinds import Approve, Go, Note, calls, charge
-from zactor import Actor, ActorFailed, Attempt, Cancelled, CancelRun, Failure, GetResult, Message, Ref, on
+from zactor import Actor, ActorFailed, Attempt, CancelRun, Failure, GetResult, Message, Ref, on
 from zactor.sim.virtual import VirtualWorld
 from zactor.stateful.durable import step_runner
 from zactor.stateful.durable.step_jobs import StepEnded
@@ -31,7 +30,7 @@ async def notes_after_approval(self, go):
     return [(await self.receive(Note)).text for _ in range(go.number)]
 
 
-@pytest.mark.parametrize("bound", [("SIGNALS_MAX", 2), ("SIGNALS_SIZE_MAX", 2500)], ids=str)
+@pytest.mark.parametrize("bound", [("SIGNALS_MAX", 2), ("SIGNALS_SIZE_MAX", 2 * len(dumps(Note(text="a" * 1000))))])
 def test_a_run_with_too_many_signals_refuses_all_but_the_one_for_which_it_waits(runs, monkeypatch, bound):
     monkeypatch.setattr(driver, *bound)
     monkeypatch.setattr(driver, "SHORT_TURNS", 1)
@@ -123,22 +122,6 @@ def test_first_of_many_gives_each_result_once_in_the_order_of_their_ends(runs):
     runs.crash()
 
     assert runs.result(within=20) == sorted(seconds)
-
-
-def test_the_error_of_a_loser_of_first_is_not_lost_and_gather_takes_one_step_twice(runs):
-    async def script(self, go):
-        async def loser():
-            with contextlib.suppress(Cancelled):
-                await self.sleep(9)
-            raise KeyError
-
-        try:
-            await self.first(self.sleep(0.1), loser())
-        except KeyError:
-            step = self.step(charge, 1)
-            return await self.gather(step, step)
-
-    assert (runs.finish(script), len(calls)) == (["receipt-1"] * 2, 1)
 
 
 class Wait(Message[list[str]]):

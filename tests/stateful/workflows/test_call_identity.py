@@ -70,9 +70,11 @@ def test_a_rename_is_suggested_only_if_one_name_is_gone_and_another_has_come():
     ]:
         commands = [RunCommand(sort, name, "", "", function=name) for name in (old, new)]
         assert advice_on_renames(*commands).partition(",")[0].partition(":")[0] == advice
+    older = RunCommand(STEP, "old", "", "")  # an older history has no modules
+    assert 'was="a.old"' in advice_on_renames(older, RunCommand(STEP, "new", "", "", function="a."))
 
 
-class Services:
+class Services(Scripted):
     hotels = object()
 
 
@@ -82,5 +84,6 @@ CLIENTS = SimpleNamespace(by_key={"eu": object(), 0.5: object()}, few=[object(),
 def test_a_client_is_known_by_its_name_or_by_its_place_in_a_small_container():
     around = RunSurroundings(object.__new__(Scripted))
     assert around.names_of_global(Services.hotels) == ("Services.hotels",)
+    assert RunSurroundings(object.__new__(Services)).names_of_global(Services.hotels) == ("Services.hotels", "hotels")
     places = map(around.places_of, [*CLIENTS.by_key.values(), CLIENTS.few[0], CLIENTS.many[0]])
     assert list(places) == [("CLIENTS.by_key['eu']",), (), ("CLIENTS.few[0]",), ()]

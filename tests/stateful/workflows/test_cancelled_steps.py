@@ -6,40 +6,33 @@ import contextlib
 import pytest
 
 from tests.stateful.workflows.agents.talks import with_resets_applied
-from tests.stateful.workflows.kinds import Approve, Go
+from tests.stateful.workflows.kinds import Approve, Go, calls
 from zactor import Attempt, Cancelled, Ref, Refused, StepCancelled, start_of
-
-seen: list[str] = []
-
-
-@pytest.fixture(autouse=True)
-def _nothing_seen():
-    seen.clear()
 
 
 async def gives_up(attempt: Attempt) -> str:
-    seen.append("began")
+    calls.append("began")
     await attempt.emit("so far")
     await attempt.interrupted()
     await asyncio.sleep(2)
-    seen.append("gave up")
+    calls.append("gave up")
     attempt.check()
 
 
 async def finishes(attempt: Attempt) -> str:
-    seen.append("began")
+    calls.append("began")
     await asyncio.sleep(3)
     return f"booked, told: {attempt.is_cancelled}"
 
 
 async def fails(attempt: Attempt) -> str:
-    seen.append("began")
+    calls.append("began")
     await asyncio.sleep(3)
     raise OSError("down")
 
 
 async def fails_at_once() -> str:
-    seen.append("began")
+    calls.append("began")
     raise OSError("down")
 
 
@@ -79,7 +72,7 @@ def test_the_await_ends_with_the_attempt_and_no_other_attempt_begins(runs, funct
             await (step if cause == "CancelRun" else self.sleep(1))
         step.cancel()
         ended = await outcome(step)
-        at_its_end = list(seen)
+        at_its_end = list(calls)
         await self.sleep(100)
         return [ended, at_its_end]
 
@@ -88,7 +81,7 @@ def test_the_await_ends_with_the_attempt_and_no_other_attempt_begins(runs, funct
         runs.stage.cancel("runs:1")
 
     assert runs.result(within=120) == [expected, events]
-    assert seen == events
+    assert calls == events
 
 
 def test_the_await_of_a_step_without_items_does_not_wait_for_the_watchdog(runs):
@@ -107,7 +100,7 @@ def test_a_step_that_is_cancelled_in_its_own_turn_never_begins(runs):
         step.cancel()
         return await outcome(step)
 
-    assert (runs.finish(code), seen) == ("StepCancelled", [])
+    assert (runs.finish(code), calls) == ("StepCancelled", [])
 
 
 @pytest.mark.parametrize("crash_at_s", [0.5, 1.5, 4.0])
@@ -126,7 +119,7 @@ def test_a_crash_does_not_make_a_cancelled_step_again(runs, crash_at_s):
     runs.tell(Approve())
 
     assert runs.result() == "StepCancelled"
-    assert seen.count("began") == 1
+    assert calls.count("began") == 1
 
 
 def test_a_run_ends_without_the_cancelled_step_that_it_does_not_await(runs):

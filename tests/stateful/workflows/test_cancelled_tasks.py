@@ -118,7 +118,7 @@ def test_a_cancelled_task_begins_no_new_attempt_and_takes_no_signal(runs, timeou
     assert tuple(runs.result(within=20)) == ("ada", "receipt-1")
 
 
-def test_a_timeout_works_within_a_compensation(runs):
+def test_a_timeout_and_a_group_work_within_a_compensation(runs):
     async def run(self, go):
         try:
             await self.sleep(60)
@@ -126,6 +126,8 @@ def test_a_timeout_works_within_a_compensation(runs):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(1):
                     await self.sleep(60)
+            with contextlib.suppress(ExceptionGroup):
+                await by_a_sibling(self, asyncio.sleep(60))
             await self.step(fee, 1)
             raise
 
@@ -200,12 +202,12 @@ def test_a_generator_that_was_left_halfway_is_closed_at_the_end(runs):
             await self.step(fee, 1)
 
     async def run(self, go):
-        async for _ in pages(self):
-            break
+        for _ in range(70):
+            await anext(pages(self))
         await self.step(charge, 1)
 
     runs.finish(run)
-    assert made() == ["charge", "fee"]
+    assert made() == ["charge"] + ["fee"] * 70
 
 
 @pytest.mark.parametrize(

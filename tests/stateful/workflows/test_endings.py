@@ -6,6 +6,7 @@ import asyncio
 
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Declined, Note, calls, charge
+from tests.stateful.workflows.test_bad_input import throw
 from zactor import Cancelled, Topic, Workflow
 
 
@@ -27,17 +28,18 @@ def test_the_first_given_of_the_failed_steps_that_nobody_awaits_ends_the_run(run
 
 
 def test_a_group_with_a_bug_beside_a_refusal_parks_the_run(runs):
-    async def fail(error):
-        raise error
-
     async def script(self, go):
         async with asyncio.TaskGroup() as group:
-            group.create_task(fail(Declined("no")))
-            group.create_task(fail(KeyError("a bug")))
+            group.create_task(throw(Declined("no")))
+            group.create_task(throw(KeyError("a bug")))
 
     runs.begin(script)
 
     assert len(runs.parked()) == 1
+
+
+def test_the_end_waits_for_no_loser_of_a_large_race(runs):
+    runs.finish(lambda self, go: self.first(self.sleep(0), *(self.step(int, "x", retries=9) for _ in range(8))))
 
 
 def test_the_end_cancels_a_task_before_the_tasks_that_it_has_made(runs):

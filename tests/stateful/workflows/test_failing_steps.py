@@ -9,6 +9,7 @@ from decimal import Decimal
 
 import pytest
 
+from tests.stateful.workflows.kinds import Reject
 from zactor import Actor, Attempt, Cancelled, Message, RetryAfter, RunStatus, Secret, Workflow, on
 from zactor.stateful.durable import retries
 from zactor.stateful.durable.retries import WAIT_S_MAX, fix_wait, hold_ns_of
@@ -23,10 +24,6 @@ clock = []
 class Go(Message[None]):
     name: str = "job"
     token: Secret | None = None
-
-
-class Stop(Message[None]):
-    pass
 
 
 class Done(Message[None]):
@@ -64,7 +61,7 @@ class Racing(Workflow):
         slow = self.step(fail, go.token or "slow", 99, retries=99, pause_s=100)
         await self.step(fail, "quick", 3, retries=3)
         await self.sleep(10)
-        await self.first(slow, self.receive(Stop))
+        await self.first(slow, self.receive(Reject))
         await self.sleep(1000)
 
 
@@ -151,7 +148,7 @@ def test_the_step_with_most_attempts_is_shown_without_secrets_while_the_run_want
         virtual.run(seconds)
         status = virtual.status("runs:1")
         seen.append((status.attempt, status.last_error))
-    virtual.ask("runs:1", Stop())
+    virtual.ask("runs:1", Reject())
 
     assert [attempt for attempt, _ in seen] == [4, 2, 2]
     assert seen[0][1] == "ConnectionError: quick"
@@ -194,15 +191,10 @@ def test_the_replay_of_a_recording_of_0_3_has_the_old_pauses_and_the_old_state(s
     assert len(began["job"]) == 2
 
 
-def test_a_gateway_keeps_the_last_error_from_its_callers():
-    answer = {"status": "running", "last_error": "OSError: 10.0.0.7"}
-    gateway.REQUESTS.hide_errors(GetStatus.wire, answer)
-
-    assert answer["last_error"] == FAILING_TEXT
-    assert RunStatus("running").last_error == ""
-
-
-@pytest.mark.parametrize(("wire", "text", "shown"), [(CancelRun.wire, "x", FAILING_TEXT), (GetStatus.wire, "", "")])
+@pytest.mark.parametrize("wire", [CancelRun.wire, GetStatus.wire])
+@pytest.mark.parametrize(
+    ("text", "shown"), [("OSError: 10.0.0.7", FAILING_TEXT), (RunStatus("running").last_error, "")]
+)
 def test_a_gateway_hides_the_last_error_of_each_status_and_invents_none(wire, text, shown):
     status = {"status": "running", "last_error": text}
     result = status | {"status": "parked"}
@@ -264,7 +256,7 @@ class Troubled(Workflow):
 
     async def run(self, go: Go) -> None:
         if go.name == "wait":
-            await self.receive(Stop)
+            await self.receive(Reject)
         steps = [
             self.step(fail, text, failures, retries=9, pause_s=pause_s)
             for text, failures, pause_s in (("first", 9, 100), ("often", 3, 1), ("twice", 9, 4), ("last", 9, 100))
@@ -279,7 +271,7 @@ class Troubled(Workflow):
             if go.name == "continue":
                 self.continue_as_new(Go(name="wait"))
         except Cancelled:
-            await self.receive(Stop)
+            await self.receive(Reject)
 
 
 @pytest.mark.parametrize(("name", "status"), [("continue", "running"), ("park", "parked"), ("end", "done")])

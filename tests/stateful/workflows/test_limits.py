@@ -142,6 +142,7 @@ def test_results_that_do_not_fit_park_the_run_and_a_cancellation_ends_it(virtual
     runs.begin(run, then_s=2)
     assert is_parked(runs, "the results of runs:1 exceed 16 MiB")
     assert virtual.logged("handler_failed") == []
+    assert bool(virtual.logged("step_result_not_kept")) == (len(runs.parked()) == 1) == (how == "steps")
     virtual.cancel("runs:1")
     runs.expect_error(RunCancelled)
     assert [cents for name, cents, _ in calls if name == "fee"] == [100, 200]

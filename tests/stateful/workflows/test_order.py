@@ -66,11 +66,15 @@ def test_a_parked_run_decides_as_it_would_have_without_the_pause(virtual, runs, 
     assert ("too late", "in time")[runs.result()] == winner
 
 
-@pytest.mark.parametrize("what", ["signal", "answer"])
+@pytest.mark.parametrize("what", ["signal", "answer", "wait_for"])
 def test_a_retry_takes_a_late_one_only_if_the_timeout_would_park_the_run_again(virtual, runs, what):
     async def run(self, go, caught=()):
         try:
-            await (self.receive(Approve, 1) if what == "signal" else self.ask(self.stock["tea"], Release(), 1))
+            if what == "answer":
+                await self.ask(self.stock["tea"], Release(), 1)
+            else:
+                signal = self.receive(Approve, 1) if what == "signal" else asyncio.wait_for(self.receive(Approve), 1)
+                assert (await signal).by == "ada"
         except caught:
             return "too late"
         return "taken"
@@ -80,20 +84,21 @@ def test_a_retry_takes_a_late_one_only_if_the_timeout_would_park_the_run_again(v
         virtual._backend.heap.pause("stock")
         runs.begin(run, key, then_s=2)
         virtual._backend.heap.resume("stock")
-        runs.tell(Approve(), key)
+        runs.tell(Approve(by="ada"), key)
         virtual.run(3)
+        assert runs.status(key).status == "parked"
         runs.retry(lambda self, go, caught=caught: run(self, go, caught))
         assert runs.result(key) == result
 
 
 def test_signals_of_one_moment_all_wait_for_a_receive_without_time(virtual, runs):
     async def run(self, go):
-        return [(await self.receive(Note, timeout_s=0)).text for _ in range(3)]
+        return [(await self.receive(Note, timeout_s=0)).text for _ in range(42)]
 
     runs.script(run)
-    for message in (*(Note(text=text) for text in "abc"), Go()):
+    for message in (*(Note(text=text) for text in "abc" * 14), Go()):
         virtual.tell("runs:1", message)
-    assert runs.result() == ["a", "b", "c"]
+    assert runs.result() == ["a", "b", "c"] * 14
 
 
 # --- cancellation
@@ -131,6 +136,7 @@ def test_a_cancellation_that_has_waited_for_a_parked_run_lets_no_step_begin(virt
 def test_a_run_that_outlives_its_cancellation_finishes_the_steps_that_nobody_awaits(virtual, runs):
     async def run(self, go):
         self.step(charge, 1, retries=1, pause_s=5)
+        self.ask(self.ref, GetResult())  # the end does not wait for an ask
         with contextlib.suppress(Cancelled):
             await self.receive(Approve)
         return "done"
@@ -193,9 +199,11 @@ def test_a_step_that_nobody_awaits_ends_the_run_alike_whenever_it_fails(virtual,
         assert (runs.result(), amounts(), amounts("fee")) == ("done", [1, 1], [100])
 
 
-def test_the_refusal_of_a_child_keeps_its_attributes_and_its_cause(runs):
+@pytest.mark.parametrize("after_s", [0, 1])
+def test_the_refusal_of_a_child_keeps_its_attributes_and_its_cause(runs, after_s):
     async def run(self, go):
         if self.key == "child":
+            await self.sleep(after_s)
             raise OverLimit("visa", cents=5) from KeyError("limit")
         try:
             await self.ask(Ref("runs:child"), GetResult())
@@ -326,12 +334,9 @@ def test_a_run_is_parked_at_its_own_line_with_the_first_error_of_a_group(runs):
         with contextlib.ExitStack() as stack:
             stack.callback(contextlib.chdir, 1, 2)
 
-    async def grouped(self, go):
-        await self.step(charge, 1)
-
     runs.begin(run)
     assert runs.status().place == f"test_order.py:{run.__code__.co_firstlineno + 1}"
-    runs.begin(grouped, "2", failures=[ExceptionGroup("tasks", [KeyError("tea")])])
+    runs.begin(lambda self, go: self.step(charge, 1), "2", failures=[ExceptionGroup("tasks", [KeyError("tea")])])
     assert runs.status("2").error.endswith("the first is KeyError: 'tea'")
     assert runs.stage.retry("runs:2").status == "running"
 

@@ -8,7 +8,7 @@ import functools
 import operator
 import weakref
 from datetime import date
-from types import MappingProxyType, SimpleNamespace
+from types import MappingProxyType, MethodType, SimpleNamespace
 from typing import Any, NamedTuple
 
 import msgspec
@@ -27,7 +27,6 @@ from zactor import (
     RunNotReplayable,
     RunParked,
     Table,
-    Workflow,
     on,
 )
 from zactor.stateful.entities.shard import Shard
@@ -258,14 +257,6 @@ def test_a_run_answers_between_two_histories_and_to_another_run(virtual, runs, a
     assert runs.result("2") == 1
 
 
-def test_a_handler_that_could_wait_is_refused():
-    with pytest.raises(TypeError, match="write a plain `@on def`"):
-
-        class Waiting(Workflow):
-            @on
-            async def peek(self, message: Peek) -> Any: ...
-
-
 @dataclasses.dataclass(eq=False, frozen=True, slots=True)
 class Node:
     parts: Any
@@ -354,6 +345,7 @@ IS_LARGE = greater_than(9)
         (lambda ranks: lambda node, *, known=ranks: node in known, operator.call),
         (lambda ranks: functools.partial(operator.contains, ranks), operator.call),
         (lambda ranks: ranks.get, operator.call),
+        (lambda ranks: MethodType(operator.contains, ranks), operator.call),
         (lambda ranks: weakref.ref(*ranks), lambda held, node: held() is node),
         (lambda ranks: Table({1: [*ranks]}), lambda held, node: held[1] == [node]),
         (lambda ranks: (Tally, operator, fee, *ranks), lambda held, node: held == (Tally, operator, fee, node)),

@@ -173,10 +173,7 @@ def test_dbos_705_run_and_steps_may_have_decorators(virtual, shards):
 
 
 def test_dbos_588_a_step_that_receives_is_told_where_to_do_that(runs):
-    async def run(self, go):
-        await self.step(lambda: self.receive(Approve))
-
-    runs.begin(run)
+    runs.begin(lambda self, go: self.step(lambda: self.receive(Approve)))
     assert "call them in `run`" in runs.status().error
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.stateful.checks.test_step_keys import copy_of, restore
 from tests.stateful.limits.restarts import restart_within_process
+from tests.stateful.workflows.kinds import Approve, Go
 from zactor import Actor, Cron, Duration, Keyed, Message, Workflow, on, start_of
 from zactor.stateful.checks.waiting_runs import runs_in_rows
 from zactor.stateful.entities import head_walk, rows
@@ -23,10 +24,6 @@ class Pay(Message[str]):
     sleeps: bool = False
 
 
-class Note(Message[None]):
-    pass
-
-
 def book(key: str) -> str:
     booked.append(key)
     return "booked"
@@ -34,7 +31,7 @@ def book(key: str) -> str:
 
 class Payment(Workflow):
     delay: Duration = 500 * SECOND
-    signals = (Note,)
+    signals = (Approve,)
 
     async def run(self, pay: Pay) -> str:
         if pay.sleeps:
@@ -54,7 +51,7 @@ def change(stage, seconds):
 
 
 def begin(stage, sort, key="1"):
-    stage.ask(f"runs:{key}", Pay() if sort == "ended" else Note())
+    stage.ask(f"runs:{key}", Pay() if sort == "ended" else Approve())
 
 
 def stored_rows(shards):
@@ -180,19 +177,15 @@ def test_the_check_counts_runs_whose_timers_predate_a_raise(stage, shards):
     assert "erases 1 ended run" in loss_of(stage, shards, 200, after_s=500).loss()
 
 
-class Night(Message[None]):
-    pass
-
-
 class Scheduler(Actor, durable=True):
     runs: Keyed[Pay]
     how: str = ""
 
     def on_start(self) -> None:
-        self.every(Cron("* * * * *"), Night())
+        self.every(Cron("* * * * *"), Go())
 
     @on
-    def night(self, message: Night) -> None:
+    def night(self, message: Go) -> None:
         self.tell(self.runs["report"], start_of(Pay(), again=self.how == "again") if self.how else Pay())
 
 

@@ -10,9 +10,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.stateful.workflows.kinds import Go
 from tests.stateful.workflows.test_many_runs import StagedClient, act, broken, jobs, wanted
-from zactor import ActorFailed, AskTimeout, Message, Refused, Unhandled, UserError, Workflow
+from zactor import ActorFailed, AskTimeout, Refused, Unhandled, UserError, Workflow
 from zactor.cli.common import DIFFERS, FAILED, OK, STANDARD
+from zactor.errors import ZactorError
 from zactor.stateful.checks import run_files, trial
 from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.stateful.checks.waiting_runs import stored_runs
@@ -90,16 +92,16 @@ def test_a_dry_run_changes_nothing_however_the_runs_are_chosen(commands, capsys)
 
 def test_a_cancel_takes_only_the_named_runs_and_none_if_one_name_is_wrong(commands, capsys):
     for command in (cli.cancel, cli.retry):
-        with pytest.raises(UserError, match="a run needs a key"):
-            command(["jobs:fails", "jobs"])
-        with pytest.raises(UserError, match=f"NODE:KEY.* all {'parked' if command is cli.retry else 'running'} and"):
-            command()
-        with pytest.raises(UserError, match="The workflows are: jobs"):
-            command(["unknown"])
-        with pytest.raises(UserError, match="names a single run"):
-            command(["jobs:waits"], error="down")
-        with pytest.raises(UserError, match="--prefix is empty"):
-            command(["jobs"], prefix="", only="parked")
+        for addresses, flags, text in [
+            (["jobs:fails", "jobs"], {}, "a run needs a key"),
+            (None, {}, f"NODE:KEY.* all {'parked' if command is cli.retry else 'running'} and"),
+            (["unknown"], {}, "The workflows are: jobs"),
+            (["jbos:1"], {}, "Did you mean 'jobs'"),
+            (["jobs:waits"], {"error": "down"}, "names a single run"),
+            (["jobs"], {"prefix": "", "only": "parked"}, "--prefix is empty"),
+        ]:
+            with pytest.raises(UserError, match=text):
+                command(addresses, **flags)
 
     with pytest.raises(UserError, match="write jobs:KEY"):
         cli.status("jobs")
@@ -184,12 +186,8 @@ def test_a_call_for_a_found_run_leaves_each_other_start_alone(jobs):
     assert (status.status, status.is_cancelled) == ("parked", False)
 
 
-class Nothing(Message[None]):
-    pass
-
-
 class Instant(Workflow):
-    async def run(self, _message: Nothing) -> None: ...
+    async def run(self, _message: Go) -> None: ...
 
 
 def test_runs_of_one_key_never_start_in_the_same_microsecond(virtual, monkeypatch):
@@ -199,7 +197,7 @@ def test_runs_of_one_key_never_start_in_the_same_microsecond(virtual, monkeypatc
     wall_ns = world.wall_ns()
     monkeypatch.setattr(type(world), "wall_ns", lambda _world: wall_ns)
 
-    assert len({virtual.start("jobs:1", Nothing(), again=True).started_ns // 1000 for _ in range(3)}) == 3
+    assert len({virtual.start("jobs:1", Go(), again=True).started_ns // 1000 for _ in range(3)}) == 3
 
 
 @pytest.mark.parametrize(
@@ -286,6 +284,8 @@ def test_the_line_of_a_run_has_the_advice_for_its_status(commands, capsys):
         cli.cancel(["jobs:1"])
         out, err = capsys.readouterr()
         assert (out, err.removeprefix("zactor: ").partition(": ")[0].strip()) == (f"jobs:1: {line}\n", advice)
+    cli.cancel(["jobs:1"], as_json=True)
+    assert json.loads("".join(capsys.readouterr()))["is_new"] is False
 
 
 @pytest.mark.parametrize(("is_terminal", "log_s", "shown"), [(True, 1e9, "\r\x1b[K"), (False, 0, "\n")])
@@ -306,3 +306,7 @@ def test_the_viewer_scans_again_only_for_a_fresh_list(commands, monkeypatch):
     for given, parked in (({}, 1), ({}, 1), ({"fresh": "1"}, 0)):
         assert asyncio.run(answer("list", {"node": "jobs", "status": "parked"} | given)).found == parked
         commands.stage.cancel("jobs:parked")
+    for lock, text in ((home.running(), "The workflows are: jobs"), (None, "shop is not running")):
+        home.running = lambda lock=lock: lock
+        with pytest.raises(ZactorError, match=text):
+            asyncio.run(answer("list", {"node": "other"}))

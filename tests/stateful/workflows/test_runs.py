@@ -275,14 +275,6 @@ def test_an_exception_parks_a_run_without_effects_and_corrected_code_goes_on(run
     assert (runs.result(), runs.left(), runs.parked()) == ((0.5, "meanwhile"), 11, ())
 
 
-def test_a_step_whose_error_has_parked_the_run_is_tried_again(runs):
-    runs.begin(lambda self, go: self.step(charge, 5), failures=[KeyError("a bug")])
-    assert runs.status().status == "parked"
-    runs.retry()
-    assert runs.result() == "receipt-5"
-    assert len({key for *_, key in calls}) == 1
-
-
 def test_a_run_that_differs_is_parked_with_both_lines_and_has_no_effect(runs):
     async def old(self, go):
         await self.step(charge, 100)

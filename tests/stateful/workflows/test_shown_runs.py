@@ -78,6 +78,7 @@ def test_each_command_is_shown_with_its_own_outcome():
     assert entries[5:] == [["sleep", "5ns"], ["mail", "OSError: down"], ["cancel"], ["receive Go", 7]]
     assert report == {"status": "running", "place": "a.py:1", "waits_for": "charge"}
     assert cli_runs.run_report(run_of(""), is_whole=False) == {"status": "not started", "history": []}
+    assert stored_runs.described(replace(run, signals=[((1, "shop.Go"), dumps(7))]))["signals"] == [{"Go": 7}]
 
 
 @pytest.mark.parametrize(("command", "first"), [(CHARGE, "waiting"), (ASK, "waiting"), (SLEEP, "open")])
@@ -104,6 +105,7 @@ def test_code_is_shown_only_from_the_one_unchanged_file_of_that_name(tmp_path):
     assert details(run, files).source.text == ["pass"]
     assert details(older, files).source.text == details(run, {str(file): 0}).source.text == []
     assert details(run, files | {"/other/a.py": 0}).source is None
+    assert details(run_of("running", start(place="a.py:")), files).source is None
 
 
 def test_the_list_has_trouble_first_and_keeps_to_its_filter():

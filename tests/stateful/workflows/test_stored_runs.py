@@ -24,7 +24,7 @@ from zactor.stateful.workflows.arrivals import (
 from zactor.stateful.workflows.capacity import SentAmounts
 from zactor.stateful.workflows.history import RunCommand, RunHeader, RunTurn, read_turn, stored
 from zactor.stateful.workflows.recorded_state import state_without_places
-from zactor.stateful.workflows.retention import RetentionLoss, expiry_ns
+from zactor.stateful.workflows.retention import RetentionLoss, expiry_ns, has_late_alarm
 from zactor.stateful.workflows.run_values import RunTables, migrated
 from zactor.values.stored import dumps
 
@@ -116,6 +116,9 @@ def test_the_retention_counts_from_the_end_or_else_from_the_last_signal() -> Non
 
     assert [expiry_ns(each, 5) for each in (header, unstarted)] == [2 * NOW_NS + 5, NOW_NS + 5]
     assert expiry_ns(replace(unstarted, signals=3), 5) == 7  # version 0.2.0 stored no time with a signal
+    for status, table, is_late in [("done", "_history", True), ("running", "_history", False), ("done", "own", False)]:
+        late = stored(replace(header, status=status, alarm_ns=3 * NOW_NS))
+        assert has_late_alarm(dumps({history.HEADER: late, table: 0}), 5) == is_late
 
 
 @pytest.mark.parametrize(
@@ -165,3 +168,5 @@ def test_the_recorded_state_of_a_parked_run_is_that_of_0_6_which_stored_no_cause
     before, now = dumps(old), dumps(old | {history.CAUSE: "key"})
 
     assert state_without_places([now], now) == state_without_places([before], before)
+    rows = [(b"", dumps(stored(RunTurn(0, history.STARTED, 0, b"", commands=each)))) for each in ([], [CHARGE])]
+    assert state_without_places(rows[:1], now) != state_without_places(rows[1:], now)

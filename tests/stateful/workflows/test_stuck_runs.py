@@ -9,7 +9,7 @@ import pytest
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Approve, Go, Release, Reserve, calls, charge, fee
 from zactor import Attempt, Cancelled, NoSuchEntity
-from zactor.stateful.workflows import driver
+from zactor.stateful.workflows import driver, run_state
 from zactor.stateful.workflows.messages import RunCancelled, RunParked
 
 pytestmark = pytest.mark.costly
@@ -76,10 +76,7 @@ def test_a_parked_run_that_is_cancelled_compensates_and_ends_without_another_att
 
 
 def test_a_run_that_was_parked_before_its_first_await_ends_too(virtual, runs):
-    async def run(self, go):
-        raise KeyError("bug")
-
-    runs.begin(run)
+    runs.begin(lambda self, go: 1 / 0)
 
     assert (virtual.cancel("runs:1").status, runs.parked()) == ("cancelled", ())
     runs.expect_error(RunCancelled)
@@ -99,6 +96,21 @@ def test_a_cancellation_that_0_4_has_left_waiting_is_taken_at_the_next(virtual, 
     virtual.run(5)
 
     assert (runs.status().status, runs.left()) == ("cancelled", 10)
+
+
+def test_the_replay_of_a_recording_of_0_4_cuts_errors_keeps_pauses_and_ends_no_parked_run(virtual, runs, monkeypatch):
+    for module in (driver, run_state):
+        monkeypatch.setattr(module, "replays_rules_of_0_4", lambda _cell: True)
+    long = [OSError("x" * 2000)] * 2
+    runs.begin(
+        lambda self, go: self.gather(*(self.step(charge, 1, retries=1, pause_s=99) for _ in long)), failures=long
+    )
+    assert len(virtual.retry("runs:1").last_error) < 1000
+    for key, run in {"2": lambda self, go: {}["x" * 2000], "3": compensated(by_a_bug_after_a_result)}.items():
+        runs.begin(run, key)
+        virtual.cancel(f"runs:{key}")
+        assert virtual.retry(f"runs:{key}").status == "parked"
+    assert (len(virtual.start("runs:2", Go(), again=True).error), len(calls)) == (1000, 3)
 
 
 @pytest.mark.parametrize("cause", ["other code", "its compensation"])
@@ -152,6 +164,8 @@ def test_the_whole_error_of_a_second_failing_step_is_shown_when_the_first_has_en
     runs.begin(run, failures=[OSError("x" * 2000 + "first"), OSError("second")], then_s=60)
 
     assert runs.status().last_error.endswith("first")
+    virtual.retry("runs:1")
+    assert runs.result() is None
 
 
 def test_a_failing_step_that_is_awaited_again_is_shown_and_can_be_retried(virtual, runs):

@@ -181,16 +181,6 @@ def test_asyncio_sleep_is_durable_and_has_the_line_of_the_user(virtual, runs):
     assert runs.result(within=3000) == 3600
 
 
-def test_equal_times_end_together_as_in_asyncio(runs):
-    async def run(self, go):
-        tasks = [asyncio.create_task(asyncio.sleep(seconds)) for seconds in (2, 2, 2, 4)]
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        await tasks[-1]
-        return len(done)
-
-    assert runs.finish(run) == 3
-
-
 def test_the_debugger_stops_in_the_task_that_goes_on(runs):
     async def work(seconds):
         await asyncio.sleep(seconds)
@@ -375,6 +365,10 @@ def test_a_run_that_only_a_cancellation_can_wake_says_where_its_tasks_wait(virtu
 
 
 # --- errors, and their retries
+async def fails_without_a_task(self, go):
+    assert await self.step(charge, 1) == "receipt-1"
+
+
 async def fails_in_a_group(self, go):
     async with asyncio.TaskGroup() as group:
         group.create_task(paid(self, 1))
@@ -450,25 +444,14 @@ def test_a_second_error_of_a_gather_is_logged(virtual, runs):
     assert "second" in str(event)
 
 
-def test_a_retry_after_a_timeout_takes_the_signal_that_came_late(virtual, runs):
-    async def run(self, go):
-        return (await asyncio.wait_for(self.receive(Approve), 1)).by
-
-    runs.begin(run, then_s=2)
-    runs.tell(Approve(by="ada"))
-    assert runs.status().status == "parked"
-    runs.retry()
-    assert runs.result() == "ada"
-
-
 # --- unloading, and new code
-@pytest.mark.extra
 @pytest.mark.parametrize("is_closed", [True, False])
 def test_unloading_has_no_effect_and_no_warning(virtual, runs, caplog, monkeypatch, is_closed):
     async def pages(self):
         try:
             yield
         finally:
+            left.append("pages")
             await self.step(fee, 0)
 
     async def work(self, places, unstarted):
@@ -481,6 +464,8 @@ def test_unloading_has_no_effect_and_no_warning(virtual, runs, caplog, monkeypat
             calls.append("cancelled")
         finally:
             logging.getLogger("shop").warning("left")
+            self.emit("left")
+            left.append("work")
             self.tell(self.stock["tea"], Release())
             await asyncio.gather(paid(self, 1), asyncio.sleep(1))
 
@@ -491,16 +476,18 @@ def test_unloading_has_no_effect_and_no_warning(virtual, runs, caplog, monkeypat
                 group.create_task(work(self, places, paid(self, 2)))
             await asyncio.Event().wait()
 
+    left = []
     with monkeypatch.context() as patch:
+        gc.disable()  # so the run stays in the youngest generation, which is quick to collect
         if not is_closed:  # as in a process that a simulation kills
             patch.setattr(execution.Execution, "close", lambda self: None)
-            gc.disable()
         runs.begin(run)
         runs.crash()
+    gc.collect(0)
     gc.enable()
-    gc.collect()
     assert (calls, runs.left(), runs.status().status) == ([], 10, "running")
     assert not virtual.logged("left")
+    assert left == ["work"] * 150 + ["pages"] * 150
     assert not [each for each in caplog.records if each.name == "asyncio"]
 
 

@@ -84,6 +84,16 @@ def test_a_check_names_five_differences_and_none_that_has_parked_its_run_already
     assert re.fullmatch(f".*the signal Go is still queued.* in Scripted; see.*\n{UPGRADE}.*\nor wait until.*", text)
 
 
+def test_new_code_may_add_the_first_draw_of_a_turn_or_remove_all_draws():
+    for new, old in itertools.permutations([paying, lambda self: self.rng.random() and paying(self)]):
+        assert not checked(new, old).objection()
+
+
+def test_a_turn_has_at_most_a_hundred_warnings():
+    execution, _ = begun(lambda self: self.gather(*(self.step(print, asyncio.Event()) for _ in range(101))))
+    assert len(execution.loop.warnings) == 100
+
+
 def test_a_check_tries_only_the_waiting_results_of_open_calls_on_their_new_types():
     execution, turn = begun(lambda self: self.gather(self.ask(Ref("other"), Left()), self.step(charge)))
     ask, step = execution.keyed
@@ -150,7 +160,9 @@ def test_a_full_history_drops_only_the_results_that_no_code_waits_for_and_has_ro
 
 def test_another_python_may_order_the_variables_of_a_lambda_with_a_loop_otherwise(monkeypatch):
     def code(items, factor, offset=0):
-        return lambda self: self.step(lambda more: [each * factor + more for each in items], offset)
+        return lambda self: self.gather(
+            self.step(lambda more: [each * factor + more for each in items], offset), self.step(lambda: 1)
+        )
 
     with monkeypatch.context() as patch:
         patch.setattr(python_marks, "THIS_VERSION", "3.12" if python_marks.THIS_VERSION == "3.11" else "3.11")

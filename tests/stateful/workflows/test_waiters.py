@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.stateful.workflows.kinds import Approve
 from zactor import AskTimeout, GetResult, Message, NoSuchEntity, Workflow, start_of
 from zactor.stateful.workflows.messages import EraseRun
 
@@ -15,20 +16,16 @@ class Echo(Message[int]):
     continues: bool = False
 
 
-class Proceed(Message[None]):
-    pass
-
-
 class Echoing(Workflow):
     async def run(self, echo: Echo) -> int:
-        await self.receive(Proceed)
+        await self.receive(Approve)
         if echo.continues:
             self.continue_as_new(Echo(number=echo.number))
         return echo.number
 
 
 def replace_run(stage, ending):
-    for message in (ending, start_of(Echo(number=2), again=True), Proceed()):
+    for message in (ending, start_of(Echo(number=2), again=True), Approve()):
         stage.tell("runs:1", message)
 
 
@@ -44,14 +41,14 @@ def test_two_runs_that_start_at_the_same_time_are_told_apart(request, world):
     stage.add("runs", Echoing, shards=1)
     stage.start("runs:0", Echo(number=0), 20)
     waiter = stage.start_ask("runs:1", Echo(number=1), 10)
-    replace_run(stage, Proceed())
+    replace_run(stage, Approve())
 
     with pytest.raises(NoSuchEntity, match=REPLACED):
         waiter.result()
     assert stage.result("runs:1") == 2
 
 
-@pytest.mark.parametrize("ending", [Proceed(), EraseRun()], ids=["ended", "erased"])
+@pytest.mark.parametrize("ending", [Approve(), EraseRun()], ids=["ended", "erased"])
 def test_a_waiter_does_not_get_the_next_result(stage, ending):
     stage.start("runs:1", Echo(number=1))
     stage.run(1)
@@ -68,10 +65,10 @@ def test_an_ask_that_is_repeated_to_a_new_leader_stays_with_its_run(stage, shard
     stage.run(1)
     with pytest.raises(AskTimeout):
         stage.ask("runs:1", Echo(number=1), 1, idempotency_key="click")
-    stage.ask("runs:1", EraseRun() if how == "erasure" else Proceed())
+    stage.ask("runs:1", EraseRun() if how == "erasure" else Approve())
     stage.run(25 if how == "retention" else 1)
     assert stage.start("runs:1", Echo(number=2), again=how == "again").is_new
-    stage.ask("runs:1", Proceed())
+    stage.ask("runs:1", Approve())
     shards.crash()
 
     with pytest.raises(NoSuchEntity, match=REPLACED):
@@ -81,7 +78,7 @@ def test_an_ask_that_is_repeated_to_a_new_leader_stays_with_its_run(stage, shard
 def test_a_waiter_follows_its_run_through_a_new_history_and_a_failover(stage, shards):
     waiter = stage.start_ask("runs:1", Echo(number=1, continues=True), 10)
     stage.run(1)
-    shards.tell(Proceed())
-    shards.tell(Proceed(), after_crash=True)
+    shards.tell(Approve())
+    shards.tell(Approve(), after_crash=True)
 
     assert waiter.result() == 1

@@ -8,7 +8,7 @@ import contextvars
 
 import pytest
 
-from tests.stateful.workflows.kinds import charge
+from tests.stateful.workflows.kinds import calls, charge
 from tests.stateful.workflows.test_reports import after_a_crash
 from zactor import Cancelled, StepCancelled
 
@@ -34,6 +34,7 @@ async def a_short_sleep_ends_while_a_step_runs(self):
     step = self.step(asyncio.sleep, 0.5)
     await self.sleep(0.1)
     assert await self.first(step, self.sleep(0.1)) == (1, None)
+    await step
 
 
 async def gather_and_first_take_what_has_ended_before(self):
@@ -56,6 +57,25 @@ async def a_loser_may_swallow_its_cancellation_and_gather_never_does(self):
     assert await self.first(loser(), self.sleep(1)) == (1, None)
     with pytest.raises(Cancelled, match="why"):
         await self.gather(cancels_itself(), return_exceptions=True)
+
+
+async def the_error_of_a_loser_of_first_is_not_lost_and_gather_takes_one_step_twice(self):
+    async def loser():
+        with contextlib.suppress(Cancelled):
+            await self.sleep(9)
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        await self.first(self.sleep(0.1), loser())
+    step = self.step(charge, 1)
+    assert (await self.gather(step, step), len(calls)) == (["receipt-1"] * 2, 1)
+
+
+async def equal_times_end_together_as_in_asyncio(self):
+    tasks = [asyncio.create_task(asyncio.sleep(seconds)) for seconds in (2, 2, 2, 4)]
+    done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    await tasks[-1]
+    assert done == set(tasks[:3])
 
 
 async def a_cancelled_step_ends_also_after_it_has_lost_a_race(self):

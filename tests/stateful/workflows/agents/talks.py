@@ -106,6 +106,18 @@ class Talks:
         self.deploy(subject, prompt, **options)
         self.stage.start("runs:1", Begin())
 
+    def answer(self, subject, **options):
+        self.begin(subject, **options)
+        return self.until_answered()
+
+    def finish(self, subject, **options):
+        self.begin(subject, **options)
+        return self.replayed_result()
+
+    def approve_after_crash(self, needed):
+        self.shards.crash()
+        self.stage.ask("runs:1", Approval(token=needed.token, is_approved=True))
+
     def until_answered(self):
         for _ in range(200):
             status = self.stage.status("runs:1")

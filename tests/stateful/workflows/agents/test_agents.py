@@ -1,12 +1,14 @@
 """Agents of pydantic-ai in runs, used as the manual of that library does. Each result comes from a replay."""
 
 import asyncio
+import itertools
 from dataclasses import dataclass, field
 from datetime import timedelta
 
 import pytest
 
 from tests.stateful.workflows.agents.talks import WORD_S, Begin, Talk, scripted_model, text_of
+from tests.stateful.workflows.kinds import calls
 from zactor import Reset, RunCancelled
 from zactor.workflows import agents
 from zactor.workflows.agents import (
@@ -35,7 +37,6 @@ def refund(order: int) -> str:
 
 
 # --- steps and the feed
-@pytest.mark.extra
 def test_requests_and_tools_are_steps_and_the_text_is_in_the_feed(talks):
     agent = talks.agent({"slow": {}, "quick": {}}, "It is {}")
     keys = []
@@ -80,9 +81,7 @@ def test_the_feed_names_the_text_that_a_validator_rejects(ai, talks):
             raise ai.ModelRetry("be kind")
         return text
 
-    talks.begin(agent)
-
-    assert talks.replayed_result() == "kind words"
+    assert talks.finish(agent) == "kind words"
     [rejected] = [each.response for each in talks.items() if isinstance(each, TextRejected)]
     assert text_of(each for each in talks.items() if each.response != rejected) == "kind words"
 
@@ -130,8 +129,7 @@ def test_each_question_adds_as_much_to_the_history_as_the_first(talks, count):
             messages = (await agent.run("Go on", message_history=messages)).all_messages()
         return len(messages)
 
-    talks.begin(converse)
-    talks.until_answered()
+    talks.answer(converse)
     _, *sizes = map(len, talks.stored_run().history)
 
     assert len(sizes) == count
@@ -157,6 +155,16 @@ def test_a_second_click_does_not_approve_the_next_call_with_the_same_id(ai, talk
     assert len(talks.stage.logged("token_not_awaited")) == 1
 
 
+def test_an_agent_waits_for_all_decisions_on_one_response_and_a_denial_needs_no_reason(ai, talks):
+    tools = [ai.Tool(refund, name=name, requires_approval=True) for name in "ab"]
+    talks.begin(talks.agent({"a": {"order": 1}, "b": {"order": 2}}, "{}", tools=tools))
+    first, second = itertools.islice(talks.approvals(), 2)
+    talks.approve_after_crash(first)
+    talks.stage.ask("runs:1", Approval(token=second.token, is_approved=False))
+
+    assert talks.replayed_result() == f"refunded 1, {ai.ToolDenied().message}"
+
+
 def test_agents_that_wait_together_each_get_their_approval(ai, talks):
     tools = [ai.Tool(refund, requires_approval=True)]
     clerks = [talks.agent({"refund": {"order": order}}, "{}", tools=tools) for order in range(3)]
@@ -180,7 +188,7 @@ def test_agents_that_wait_together_each_get_their_approval(ai, talks):
 def test_a_signal_resolves_a_resume_token(ai, talks, fields, expected):
     tokens = []
     mailing = ai.capabilities.HandleDeferredToolCalls(
-        lambda ctx, requests, token: tokens.append(token), timeout=timedelta(seconds=10)
+        lambda ctx, requests, token: tokens.append(token), timeout=None if expected == "away" else timedelta(seconds=10)
     )
     tools = [ai.Tool(refund, requires_approval=True)]
     talks.begin(talks.agent({"refund": {"order": 1}}, "{}", tools=tools, capabilities=[mailing]))
@@ -202,9 +210,7 @@ def test_deps_plain_instructions_and_a_structured_output(ai, talks):
     def look(ctx: ai.RunContext[Customer]) -> None:
         ctx.deps.seen.append("tea")
 
-    talks.begin(agent, deps=Customer("Ada"))
-
-    assert talks.replayed_result() == Customer("Bo")
+    assert talks.finish(agent, deps=Customer("Ada")) == Customer("Bo")
     assert talks.requests[-1][-1].instructions == "Serve Ada, who has seen []."
     assert [each["step"] for each in talks.stage.logged("deps_changed")] == ["clerk:tool:look"]
 
@@ -220,9 +226,7 @@ def test_the_usage_of_a_delegate_outlives_a_crash(ai, talks):
     async def ask(_workflow):
         return (await agent.run("Hello")).usage.requests
 
-    talks.begin(ask)
-
-    assert talks.replayed_result() == 3
+    assert talks.finish(ask) == 3
 
 
 @pytest.mark.parametrize("way", ["run_stream", "run_stream_events", "iter"])
@@ -236,9 +240,7 @@ def test_the_other_ways_to_run_an_agent(talks, way):
             *_, last = [each async for each in running]
             return (running if way == "iter" else last).result.output
 
-    talks.begin(ask)
-
-    assert talks.replayed_result() == text_of(talks.items()) == "It is refunded 1"
+    assert talks.finish(ask) == text_of(talks.items()) == "It is refunded 1"
 
 
 def test_outside_of_a_run_the_agent_works_as_ever_and_does_not_stream(ai):
@@ -248,6 +250,17 @@ def test_outside_of_a_run_the_agent_works_as_ever_and_does_not_stream(ai):
     agent = ai.Agent(model, name="clerk", capabilities=[agents.ZactorDurability()])
 
     assert asyncio.run(agent.run("Hello")).output == "plain"
+
+
+def test_outside_of_a_run_a_handler_gets_events_and_nobody_waits_for_an_approval(ai, talks):
+    async def handler(_ctx, events):
+        calls.extend([event.event_kind async for event in events])
+
+    tools = [ai.Tool(refund, requires_approval=True)]
+    durability = agents.ZactorDurability(event_stream_handler=handler)
+    with tool_steps("unknown"), pytest.raises(ai.UserError, match="DeferredToolRequests"):
+        asyncio.run(talks.agent({"refund": {"order": 1}}, tools=tools, durability=durability).run("Hello"))
+    assert {"part_start", "part_end"} <= set(calls)
 
 
 def test_an_agent_that_does_not_emit_leaves_the_feed_empty(ai, talks):
@@ -271,9 +284,7 @@ def test_an_error_keeps_its_class_and_is_retried_if_that_may_help(ai, talks, cat
         except ai.ModelHTTPError as error:
             return error.status_code, isinstance(error, kind)
 
-    talks.begin(ask)
-
-    assert talks.replayed_result() == (status, True)
+    assert talks.finish(ask) == (status, True)
     assert len(talks.requests) == requests
 
 
@@ -296,8 +307,7 @@ def test_a_failed_tool_parks_the_run_and_a_retry_calls_it_again(talks, others):
         with tool_steps("look", "lock", retries=1):
             return (await agent.run("Hello")).output
 
-    talks.begin(ask)
-    assert talks.until_answered().error == "OSError: no database"
+    assert talks.answer(ask).error == "OSError: no database"
     talks.stage.retry("runs:1")
 
     assert talks.replayed_result().startswith("found")
@@ -333,8 +343,7 @@ def test_an_agent_without_the_capability_is_named_with_the_fix(ai, talks, way, c
         async with agent.run_stream("Hello"):
             pass
 
-    talks.begin(agent if way == "run" else ask)
-    error = talks.until_answered().error
+    error = talks.answer(agent if way == "run" else ask).error
 
     assert "the agent `plain` has no ZactorDurability" in error
     assert "capabilities=[ZactorDurability()]" in error
@@ -344,15 +353,11 @@ def test_an_agent_with_the_capability_is_not_blamed_for_a_thread(talks):
     async def instructions():
         return await asyncio.to_thread(str)
 
-    talks.begin(talks.agent("Hi", instructions=instructions))
-
-    assert "give the function to self.step" in talks.until_answered().error
+    assert "give the function to self.step" in talks.answer(talks.agent("Hi", instructions=instructions)).error
 
 
 def test_max_concurrency_is_refused(talks):
-    talks.begin(talks.agent("Hi", max_concurrency=1))
-
-    assert "model_steps(limit=...)" in talks.until_answered().error
+    assert "model_steps(limit=...)" in talks.answer(talks.agent("Hi", max_concurrency=1)).error
 
 
 def test_a_workflow_without_the_signal_for_approvals_is_told_of_it(ai, talks, monkeypatch):
@@ -364,8 +369,6 @@ def test_a_workflow_without_the_signal_for_approvals_is_told_of_it(ai, talks, mo
 
 @pytest.mark.parametrize("per_run_step", [True, False])
 def test_a_toolset_whose_calls_would_be_no_steps_is_refused_with_a_fix_that_works(ai, talks, per_run_step):
-    calls = []
-
     class Own(ai.AbstractToolset):
         id = "own"
         get_tools = ai.FunctionToolset([refund]).get_tools
@@ -374,8 +377,7 @@ def test_a_toolset_whose_calls_would_be_no_steps_is_refused_with_a_fix_that_work
             calls.append(name)
             return "called"
 
-    talks.begin(talks.agent({"refund": {"order": 1}}, "{}", toolsets=[Own()]))
-    assert "DynamicToolset" in talks.until_answered().error
+    assert "DynamicToolset" in talks.answer(talks.agent({"refund": {"order": 1}}, "{}", toolsets=[Own()])).error
     dynamic = ai.toolsets.DynamicToolset(lambda ctx: Own(), id="own", per_run_step=per_run_step)
     talks.deploy(talks.agent({"refund": {"order": 1}}, "{}", toolsets=[dynamic]))
     talks.stage.retry("runs:1")
@@ -393,15 +395,12 @@ def test_the_timeout_of_an_agent_is_durable(ai, talks):
         except ai.exceptions.RunTimedOut:
             return "late"
 
-    talks.begin(ask)
-
-    assert talks.replayed_result() == "late"
+    assert talks.finish(ask) == "late"
 
 
 # --- the second deploy
 def waiting_after_a_refund(talks):
-    talks.begin(talks.agent({"refund": {"order": 1}}, "{}", tools=[refund], instructions="Be brief."), deps="eu")
-    talks.until_answered()
+    talks.answer(talks.agent({"refund": {"order": 1}}, "{}", tools=[refund], instructions="Be brief."), deps="eu")
 
 
 def test_instructions_the_model_new_tools_and_new_defaults_are_free(talks):

@@ -11,7 +11,7 @@ import pytest
 from pydantic import AfterValidator, AliasChoices, AnyUrl, BaseModel, ConfigDict, Field, SecretStr, create_model
 
 from zactor.stateful.workflows.messages import ResumeRun
-from zactor.workflows.agents import Approval, tool_steps
+from zactor.workflows.agents import tool_steps
 
 pytestmark = pytest.mark.costly
 
@@ -57,13 +57,8 @@ def approve_after_deploy(ai, talks, old, new, arguments):
     talks.begin(agent_with(ai, talks, old, arguments))
     needed = next(talks.approvals())
     talks.deploy(agent_with(ai, talks, new, arguments))
-    approve(talks, needed)
+    talks.approve_after_crash(needed)
     return needed
-
-
-def approve(talks, needed):
-    talks.shards.crash()
-    talks.stage.ask("runs:1", Approval(token=needed.token, is_approved=True))
 
 
 KEPT = {
@@ -192,7 +187,7 @@ def test_values_of_factories_do_not_hold_up_a_call(ai, talks, is_alone):
     talks.begin(on_day(1))
     needed = next(talks.approvals())
     talks.deploy(on_day(2))
-    approve(talks, needed)
+    talks.approve_after_crash(needed)
 
     assert talks.replayed_result() == "2"
 
@@ -212,6 +207,6 @@ def test_a_history_without_digests_compares_the_shown_defaults(ai, talks, monkey
         talks.begin(agent_with(ai, talks, taking(int | None, None), {}))
         needed = next(talks.approvals())
     talks.deploy(agent_with(ai, talks, taking(int | None, default), {}))
-    approve(talks, needed)
+    talks.approve_after_crash(needed)
 
     assert talks.until_answered().status == status

@@ -10,7 +10,7 @@ import pydantic
 import pytest
 
 from tests.stateful.workflows.agents.talks import Finish, text_of
-from zactor.workflows.agents import Approval, TextRejected, ToolEnded
+from zactor.workflows.agents import TextRejected, ToolEnded
 
 pytestmark = pytest.mark.costly
 
@@ -45,9 +45,7 @@ def test_the_model_gets_a_result_as_without_zactor(ai, talks):
     value = {"order": Order(orderNumber=3), "text": b"hello", "binary": b"\xff"}
     picture = ai.BinaryContent(b"\xff", media_type="image/png")
     tools = [ai.Tool(lambda: value, name="bare"), ai.Tool(lambda: ai.ToolReturn([value, picture]), name="wrapped")]
-    talks.begin(talks.agent({"wrapped": {}}, {"bare": {}}, "done", tools=tools))
-
-    assert talks.replayed_result() == "done"
+    assert talks.finish(talks.agent({"wrapped": {}}, {"bare": {}}, "done", tools=tools)) == "done"
     wrapped, bare = (messages[-1].parts[0] for messages in talks.requests[1:])
     assert bare.model_response_str() == ai.ToolReturnPart("bare", value).model_response_str()
     assert wrapped.model_response_str() == ai.ToolReturnPart("wrapped", [value, picture]).model_response_str()
@@ -62,8 +60,7 @@ def test_a_replay_gives_the_messages_their_old_times(ai, talks):
     async def ask(_workflow):
         transcripts.append((await agent.run("Hello")).all_messages_json())
 
-    talks.begin(ask)
-    talks.replayed_result()
+    talks.finish(ask)
 
     assert len(transcripts) > len(set(transcripts)) == 1
 
@@ -88,15 +85,12 @@ def test_a_later_question_has_stable_times_and_leaves_the_earlier_ones(ai, talks
         transcripts.append(ai.ModelMessagesTypeAdapter.dump_json(messages))
         return (messages[-1].timestamp - messages[0].timestamp).total_seconds()
 
-    talks.begin(converse)
-
-    assert 5 <= talks.replayed_result() < 6
+    assert 5 <= talks.finish(converse) < 6
     assert len(transcripts) > len(set(transcripts)) == 1
 
 
 def test_defaults_of_an_output_that_each_replay_makes_again_are_named(talks):
-    talks.begin(talks.agent({"final_result": {"notes": [{}], "given": "0" * 32}}, output_type=Ticket))
-    talks.until_answered()
+    talks.answer(talks.agent({"final_result": {"notes": [{}], "given": "0" * 32}}, output_type=Ticket))
 
     [warning] = talks.stage.logged("output_not_replayable")
     assert warning["found"] == ["Note.day", "Ticket.id"]
@@ -126,8 +120,7 @@ def test_each_change_by_a_tool_that_a_replay_would_miss_is_named(ai, talks):
         agent = talks.agent({"note": {}}, {"add": {}}, {"count": {}}, "done", tools=[note, Basket().add, count])
         await agent.run("Hello", deps=Basket(), metadata={"seen": []})
 
-    talks.begin(ask)
-    talks.until_answered()
+    talks.answer(ask)
 
     found = [each["found"] for each in talks.stage.logged("deps_changed")]
     assert found == [["deps", "metadata", "notes", "messages"], ["self"]]
@@ -150,9 +143,7 @@ def test_the_feed_has_the_text_that_a_hook_has_left(ai, talks, way, rejections):
     async def redact(_ctx, *, request_context, response):
         return dataclasses.replace(response, parts=parts)
 
-    talks.begin(talks.agent("card 4111", capabilities=[hooks]))
-
-    assert talks.replayed_result() == text_of(talks.items()) == parts[0].content
+    assert talks.finish(talks.agent("card 4111", capabilities=[hooks])) == text_of(talks.items()) == parts[0].content
     assert sum(isinstance(each, TextRejected) for each in talks.items()) == rejections
 
 
@@ -161,8 +152,7 @@ def test_a_stream_without_its_last_events_is_named(ai, talks, details, warnings)
     async def as_of_a_server(_ctx, *, request_context, response):
         return ai.ModelResponse(response.parts, provider_url="http://model.test", provider_details=details)
 
-    talks.begin(talks.agent("half", capabilities=[ai.capabilities.Hooks(after_model_request=as_of_a_server)]))
-    talks.until_answered()
+    talks.answer(talks.agent("half", capabilities=[ai.capabilities.Hooks(after_model_request=as_of_a_server)]))
 
     assert len(talks.stage.logged("answer_may_be_cut")) == warnings
 
@@ -205,8 +195,7 @@ def test_an_approved_call_keeps_the_defaults_that_were_shown(ai, talks):
     needed = next(talks.approvals())
     talks.deploy(agent_with(99999))
     assert not talks.objection()
-    talks.shards.crash()
-    talks.stage.ask("runs:1", Approval(token=needed.token, is_approved=True))
+    talks.approve_after_crash(needed)
     talks.until_answered()
     talks.deploy(agent_with(100))
 
@@ -221,8 +210,7 @@ def test_an_approval_whose_history_lacks_its_arguments_goes_on(ai, talks, monkey
         tool = ai.Tool(lambda cents=100: cents, name="refund", requires_approval=True)
         talks.begin(talks.agent({"refund": {}}, "{}", tools=[tool]))
         needed = next(talks.approvals())
-    talks.shards.crash()
-    talks.stage.ask("runs:1", Approval(token=needed.token, is_approved=True))
+    talks.approve_after_crash(needed)
 
     assert talks.replayed_result() == "100"
 
@@ -238,7 +226,6 @@ def test_a_conversation_takes_a_renamed_tool_at_its_next_question(ai, talks):
     needed = next(talks.approvals())
     talks.deploy(converse)
     assert not talks.objection()
-    talks.shards.crash()
-    talks.stage.ask("runs:1", Approval(token=needed.token, is_approved=True))
+    talks.approve_after_crash(needed)
 
     assert talks.replayed_result() == ["old", "new"]

@@ -6,6 +6,7 @@ import contextlib
 import pytest
 
 from tests.stateful.workflows.agents.talks import WORD_S, Finish, text_of
+from tests.stateful.workflows.kinds import calls
 from zactor.workflows.agents import ToolEnded
 
 pytestmark = pytest.mark.costly
@@ -28,8 +29,6 @@ def stopped_by_finish(ai, agent):
 def test_a_tool_that_has_begun_is_in_the_feed_and_the_conversation(
     ai, talks, sequential, is_stubborn, outcome, returns
 ):
-    calls = []
-
     async def refund() -> str:
         calls.append("began")
         try:
@@ -91,8 +90,7 @@ def test_the_calls_of_an_agent_that_fails_end_in_the_feed(talks):
         with pytest.raises(OSError, match="down"):
             await agent.run("Hello")
 
-    talks.begin(ask)
-    talks.replayed_result()
+    talks.finish(ask)
 
     assert [(item.tool, item.outcome) for item in talks.items()] == [
         ("refund", "interrupted"),
