@@ -110,7 +110,7 @@ class Outbox:
             _, body = message.kept
             self._size += len(body)
         self._sent = 0  # the count of messages at the head that are in flight
-        self._window = 1 if log.needs_proof else WINDOW_FIRST
+        self._window = 1 if log.needs_proof else min(WINDOW_FIRST, WINDOW_MAX)
 
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two turns."""
