@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from tests.stateful.durable.shapes import JOURNAL, KEYED, THREE_COPIES
-from tests.stateful.durable.test_continuity import Note, Notebook, PlainNotebook
+from tests.stateful.durable.test_commands import Done
+from tests.stateful.durable.test_continuity import Note, Notebook, Pass, PlainNotebook
 from zactor import Actor, Message, Ref, Refused, Topic, on
 from zactor.stateful.feeds.messages import ReadFeed
 from zactor.testing import Simulated, Stage
@@ -16,14 +17,6 @@ pytestmark = pytest.mark.costly
 
 steps: list[int] = []
 """The numbers whose steps have begun."""
-
-
-class Add(Message[None]):
-    numbers: list[int]
-
-
-class Stepped(Message[None]):
-    error: str = ""
 
 
 class Read(Message[list[int]]):
@@ -43,17 +36,17 @@ class Writer(Actor, durable=True):
     numbers: tuple[int, ...] = ()
 
     @on
-    def add(self, message: Add) -> None:
+    def add(self, message: Pass) -> None:
         for number in message.numbers:
             self.numbers += (number,)
             self.tell(self.plain, Note(number=number))
             self.tell(self.lasting, Note(number=number))
             self.publish(self.notes, Note(number=number))
             self.emit(number)
-            self.step(step, number, then=Stepped)
+            self.step(step, number, then=Done)
 
     @on
-    def stepped(self, message: Stepped) -> None: ...
+    def stepped(self, message: Done) -> None: ...
 
     @on
     def read(self, message: Read) -> list[int]:
@@ -75,7 +68,7 @@ def set_up(stage: Stage, shape: str) -> str:
     stage.add("writer", SHAPES[shape].kind(Writer), plain="plain", lasting="lasting", **SHAPES[shape].keys)
     stage.subscribe("subscriber", "writer")
     stage.run(0.1)
-    stage.ask(address, Add(numbers=[0]))
+    stage.ask(address, Pass(numbers=[0]))
     stage.run(0.2)
     return address
 
@@ -99,11 +92,11 @@ def test_no_answer_read_page_message_or_step_comes_before_the_commit(simulated: 
 
     answers = {"waiting page": waiting_page}
     asks: dict[str, tuple[Message[Any], str | None]] = {
-        "write": (Add(numbers=[1]), "key"),
+        "write": (Pass(numbers=[1]), "key"),
         "read": (Read(), None),
         "refusal": (Read(refuses=True), None),
         "page": (ReadFeed(after=offset), None),
-        "repeated write": (Add(numbers=[1]), "key"),
+        "repeated write": (Pass(numbers=[1]), "key"),
     }
     for name, (message, key) in asks.items():  # each in a turn of its own
         answers[name] = simulated.start_ask(writer, message, idempotency_key=key)
@@ -129,12 +122,12 @@ def test_messages_leave_in_order_within_a_handler_a_turn_and_a_commit(simulated:
         simulated.do("stall_disk", name)
 
     for first in (1, 5, 9):  # three turns wait for the disk, each with two handlers
-        simulated.start_ask(writer, Add(numbers=[first, first + 1]))
-        simulated.start_ask(writer, Add(numbers=[first + 2, first + 3]))
+        simulated.start_ask(writer, Pass(numbers=[first, first + 1]))
+        simulated.start_ask(writer, Pass(numbers=[first + 2, first + 3]))
         simulated.run(0.05)
     simulated.heal()
     simulated.run(1.5)
-    simulated.ask(writer, Add(numbers=[13, 14]))  # these wait in an outbox, until the receiver is known as plain again
+    simulated.ask(writer, Pass(numbers=[13, 14]))  # these wait in an outbox, until the receiver is known as plain again
     simulated.run(0.2)
 
     numbers = list(range(15))

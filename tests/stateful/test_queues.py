@@ -63,6 +63,7 @@ class PagedLog:
         return count < 3
 
     def read(self, first: int, last: int, _mean_size: int) -> list[Outgoing]:
+        assert first <= last, "a store is asked only for committed messages"
         return [self.stored[number] for number in range(first, last + 1)][:3]
 
     def remove(self, number: int) -> None:
@@ -101,6 +102,7 @@ def test_an_outbox_sends_committed_messages_in_order_until_they_are_acknowledged
                 sent = acknowledged
         assert list(log.stored) == list(range(acknowledged + 1, log.last + 1))
         assert len(outbox) == len(log.stored)
+        assert not outbox.is_stalled or sent == acknowledged < outbox.synced
 
     assert acknowledged == log.last > 100
 

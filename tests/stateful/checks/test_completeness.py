@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.stateful.checks import office
 from tests.stateful.checks.places import finished
 from tests.stateful.entities.test_shards import world  # noqa: F401 - a fixture
 from zactor import Actor, Message, Ref, Refused, Table, on
@@ -26,6 +27,7 @@ pytestmark = pytest.mark.costly
 
 HERE = sys.modules[__name__]
 KEYS = "abcdefghijkl"
+KEPT = "durable.operating.KEPT_PAGE_SIZE"
 
 
 class Shade(enum.Enum):
@@ -50,33 +52,11 @@ class Send(Message[None]):
     count: int
 
 
-class Charge(Message[None]):
-    pass
-
-
-class Charged(Message[None]):
-    pass
-
-
-def charge() -> None:
-    raise ConnectionError
-
-
 class Idle(Actor, durable=True):
     @on
     def send(self, message: Send) -> None:
         for number in range(message.count):
             self.tell(Ref("absent"), Carry(line=Line(number)))
-
-
-class Till(Idle):
-    @on
-    def begin(self, message: Charge) -> None:
-        self.step(charge, then=Charged, retries=9, pause_s=60)
-
-    @on
-    def charged(self, message: Charged) -> None:
-        pass
 
 
 class Deaf(Idle, version=2):
@@ -92,7 +72,7 @@ class Box(Idle, keyed=True):
 
 
 def instance(name: str, kind: type, **more: Any) -> Instance:
-    return Instance(name, name, f"{__name__}:{kind.__name__}", ".", {}, {}, None, durable=1, **more)
+    return Instance(name, name, f"{kind.__module__}:{kind.__name__}", ".", {}, {}, None, durable=1, **more)
 
 
 @pytest.mark.parametrize("blue", ["", "l", KEYS])
@@ -114,9 +94,9 @@ def test_each_entity_that_new_code_cannot_open_is_counted(virtual, monkeypatch, 
 
 
 def test_new_code_needs_the_function_and_the_handler_of_an_unfinished_step(virtual, monkeypatch):
-    virtual.add("till", Till)
+    virtual.add("till", office.Clerk)
     idle, _ = virtual.ask("till", GetCopy(offset=0))
-    virtual.ask("till", Charge())
+    virtual.ask("till", office.Begin())
     virtual.run(0.1)
     waiting, _ = virtual.ask("till", GetCopy(offset=0))
 
@@ -124,21 +104,21 @@ def test_new_code_needs_the_function_and_the_handler_of_an_unfinished_step(virtu
         return [stored_state.objection(instance("till", kind), {"": each}) for each in (idle, waiting)]
 
     assert [has_unfinished_steps(read_copy(each)) for each in (idle, waiting)] == [False, True]
-    assert objections(Till) == ["", ""]
-    assert ["Charged, which no longer has a handler" in each for each in objections(Deaf)] == [False, True]
-    monkeypatch.delattr(HERE, "charge")
-    assert ["there is no function" in each for each in objections(Till)] == [False, True]
+    assert objections(office.Clerk) == ["", ""]
+    assert ["Posted, which no longer has a handler" in each for each in objections(Deaf)] == [False, True]
+    monkeypatch.delattr(office, "post")
+    assert ["there is no function" in each for each in objections(office.Clerk)] == [False, True]
 
 
-@pytest.mark.parametrize("bound", ["durable.operating.KEPT_PAGE_SIZE", "entities.outboxes.PAGE_SIZE", None])
-def test_the_pages_of_kept_messages_have_each_message_once(virtual, world, monkeypatch, bound):  # noqa: F811
-    is_keyed = bound != "durable.operating.KEPT_PAGE_SIZE"
+@pytest.mark.parametrize(("bound", "size"), [(KEPT, 1), (KEPT, 250), ("entities.outboxes.PAGE_SIZE", 1), (None, 0)])
+def test_the_pages_of_kept_messages_have_each_message_once(virtual, world, monkeypatch, bound, size):  # noqa: F811
+    is_keyed = bound != KEPT
     address = "carts:ada" if is_keyed else "carts"
     virtual.add("carts", Box if is_keyed else Idle)
     virtual.ask(address, Send(count=5))
     monkeypatch.setattr("zactor.stateful.entities.outboxes.PAGE", 2)
     if bound:
-        monkeypatch.setattr(f"zactor.stateful.{bound}", 1)
+        monkeypatch.setattr(f"zactor.stateful.{bound}", size)
     marks = (*virtual.ask(address, ReadKept()).shapes, FAILURE)
     pages = [virtual.ask(address, ReadKept(marks=marks))]
 
@@ -148,6 +128,8 @@ def test_the_pages_of_kept_messages_have_each_message_once(virtual, world, monke
     bodies = [each.body for page in pages for each in page.values]
     assert len(bodies) == len(set(bodies)) == 5
     assert len(pages) > 2
+    assert size <= 1 or [len(page.values) for page in pages] == [2, 2, 1, 0]
+    assert virtual.ask(address, ReadKept(marks=(FAILURE,))).start is None
 
 
 def test_a_kept_answer_holds_up_new_code_until_it_expires():

@@ -89,14 +89,6 @@ def test_a_workflow_asks_a_method_and_has_one_as_a_query(virtual: Stage) -> None
     assert result.result() == 5
 
 
-def test_a_durable_method_is_checked_like_a_handler() -> None:
-    with pytest.raises(TypeError, match="a durable actor cannot wait"):
-
-        class Waiting(Actor, durable=True):
-            @method
-            async def wait(self) -> None: ...
-
-
 HEAD = """
 from zactor import Actor, Message, field, method, on
 

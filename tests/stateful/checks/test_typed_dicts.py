@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.stateful.checks.class_changes import Source
-from tests.stateful.checks.places import Deployment, load
+from tests.stateful.checks.places import load
 from zactor.stateful.durable.messages import ListAside
 from zactor.values.changes import Migration, Shape, decode_shapes, shapes_of
 from zactor.values.stored import dumps
@@ -62,20 +62,15 @@ UPGRADE = """keyed=True, version=2):
 RENAMED = SHOP.replace("cents", "price")
 
 
-@pytest.fixture
-def deployment(monkeypatch: pytest.MonkeyPatch) -> Deployment:
-    return Deployment(monkeypatch)
-
-
 def app_of(source: str) -> Any:
     return load(Source("", source))
 
 
-def test_an_upgrade_converts_an_attribute_and_the_timer_is_parked_with_its_key(deployment: Deployment) -> None:
-    with deployment.started({"shop": (app := app_of(SHOP)).Shop}) as stage:
+def test_an_upgrade_converts_an_attribute_and_the_timer_is_parked_with_its_key(trips) -> None:
+    with trips.deployment.started({"shop": (app := app_of(SHOP)).Shop}) as stage:
         stage.ask("shop:1", app.Put())
 
-    with deployment.started({"shop": (app := app_of(RENAMED.replace("keyed=True):\n", UPGRADE))).Shop}) as stage:
+    with trips.deployment.started({"shop": (app := app_of(RENAMED.replace("keyed=True):\n", UPGRADE))).Shop}) as stage:
         stage.ask("shop:1", app.Look())
         stage.run(20)
 
@@ -83,7 +78,7 @@ def test_an_upgrade_converts_an_attribute_and_the_timer_is_parked_with_its_key(d
         assert "Due.offer is stored with the key 'cents'" in repr(stage.ask("shop#0", ListAside()))
 
 
-@pytest.mark.usefixtures("deployment")
+@pytest.mark.usefixtures("trips")
 def test_a_field_that_only_pydantic_can_write_loses_no_key() -> None:
     app = app_of(SHOP)
     content = dumps(app.Page(link={"url": "https://example.org/", "cents": 1990}))
@@ -97,7 +92,7 @@ def test_a_field_that_only_pydantic_can_write_loses_no_key() -> None:
         Migration(shapes, "", is_upgrade=False).read(content)
 
 
-@pytest.mark.usefixtures("deployment")
+@pytest.mark.usefixtures("trips")
 def test_the_shapes_of_an_older_version_refuse_no_key() -> None:
     content = dumps(app_of(SHOP).Quote({"other": 1}))
     older = decode_shapes(msgspec.msgpack.encode({"generated:Quote": ["fields", {"offer": ["Offer", None]}, {}]}))

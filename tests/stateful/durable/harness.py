@@ -58,6 +58,12 @@ class Doer(Actor, durable=True, snapshot_bytes=1024):
         return eval(last.strip() or "None", names)
 
 
+class Tidier(Doer):
+    @on
+    def tidy(self, message: Odd) -> None:
+        self.seen.append("tidied")
+
+
 def ref(name: str) -> Ref[Any]:
     """Return a ref to a node. The durable nodes of these tests have names of one letter."""
     return Ref(Ground.shape.address(name) if len(name) == 1 else name)

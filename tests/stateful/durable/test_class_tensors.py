@@ -5,6 +5,7 @@ import sys
 import pytest
 
 from tests.stateful.durable import numpy_torch
+from zactor.stateful.durable.tensor_parts import parts_of
 
 with pytest.MonkeyPatch.context() as patch:
     patch.setitem(sys.modules, "torch", numpy_torch)
@@ -19,3 +20,9 @@ pytestmark = pytest.mark.costly
 def _each_shape(monkeypatch):
     """Run in one shape only, since all shapes share the loans."""
     monkeypatch.setitem(sys.modules, "torch", numpy_torch)
+
+
+def test_only_a_known_layout_with_plain_values_has_parts(monkeypatch):
+    assert [parts_of(each) for each in (5, numpy_torch.ones(2).clone(layout="torch.jagged"))] == [None, None]
+    monkeypatch.setattr(numpy_torch.Tensor, "is_quantized", True)
+    assert parts_of(numpy_torch.ones(2)) is None

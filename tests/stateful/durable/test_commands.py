@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 import typer
 
+from tests.stateful.checks.office import post
 from zactor import Actor, ActorFailed, AskTimeout, Cron, Message, UserError, Workflow, on
 from zactor.errors import ZactorError
 from zactor.stateful.durable import cli, cli_parked
@@ -40,10 +41,6 @@ class Done(Message[None]):
     error: str = ""
 
 
-def fail() -> None:
-    raise OSError("away")
-
-
 class Bell(Actor, durable=True):
     def on_start(self) -> None:
         self.rung: list[str] = []
@@ -56,7 +53,7 @@ class Bell(Actor, durable=True):
         self.after(10, Ring(by="after"))
         self.every(10, Ring(by="every"))
         self.after(12, RingAgain())
-        self.step(fail, then=Done, retries=1, pause_s=13)
+        self.step(post, then=Done, retries=1, pause_s=13)
 
     @on
     def ring(self, message: Ring) -> None:

@@ -23,7 +23,7 @@ class Note(Message[None]):
 
 
 class Pass(Message[None]):
-    numbers: tuple[int, ...]
+    numbers: list[int]
 
 
 class Till(Actor, durable=True):
@@ -64,7 +64,7 @@ def process_of(node: str) -> str:
 
 
 def tell(stage: Simulated, *numbers: int) -> None:
-    stage.ask("till", Pass(numbers=numbers))
+    stage.ask("till", Pass(numbers=list(numbers)))
     stage.run(1.5)
 
 
@@ -178,7 +178,7 @@ def test_crashes_and_partitions_degrade_nobody(seed: int) -> None:
         stage.add("till", Till, book=stage.add("book", Notebook))
         stage.trouble(6.0, "power", "kill", "partition", "cut", "lose", "double", "reorder", "pause")
         for number in range(0, 300, 3):
-            stage.start_ask("till", Pass(numbers=(number, number + 1, number + 2)), 30.0)
+            stage.start_ask("till", Pass(numbers=[number, number + 1, number + 2]), 30.0)
             stage.run(0.06)
         stage.heal()
         stage.run(35.0)

@@ -249,8 +249,7 @@ def test_a_stop_keeps_what_was_handled(ground) -> None:
 
 
 @only_in(JOURNAL)  # all shapes share the refusal
-def test_an_export_whose_upgrade_fails_is_refused_with_that_line() -> None:
-    old = Ground()
-    old.ask("self.limit = 0;")
+def test_an_export_whose_upgrade_fails_is_refused_with_that_line(ground) -> None:
+    ground.ask("self.limit = 0;")
     with pytest.raises(Refused, match=r"^test_crashes.py:\d+: ZeroDivisionError"):
-        Ground(p={"a": Second}).restore(old.export())
+        Ground(p={"a": Second}).restore(ground.export())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from dataclasses import dataclass
+from dataclasses import make_dataclass
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -28,8 +28,6 @@ from zactor.stateful.durable.session import NumberedAsk, calls_with_key
 from zactor.values.secret import has_secret
 
 pytestmark = pytest.mark.costly
-
-in_all_shapes = pytest.mark.usefixtures("shape")
 
 DRAW = "x = self.rng.random(); self.table[x] = bytes(200); self.seen.append(x); x"
 
@@ -74,7 +72,6 @@ def ask(ground: Ground, message: Any, key: Any = "k", by: str = "one") -> Any:
 
 @pytest.mark.extra
 @pytest.mark.parametrize("keeps_power", [True, False])
-@in_all_shapes
 @slow_in_shards
 def test_a_crash_before_any_operation_changes_no_answer_and_repeats_no_effect(keeps_power: bool, shape: Shape) -> None:
     for left in crash_points():
@@ -103,10 +100,8 @@ def test_the_answer_of_a_read_is_on_the_disk_before_it_leaves(ground) -> None:
     assert ask(ground, "len(self.seen)") == 0
 
 
-@in_all_shapes
 @pytest.mark.invariants_of("IdempotentAnswers")
-def test_requests_at_once_get_one_answer() -> None:
-    ground = made()
+def test_requests_at_once_get_one_answer(ground) -> None:
     waits = [ground.outside.ask(Ref(by), Request(message=Do(code=DRAW), key="k")) for by in ("one", "other") * 3]
     ground.run()
 
@@ -134,15 +129,8 @@ def test_a_fingerprint_stands_for_a_message_whose_defaults_differ(ground) -> Non
 
 
 def test_the_hash_tells_values_apart_and_outlives_a_new_field() -> None:
-    @dataclass
-    class Cat:
-        name: str
-
-    @dataclass
-    class Dog:
-        name: str
-
-    notes = ["1.0", Decimal("1.0"), 1, 1.0, True, [1], (1,), {1: 1}, {"1": 1}, Cat(""), Dog(""), *map(Secret, "ab")]
+    cat, dog = (make_dataclass(kind, [("name", str)])("") for kind in ("Cat", "Dog"))
+    notes = ["1.0", Decimal("1.0"), 1, 1.0, True, [1], (1,), {1: 1}, {"1": 1}, cat, dog, *map(Secret, "ab")]
     newer = type(Pay)(
         "Pay", (Pay,), {"__annotations__": {"tags": list[str]}, "tags": field(was="", default_factory=list)}
     )
@@ -161,8 +149,7 @@ def test_a_refusal_and_a_failure_are_repeated(ground, error: str, came: type[Exc
         ground.restart()
 
 
-@in_all_shapes
-def test_a_request_that_finds_an_outbox_full_leaves_its_key_free(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_request_that_finds_an_outbox_full_leaves_its_key_free(shape, monkeypatch: pytest.MonkeyPatch) -> None:
     ground = Ground(g={"one": Gateway}, q={"b": Doer})
     ground.kill("q")
     ground.ask("self.tell(Ref('b'), see(1));")
@@ -183,11 +170,9 @@ def test_a_request_that_kills_its_process_is_set_aside_once(ground) -> None:
 
 
 @pytest.mark.parametrize(("limit", "most"), [("KEYS_MAX", 2), ("SIZE_MAX", 2 * answer_size(("", encode(0.5))))])
-@in_all_shapes
-def test_a_full_actor_refuses_new_keys_until_old_ones_expire(limit: str, most: int, monkeypatch: Any) -> None:
+def test_a_full_actor_refuses_new_keys_until_old_ones_expire(ground, limit: str, most: int, monkeypatch: Any) -> None:
     monkeypatch.setattr(idempotent_answers, limit, most)
     monkeypatch.setattr(idempotent_answers, "LIFETIME_NS", 10 * 10**9)
-    ground = made()
     first = ask(ground, DRAW, "a")
     began_s = ground.virtual.now_ns / 1e9
     ground.run(5)

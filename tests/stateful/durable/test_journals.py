@@ -244,6 +244,7 @@ def test_a_new_home_outranks_all_others_whatever_the_clock_says(tmp_path: Path) 
 
     homefiles.write_home(tmp_path, {"a": {NODE: True, "x": 2}}, ("b",))
     homefiles.write_home(tmp_path, {"d": {NODE: True}}, above=future + 7)
+    (tmp_path / homefiles.write_home(tmp_path, {"half": {}})).rename(tmp_path / "@durable/@moved.part")
 
     homes = homefiles.listed(tmp_path)
     found = {name: state.get("x") for name, state in homefiles.read_states(tmp_path, homes).items()}
@@ -271,6 +272,7 @@ def test_a_rename_reaches_each_message_of_the_peers_and_puts_a_replaced_state_as
     after, aside = (homefiles.read_states(each, homefiles.listed(each)) for each in (tmp_path, tmp_path / "b"))
     assert (after, aside) == ({"a": {NODE: True}, "b": {"e": "own"}, "peer": of_peer("b")}, {"b": {"e": "replaced"}})
     assert [STATES.is_listed(tmp_path, FOLDER, name) for name in "bc"] == [True, False]
+    STATES.rename(tmp_path, {"a": "c"}, ["a", "peer"], lambda name: tmp_path / name)  # it has left
     assert set(STATES.homes(tmp_path)) == {"b", "peer"}
 
 

@@ -8,12 +8,13 @@ import pytest
 
 from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, ref, see
 from tests.stateful.durable.shapes import WITHOUT_KEYS, only_in
-from zactor import ActorFailed, Bulk, Forbidden, Message, Opaque, Overloaded, Ref, Refused, Table, TooLarge
+from zactor import ActorFailed, Bulk, Forbidden, Message, Opaque, Overloaded, Ref, Refused, Table, TooLarge, Unhandled
 from zactor.actor import describe
 from zactor.kernel.connections.rights import FOR_ERASERS, Rights
 from zactor.kernel.formats.wire import AGAIN, NO_MORE, TOLD, Asked, Letter
 from zactor.message import CLIENT_NUMBER, first_id
 from zactor.stateful.durable import client_sessions, outbox
+from zactor.stateful.durable.durable_asks import unwrapped, wrapped
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.kinds import ITEMS_MAX
 from zactor.stateful.durable.messages import GetCopy, GiveBack, ListAside
@@ -26,7 +27,7 @@ class Big(Message[None]):
 
 
 def make(body: str, words: str = "") -> None:
-    imports = "from zactor import Actor, on"
+    imports = "from zactor import Actor, method, on"
     exec(f"{imports}\nclass Kind(Actor, durable=True, {words}):\n {body}", dict(globals()))
 
 
@@ -35,6 +36,7 @@ def make(body: str, words: str = "") -> None:
     [
         ("@on\n async def do(self, message: Do) -> Any: pass", "Kind.do is async.*plain actor beside it"),
         ("async def on_start(self): pass", "on_start is async"),
+        ("@method\n async def wait(self) -> None: ...", "a durable actor cannot wait"),
         ("def f(self):\n  self.ask(1, 2)", ":4: Kind.f uses self.ask.*plain actor beside it"),
         ("def f(me): return [me.spawn(x) for x in 'ab']", "has no children"),
         ("@property\n def f(self): return self.disk", "no disk of its own"),
@@ -60,7 +62,7 @@ def test_what_cannot_be_kept_is_refused_when_the_class_is_made(body: str, text: 
 
 def test_names_of_its_own_are_not_refused_and_built_in_messages_are_not_shown() -> None:
     make("def f(self, other):\n  self.ask = other.disk\n  return self.ask, self.send()\n def send(self): pass")
-    make("def f(): pass", f"feed_items={ITEMS_MAX}")
+    make("def f(): pass\nKind.disk", f"feed_items={ITEMS_MAX}")
     make("@on\n def cancel(self, message: Do) -> Any: pass", "feed_items=1")
     for words in ("version='2'", "version=0", f"version={1 << 63}", "feed_items=0", "feed_items=1.0", "keyed=1"):
         with pytest.raises(TypeError, match=words):
@@ -163,7 +165,8 @@ def test_a_told_message_that_fails_or_has_no_handler_is_set_aside(pair) -> None:
     assert pair.ask("self.seen", "b") == [1]
     parked = [(each.id[0], each.message) for name in "ab" for each in pair.ask(ListAside(), name)]
     assert parked == [("a", "Odd"), ("b", "Do")]
-    pair.shell("b").parked.discard(ref("b").name, "Odd")
+    for target, name in ((ref("b").name, "Odd"), ("other", "Do")):
+        pair.shell("b").parked.discard(target, name)
     with pytest.raises(ActorFailed, match="AttributeError"):
         pair.give_back("b")
     pair.ask("self.n = 0;", "b")
@@ -211,6 +214,7 @@ def test_a_wrong_use_of_self_is_named_and_none_works_outside_of_a_handler() -> N
     ground = Ground()
     for function, text in [
         (lambda actor: actor.tell(Ref("a"), 5), "without Bulk, not a int"),
+        (lambda actor: actor.tell(actor.ref, 5), "without Bulk, not a int"),
         (lambda actor: actor.tell(actor.ref, Big(content=b"")), "without Bulk, not a Big"),
         (lambda actor: actor.tell(actor.ref, Opaque(name="Do", body=b"")), "without Bulk, not a Opaque"),
         (lambda actor: actor.publish("news", see(1)), "has no topic 'news'"),
@@ -226,6 +230,7 @@ class Stocked(Doer):
     CONSTANT = [1]  # noqa: RUF012
     bare: ClassVar = [1]
     typed: ClassVar[list[Any]] = [1]
+    numbers: ClassVar[list[int]] = [1]
     stock = Table({"tea": [1]})
 
     @staticmethod
@@ -239,6 +244,12 @@ class Stocked(Doer):
 def test_an_object_gets_its_own_containers_but_no_constants_and_a_failed_turn_end_is_named() -> None:
     ground = Ground(p={"a": Stocked, "b": Stocked})
     own = ground.ask("self.stock['tea'].append(2); self.names.append('x'); set(vars(self))")
-    assert own.isdisjoint({"CONSTANT", "bare", "typed"})
+    assert own.isdisjoint({"CONSTANT", "bare", "typed", "numbers"})
     assert ground.ask("self.stock['tea'], self.names", "b") == ([1], [])
     assert ["on_turn_end" in fields.values() for level, _, _, fields in ground.virtual.logs if level == "error"] == [1]
+
+
+def test_the_ask_of_a_workflow_reaches_only_the_handlers_of_the_user() -> None:
+    for message in (Odd(), GetCopy(offset=0)):
+        with pytest.raises(Unhandled, match=f"^Doer handles Do, not {type(message).__name__}$"):
+            unwrapped(Ground().cell("a"), wrapped(message))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.stateful.durable.shapes import JOURNAL, KEYED, ONE_COPY, only_in
 from zactor import Actor, Message, Table, on
 
 
@@ -12,28 +13,24 @@ class Note(Message[None]):
 
 
 class Diary(Actor, durable=True):
+    has_more: bool = True
+
     def on_start(self) -> None:
         self.lines: list[dict[str, int]] = []
-        self.text = ""
-        self.rows: Table[int, dict[str, int]] = Table()
 
     @on
     def note(self, message: Note) -> None:
         self.lines += [{"number": number} for number in range(message.count)]
-        self.text += "x" * 20 * message.count
-        self.rows.update({len(self.rows) + number: {"number": number} for number in range(message.count)})
+        if self.has_more:  # else an entity takes the short way of a commit
+            self.text = "x" * 20 * len(self.lines)
+            self.rows = Table(dict(enumerate(self.lines)))
 
 
-class Diaries(Diary, keyed=True):
-    pass
-
-
-@pytest.mark.parametrize(
-    ("kind", "given", "addresses"),
-    [(Diary, {}, ["node"]), (Diary, {"copies": 1}, ["node"]), (Diaries, {"shards": 2}, ["node:ada", "node:bo"])],
-)
-def test_a_growing_list_is_named_once_and_a_text_or_a_table_never(virtual, kind, given, addresses):
-    virtual.add("node", kind, **given)
+@pytest.mark.parametrize("has_more", [False, True])
+@only_in(JOURNAL, ONE_COPY, KEYED)  # further copies run no handlers
+def test_a_growing_list_is_named_once_and_a_text_or_a_table_never(virtual, shape, has_more):
+    addresses = ["node:ada", "node:bo"] if shape.is_keyed else ["node"]
+    virtual.add("node", shape.kind(Diary), has_more=has_more, **shape.keys)
     for address in addresses:
         virtual.ask(address, Note(count=150))
     assert not virtual.logged("large_attribute")
@@ -42,5 +39,5 @@ def test_a_growing_list_is_named_once_and_a_text_or_a_table_never(virtual, kind,
         virtual.ask(address, Note(count=150))
 
     [warning] = virtual.logged("large_attribute")
-    assert (warning["attribute"], warning["of"]) == (f"{kind.__name__}.lines", addresses[0])
+    assert (warning["attribute"], warning["of"]) == ("Diary.lines", addresses[0])
     assert "zactor.Table" in warning["fix"]

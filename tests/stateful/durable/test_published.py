@@ -112,11 +112,9 @@ def test_a_publisher_that_begins_anew_is_heard(is_same_process, shape):
 
 
 @only_in(*WITHOUT_KEYS)
-def test_wider_patterns_bring_the_kept_messages_of_their_new_keys(shape):
-    class Narrow(Plant):
-        pattern = "b"
-
-    ground = Narrow(p={"display": Display}, q={"sensor": Sensor})
+def test_wider_patterns_bring_the_kept_messages_of_their_new_keys(shape, monkeypatch):
+    monkeypatch.setattr(Plant, "pattern", "b")
+    ground = plant()
     ground.publish("a", "b", "c")
 
     ground.pattern = "*"

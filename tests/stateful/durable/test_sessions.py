@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from zactor import ActorFailed, Forbidden, Overloaded, Refused, Unhandled
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, OutcomeUnknown
+from zactor.kernel.addresses import REPEATED, SENT, OutOfOrder
+from zactor.kernel.asking.numbered import Numbering
 from zactor.kernel.formats.wire import AGAIN, FIRST
 from zactor.stateful.durable import client_sessions, idempotent_answers, ordered_sessions
 from zactor.stateful.durable.client_sessions import ClientSessions, answer_size
 from zactor.stateful.durable.entries import Entries, apply
 from zactor.stateful.durable.idempotency import AnswerErased, IdempotencyKey, session_name
 from zactor.stateful.durable.idempotent_answers import LIFETIME_NS, IdempotentAnswers
+from zactor.stateful.durable.messages import AdoptState
 from zactor.stateful.durable.ordered_sessions import OrderedSessions
+from zactor.stateful.durable.receiving import DurableRequest, Receiving
 from zactor.stateful.durable.session import NumberedAsk, NumberedAsks
 
 A, B, C = (f"${number:027x}" for number in (1, 2, 3))
@@ -226,3 +231,25 @@ def test_an_entity_that_gets_an_idempotency_key_after_an_erasure_is_found_by_the
     answers.add("00 key ada lovelace", 0, "hash", "", ANSWER)
 
     assert answers.names_of("ada lovelace") == ["00 key ada lovelace"]
+
+
+def test_a_shell_counts_each_repeated_call_and_says_why_it_has_no_answer() -> None:
+    shell = Mock(entries=Entries({}), **{"store.serve.return_value": None})
+    receiving = Receiving(shell)
+    calls = [  # the id and the size of its mail, its sort and its number; the events and the error
+        (1, 1, SENT, 1, [], None),
+        (2, 1, SENT, 1, ["told_again"], None),
+        (3, 1, REPEATED, 2, [], None),
+        (4, 1, REPEATED, 2, ["answered_again"], None),
+        (5, 0, REPEATED, 2, ["answered_again"], None),
+        (6, 1, REPEATED, 2, ["bundle_repeated", "answered_again"], None),
+        (7, 1, REPEATED, 3, ["bundle_split"], None),
+        (8, 1, REPEATED, 2, ["answered_again"], OutcomeUnknown),
+        (9, 1, REPEATED, 9, [], OutOfOrder),
+    ]
+    for mail_id, size, sort, number, events, error in calls:
+        shell.store.note = (noted := []).append
+        numbering = Numbering(sort, A, number, number, "@router", "place", number - 1)
+        receiving.handle(DurableRequest(Mock(id=mail_id, size=size), AdoptState(), None, numbering))
+        *_, failure = shell.hold.call_args.args
+        assert (noted, failure and type(failure), shell.must_write is True) == (events, error, sort == REPEATED)

@@ -9,6 +9,7 @@ import pytest
 
 from tests.stateful.durable.harness import Doer, Ground, see
 from tests.stateful.durable.shapes import KEYED, THREE_COPIES, WITHOUT_KEYS, Shape, only_in
+from tests.stateful.durable.test_timers import Ticking
 from zactor import Actor, Down, LinkChanged, Message, Ref, Refs, Topic, Up, link, on
 from zactor.kernel.queries import inspection
 from zactor.testing import Simulated
@@ -307,18 +308,12 @@ def test_an_export_has_its_own_deletions(ground) -> None:
         assert ground.ask("hasattr(self, 'seen')") == has_seen
 
 
-class Newer(Doer):
-    def on_start(self) -> None:
-        super().on_start()
-        self.added = "default"
-
-
 def test_new_code_gives_a_new_attribute_its_default_and_no_deleted_one(ground) -> None:
     ground.ask("del self.seen;")
 
-    ground.deploy(type(Doer)("Doer", (Newer,), {"__module__": __name__}))
+    ground.deploy(type(Doer)("Doer", (Ticking,), {"__module__": __name__}))
 
-    assert ground.ask("self.added, hasattr(self, 'seen')") == ("default", False)
+    assert ground.ask("self.timers, hasattr(self, 'seen')") == ([], False)
 
 
 # --- a wall clock that is stepped

@@ -7,22 +7,24 @@ import functools
 import math
 import operator
 import sys
+from contextvars import Context
 from unittest import mock
 
 import pytest
 
 from tests.stateful.durable.harness import Doer, Ground, Plain, see
-from tests.stateful.durable.shapes import KEYED, only_in
+from tests.stateful.durable.shapes import JOURNAL, KEYED, only_in
 from zactor import ActorFailed, Attempt, Cancelled, Message, on
 from zactor.kernel.versions import read_body
 from zactor.recording.values import LostValue
+from zactor.stateful.durable import step_traces
 from zactor.stateful.durable.attempt_hooks import HookedFunction, hooks_of
 from zactor.stateful.durable.attempts import BY_NAME, traits_of
 from zactor.stateful.durable.durable_asks import DurableAsk, key_of_ask, wrapped
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.envelopes import FORMS
 from zactor.stateful.durable.kept_shapes import converted
-from zactor.stateful.durable.lost_steps import EXCUSED, HELD, IN_COMPANY
+from zactor.stateful.durable.lost_steps import ALONE, EXCUSED, HELD, IN_COMPANY
 from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepsInterrupted, step_name
 from zactor.stateful.durable.step_runner import StepRunner
@@ -121,14 +123,15 @@ def test_a_function_that_begins_to_wait_after_a_stop_does_not_wait_for_ever(monk
             call()
 
 
-@pytest.mark.parametrize("has_django", [False, True])
-def test_the_hook_of_a_coroutine_runs_in_the_thread_of_djangos_queries(monkeypatch, has_django):
+@pytest.mark.parametrize(("has_django", "has_threads"), [(False, True), (True, False), (True, True)])
+def test_the_hook_of_a_coroutine_runs_in_the_thread_of_djangos_queries(monkeypatch, has_django, has_threads):
     asgiref = mock.Mock(**{"sync_to_async.return_value": mock.AsyncMock()})
     monkeypatch.setitem(sys.modules, "asgiref.sync", asgiref)
     monkeypatch.setitem(sys.modules, "django.db", mock.Mock() if has_django else None)
-    hooks = hooks_of(type("Hooked", (), {"after_attempt": staticmethod(list)}))
-    assert asyncio.run(HookedFunction(hooks, abs, is_async=True, has_threads=True)(-1)) == 1
-    assert asgiref.sync_to_async.call_args_list == [mock.call(list)] * has_django
+    unfit = staticmethod(functools.partial(asyncio.sleep, 0))
+    hooks = hooks_of(type("Hooked", (), {"after_attempt": staticmethod(list), "before_attempt": unfit}))
+    assert asyncio.run(HookedFunction(hooks, abs, is_async=True, has_threads=has_threads)(-1)) == 1
+    assert asgiref.sync_to_async.call_args_list == [mock.call(list)] * (has_django and has_threads)
 
 
 def test_the_parameters_for_key_and_attempt_are_found_through_wrappers_unless_they_are_bound():
@@ -183,9 +186,16 @@ def test_an_end_comes_again_until_its_owner_has_taken_that_very_attempt():
     assert (runner.is_busy, owners.commit(), runner.is_busy) == (True, [], False)
     counts = [runner.losses_after("a:x", "work", "lost", before) for before in (EXCUSED, IN_COMPANY, HELD)]
     assert (counts, len(owners.ground.logged("step_held"))) == ([0, HELD, HELD], 1)
+    owners.ground.run(20)
+    owners.ground.ask("None")
+    assert [runner.losses_after("a:x", "work", key, HELD) for key in ("lost", "next")] == [ALONE, HELD]
+    owners.add("queued")
+    for key in ("queued", "unknown"):  # before the commit
+        runner.drop_queued(key)
+    assert (owners.commit(1.5), runner.job_of("queued")) == ([], None)
 
 
-@only_in(KEYED)  # only an entity can be outlived
+@only_in(JOURNAL, KEYED)  # one shape for each store
 def test_an_owner_withdraws_only_its_own_waiting_steps_and_none_that_outlives_it(monkeypatch, shape):
     monkeypatch.setattr("zactor.stateful.durable.step_runner.RUNNING_MAX", 1)
     owners = Owners()
@@ -194,7 +204,7 @@ def test_an_owner_withdraws_only_its_own_waiting_steps_and_none_that_outlives_it
     assert (owners.runner.keys_of("a:x"), owners.runner.emitting_jobs("a:x")) == (["x1", "x2"], jobs[:1])
     owners.runner.withdraw_waiting("a:x")
     assert [owners.commit(1) for _ in range(4)] == [["result='x1'"], ["result='x3'"], ["result='y1'"], []]
-    assert owners.items == ["x1", "y1"]
+    assert owners.items == (["x1", "y1"] if shape.is_keyed else ["x1", "x3", "y1"])  # only an entity is erased
 
 
 @pytest.mark.parametrize("pool_size", [0, 1])
@@ -206,6 +216,7 @@ def test_a_drain_begins_no_attempt_and_gives_each_back_to_its_owner_unless_it_re
     first = owners.add("x1")
     owners.commit()
     owners.runner.drain()
+    assert owners.runner.gate.is_paused
     owners.add("x2", abs)
     owners.add("x3", is_alone=True)
     assert (owners.commit(), owners.items, owners.runner.losses_after("a:x", "work", "lost", 1)) == ([], ["x1"], 1)
@@ -258,3 +269,13 @@ def test_tools_show_the_end_of_a_step_as_a_value_also_if_a_recording_has_left_it
     shown = [FORMS[StepEnded.wire].fields(["work", "key", 1, *end])[1][:2] for end in ends]
     assert shown == [("result", 7), ("error", "OSError: no"), ("result", lost)]
     assert FORMS[DurableAsk.wire].message([["Pay", lost, "mark", lost]]).layout == b""
+
+
+def test_only_the_latest_sampled_steps_keep_their_spans_for_further_attempts(monkeypatch):
+    monkeypatch.setattr(step_traces, "OPEN_STEPS_MAX", 2)
+    cell = mock.Mock(**{"spans.skips.side_effect": [True] + [False] * 6})
+    cell.name, cell.spans.reserve.side_effect = "a", [b"\1" * 25] * 3 + [None, bytes(25)]
+    traces = step_traces.StepTraces(cell)
+    for key in ("skipped", "oldest", "older", "latest", "latest", "no trace", "not sampled"):
+        traces.begin_attempt(StepJob("a:x", print, "work", key, 1, work), Context())
+    assert (list(traces.open), cell.spans.start.call_count) == (["older", "latest"], 6)

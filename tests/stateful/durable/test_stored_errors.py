@@ -7,14 +7,15 @@ import io
 import subprocess
 import sys
 import urllib.error
-from types import SimpleNamespace
+from abc import ABC
+from types import ModuleType, SimpleNamespace
 
 import httpx
 import pytest
 import requests
 from botocore.errorfactory import BaseClientExceptions, ClientError
 
-from zactor import Refused
+from zactor import Refused, RetryAfter
 from zactor.kernel.versions import read_body
 from zactor.stateful.durable import library_errors, stored_errors
 from zactor.stateful.durable.durable_asks import AskAnswered, failure_of
@@ -32,7 +33,7 @@ class Barred(Refused):
     pass
 
 
-HELD = {"near": [type("Near", (KeyError,), {})], "far": [[type("Far", (KeyError,), {})]], "other": int}
+HELD = {"near": [type("Near", (KeyError,), {})], "far": [[type("Far", (ABC, KeyError), {})]], "other": int}
 Denied = type("Denied", (urllib.error.HTTPError,), {})
 
 
@@ -53,6 +54,8 @@ def test_each_part_is_kept_cut_or_left_out_by_itself():
     assert (type(found.inner), hasattr(found, "file"), str(found)) == (FileNotFoundError, False, f"(7, {print})")
     assert (found.args, found.texts, found.raw) == ((7, str(print)), [long, (long + "…",)], bytes(most))
     assert again(OSError(2, "gone", "a.txt")).filename == "a.txt"
+    older = stored_errors.StoredError([("builtins", "OSError")], "no", [b""], {}, "").encoded()
+    assert error_from(stored_errors.migrated_error(older, Migration({}, "", is_upgrade=False))).args == ("no",)
     assert [error_text(stored_error(each)) for each in (OSError(), OSError("no"))] == ["OSError", "OSError: no"]
 
 
@@ -65,6 +68,9 @@ def test_a_chain_of_causes_ends_at_its_limit_and_a_group_never_contains_itself()
         chain.append(chain[-1].__cause__)
     assert len(chain) == DEPTH_MAX
     assert repr(again(error, __cause__=ExceptionGroup("all", [error])).__cause__.exceptions) == "(RuntimeError('all'),)"
+    for _ in range(DEPTH_MAX + 1):
+        error = ExceptionGroup("", [error])
+    assert repr(again(error)) == "ExceptionGroup('', [" * DEPTH_MAX + "KeyError()" + "])" * DEPTH_MAX
 
 
 def test_beyond_all_room_a_group_keeps_the_text_of_one_member_of_each_class(monkeypatch):
@@ -74,7 +80,7 @@ def test_beyond_all_room_a_group_keeps_the_text_of_one_member_of_each_class(monk
 
 
 def test_a_class_without_a_name_in_its_module_is_found_by_a_short_path_or_by_its_wire_name():
-    kinds = [HELD["near"][0], type("Local", (Refused,), {}), HELD["far"][0][0]]
+    kinds = [HELD["near"][0], type("Local", (Refused,), {"__module__": "nowhere"}), HELD["far"][0][0]]
     lost = []
     assert [type(error_from(stored_error(kind(), lost))) for kind in kinds] == [*kinds[:2], KeyError]
     assert lost == [("Far", "KeyError")]
@@ -139,10 +145,19 @@ class Jammed(subprocess.SubprocessError):
         return self.file.__name__
 
 
-def test_a_text_of_unstored_parts_stays_and_a_class_that_is_gone_becomes_its_nearest_base(monkeypatch):
+@pytest.mark.parametrize(("values", "other"), [((), {}), ((5,), {}), ((5,), {"Jammed": int})])
+def test_a_text_of_unstored_parts_stays_and_a_class_that_is_gone_becomes_its_nearest_base(monkeypatch, values, other):
+    assert str(again(Jammed(), file=ModuleType("x" * 10_001))) == "x" * 10_000 + "…"
     lost = []
-    content = stored_error(again(Jammed(5), file=sys), lost)
+    content = stored_error(again(Jammed(*values), file=sys), lost)
     monkeypatch.delitem(globals(), "Jammed")
+    globals().update(other)
     content = stored_errors.migrated_error(content, Migration({}, "", is_upgrade=False))
     assert (repr(error_from(content)), lost) == ("SubprocessError('sys')", [])
     assert stored_errors.classes_of_failure("gone.Failure", content) == set()
+
+
+def test_a_retry_after_shows_its_cause_and_no_long_time():
+    error = with_parts(RetryAfter("9" * 60), __context__=OSError("busy"))
+    assert str(error) == f"OSError: busy (retry after: {'9' * 60})"
+    assert str(with_parts(error, __cause__=KeyError(1), when="9" * 61)) == "KeyError: 1 (retry after: a long str)"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.stateful.durable.harness import Do, Doer, Ground, Odd, see
+from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Tidier, see
 from tests.stateful.durable.shapes import JOURNAL, KEYED, WITHOUT_KEYS, only_in
-from zactor import Cron, Duration, on
+from zactor import Cron, Duration
 from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.durable.timers import timers_in
 
@@ -149,7 +149,7 @@ def test_the_steady_clock_of_another_boot_makes_no_timer_due(ground):
     assert ground.ask("self.seen") == []
 
 
-class Upgraded(Doer, version=2):
+class Upgraded(Tidier, version=2):
     DECLARED = ((10, Odd()),)
 
     def on_start(self) -> None:
@@ -159,10 +159,6 @@ class Upgraded(Doer, version=2):
 
     def upgrade(self, version: int) -> None:
         self.seen.append(f"was {version}")
-
-    @on
-    def tidy(self, message: Odd) -> None:
-        self.seen.append("tidied")
 
 
 def test_a_copy_of_an_older_version_gets_a_schedule_that_the_upgrade_has_added():

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, ref, see
+from tests.stateful.durable.harness import Do, Doer, Ground, Odd, Plain, Tidier, ref, see
 from tests.stateful.durable.shapes import JOURNAL, KEYED, ONE_COPY, THREE_COPIES, only_in
-from zactor import Message, Refused, on
+from zactor import Cron, Refused
 from zactor.stateful.durable import outbox, parked
 from zactor.stateful.durable.messages import Due, ListAside
 
@@ -19,24 +19,22 @@ FAILING = "Do(code='self.seen.append(0); 1 / 0')"
 
 @pytest.mark.parametrize(("message", "parks"), [(FAILING, "b"), ("Odd()", "a")], ids=["failing", "unhandled"])
 @only_in(JOURNAL, KEYED)  # one shape for each store
-def test_a_message_waits_with_all_later_ones_while_there_is_no_room_to_park_it(monkeypatch, message, parks) -> None:
+def test_a_message_waits_with_all_later_ones_while_there_is_no_room_to_park_it(pair, monkeypatch, message, parks):
     monkeypatch.setattr(parked, "PARKED_MAX", 1)
-    ground = Ground(q={"b": Doer})
 
-    ground.ask(f"[self.tell(Ref('b'), each) for each in ({message}, see(1), {message}, see(2))];")
-    ground.run(0.3)
-    assert (ground.ask("self.seen", "b"), len(ground.ask(ListAside(), parks))) == ([1], 1)
+    pair.ask(f"[self.tell(Ref('b'), each) for each in ({message}, see(1), {message}, see(2))];")
+    pair.run(0.3)
+    assert (pair.ask("self.seen", "b"), len(pair.ask(ListAside(), parks))) == ([1], 1)
 
-    ground.give_back(parks, drop=True)
-    ground.run(1)
-    ground.restart("q" if parks == "b" else "p")
-    assert (ground.ask("self.seen", "b"), len(ground.ask(ListAside(), parks))) == ([1, 2], 1)
+    pair.give_back(parks, drop=True)
+    pair.run(1)
+    pair.restart("q" if parks == "b" else "p")
+    assert (pair.ask("self.seen", "b"), len(pair.ask(ListAside(), parks))) == ([1, 2], 1)
 
 
 @only_in(JOURNAL, KEYED)
-def test_a_failing_timer_stays_until_there_is_room_to_park_it_and_a_dropped_message_stays_dropped(monkeypatch) -> None:
+def test_a_failing_timer_stays_until_there_is_room_to_park_it_and_a_dropped_message_stays_dropped(ground, monkeypatch):
     monkeypatch.setattr(parked, "PARKED_MAX", 1)
-    ground = Ground()
     ground.ask(f"self.after(0, {FAILING}); self.after(0, {FAILING});")
     ground.run(0.1)
     ground.restart()
@@ -46,7 +44,7 @@ def test_a_failing_timer_stays_until_there_is_room_to_park_it_and_a_dropped_mess
     ground.give_back("a", drop=True)
     ground.restart()
 
-    assert (ground.ask(ListAside()), ground.ask("self.seen")) == ((), [])
+    assert (ground.ask(ListAside()), ground.ask("self.seen"), len(ground.logged("message_dropped"))) == ((), [], 2)
 
 
 @only_in(JOURNAL, KEYED)
@@ -62,13 +60,13 @@ def test_a_refusal_of_a_told_message_or_a_timer_keeps_its_changes_and_parks_noth
     assert (pair.ask("self.seen"), pair.ask(ListAside()), len(pair.logged("refused"))) == ([1, 1, 1], (), 3)
 
 
-@pytest.mark.parametrize("how", ["after", "every"])
+@pytest.mark.parametrize(("how", "span_s", "end"), [("after", 0, ""), ("every", 0.1, "self.cancel(1);")])
 @only_in(JOURNAL, KEYED)
-def test_a_timer_that_finds_an_outbox_full_comes_again_and_counts_once(pair, monkeypatch, how) -> None:
+def test_a_timer_that_finds_an_outbox_full_comes_again_and_counts_once(pair, monkeypatch, how, span_s, end) -> None:
     monkeypatch.setattr(outbox, "MESSAGES_MAX", 1)
     pair.pause("q")
-    code = "self.seen.append(2); self.tell(Ref('b'), see(2)); self.cancel(1);"
-    pair.ask(f"self.tell(Ref('b'), see(1)); self.{how}(0.1, Do(code={code!r}));")
+    code = "self.seen.append(2); self.tell(Ref('b'), see(2));" + end
+    pair.ask(f"self.tell(Ref('b'), see(1)); self.{how}({span_s}, Do(code={code!r}));")
     pair.run(0.5)
     assert pair.ask("self.seen") == []
 
@@ -202,40 +200,27 @@ def test_a_message_for_an_entity_whose_upgrade_erases_it_goes_to_a_new_entity(gr
     assert ground.ask("[self.seen, len(self.table)]") == [[2], 0]
 
 
-class Tick(Message[None]):
-    pass
-
-
-class Ticker(Doer):
-    @on
-    def start_ticks(self, message: Odd) -> None:
-        self.every(1, Tick())
-
-    @on
-    def tick(self, message: Tick) -> None:
-        pass
-
-
 class Successor(Doer, version=2):
     pass
 
 
+@pytest.mark.parametrize("schedule", [1, Cron("* * * * *", "UTC")], ids=["interval", "cron"])
 @only_in(JOURNAL, KEYED)
-def test_a_periodic_timer_whose_handler_is_gone_is_parked_once_and_ends() -> None:
-    ground = Ground(p={"a": Ticker})
-    ground.ask(Odd())
+def test_a_periodic_timer_whose_handler_is_gone_is_parked_once_and_ends(schedule) -> None:
+    ground = Ground(p={"a": Tidier})
+    ground.call(lambda actor: actor.every(schedule, Odd()))
 
     ground.deploy(Successor)
-    ground.run(3.5)
+    ground.run(3.5 if schedule == 1 else 125)
 
-    assert [each.because for each in ground.ask(ListAside())] == ["Successor has no handler for Tick any more"]
+    assert [each.because for each in ground.ask(ListAside())] == ["Successor has no handler for Odd any more"]
 
 
 @only_in(JOURNAL)  # all shapes share the start
 def test_another_class_of_the_same_version_does_not_take_a_state(ground) -> None:
     ground.ask(see(1))
 
-    ground.deploy(Ticker)
+    ground.deploy(Tidier)
 
     assert "the state was stored by the class Doer" in ground.cell("a").last_error
 
@@ -244,12 +229,12 @@ def test_another_class_of_the_same_version_does_not_take_a_state(ground) -> None
 def test_a_message_that_its_sender_has_parked_is_no_loss_and_reaches_the_new_code_of_its_receiver(pair) -> None:
     pair.ask("self.tell(Ref('b'), see(1)); self.tell(Ref('b'), Odd());")
     pair.run(0.2)
-    pair.processes["q"]["b"] = type(Doer)("Doer", (Ticker,), {})
+    pair.processes["q"]["b"] = type(Doer)("Doer", (Tidier,), {})
     for process in "pq":
         pair.restart(process)
     pair.give_back()
     pair.run(0.2)
-    assert (pair.ask("self.cancel(1)", "b"), pair.ask(ListAside())) == (True, ())
+    assert (pair.ask("self.seen", "b"), pair.ask(ListAside())) == ([1, "tidied"], ())
     assert [len(pair.logged(each)) for each in ("message_given_back", "state_outdated")] == [1, 0]
 
 
