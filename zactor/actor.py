@@ -622,7 +622,7 @@ class Actor:
             of the process.
 
             To handle a failed step yourself, give the `then` message a field `error`. Without that field, a failed step
-            is *parked*: it is set aside until you run it again with `zactor lost retry`.
+            is *parked*: it is stored until you run it again with `zactor lost retry`.
 
             If you deploy new code while a step may be unfinished, follow two rules:
 
@@ -630,7 +630,7 @@ class Actor:
             - Keep the name of the function, or mark the function with `@renamed`.
 
             The deploy refuses code that breaks these rules. For entities it checks only a sample, so it can miss a
-            mistake.
+            accident.
 
             An entity can delete its own state with `self.erase()`. The effect on an unfinished step depends on which
             handler started the step:

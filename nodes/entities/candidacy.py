@@ -79,7 +79,7 @@ class Candidacy:
 
     @property
     def _furthest(self) -> tuple[int, int]:
-        assert self._ahead is not None, "the others were heard"
+        assert self._ahead is not None, "the others have answered"
         ahead = self._ahead.items()
         left_out = () if self._copy.storage.doubt else self._census.down  # one that is down may have what is lost here
         return max([progress for number, progress in ahead if number not in left_out], default=(0, 0))

@@ -73,7 +73,7 @@ class RunCalls:
         can repeat the call after any error. A client with a key file needs only the access right `ask`.
 
         To reuse the address of a run that has ended, pass `again=True`. A new run then replaces the old run and its
-        result. The new run's steps get new idempotency keys, so other services do not mistake them for repeats of the
+        result. The new run's steps get new idempotency keys, so other services do not treat them as repeats of the
         old steps. The replacement affects `Client.result` as follows:
 
         - A call made after the replacement waits for the new run.
