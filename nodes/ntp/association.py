@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Literal
 
 from zactor.clocks.bounds import Exchange, shortest
+from zactor.clocks.clock import STEP_NS
 from zactor.clocks.estimator import Estimator
 from zactor.clocks.leaps import DELETE, INSERT, LeapSecond, end_of_day, ends_month
 from zactor.clocks.status import SourceStatus, Stamps
@@ -128,9 +129,12 @@ class Association:
         self._open_request: _OpenRequest | None = None
         self._burst: list[Exchange] = []  # the exchanges of this poll, with t3 as each response states it
         self._interleaved: list[Exchange] = []  # the same exchanges, with the exact t3 from the next response
+        self._burst_distance_ns = 0  # the largest root distance that the server has reported in this poll
 
         # The peer process (9 and 10).
         self.last: Response | None = None  # the last accepted response
+        self._last_offset_ns = 0  # of the last accepted poll
+        self._last_error_ns = 0  # the server's own error in that poll
         self.estimator = Estimator(frequency) if is_near else Estimator(frequency, least=1)
         self.filter = ClockFilter()
         self.refused: Counter[str] = Counter()  # responses, by reason
@@ -180,6 +184,7 @@ class Association:
             self.poll = min(self._poll_max, self.poll + 1)
         self._burst = []
         self._interleaved = []
+        self._burst_distance_ns = 0
         return self._request(now_ns, None)
 
     def try_udp(self, address: str) -> None:
@@ -237,6 +242,7 @@ class Association:
         if is_interleaved:  # t3 is when the previous response left
             self._interleaved.append(self._burst[-1]._replace(t3=t3))  # a first request never asks for this mode
         self._burst.append(Exchange(request.t1, t2, t3, t4))
+        self._burst_distance_ns = max(self._burst_distance_ns, _distance_ns(response))
         if self.is_near and len(self._burst) < BURST_COUNTS[self.stamps if self.udp else "zeromq"]:
             self.last = response
             return self._request(t4, response)
@@ -281,10 +287,12 @@ class Association:
         self.reach |= 1
         self.missed = 0
         self._refused_count = 0
+        error_ns = self._server_error_ns(response, exchange)
+        self._forget_if_corrected(exchange.offset_ns, error_ns)
         # Read before `add` below, which moves the estimate.
         before_ns = self.estimator.offset_at(exchange.t4) if self.estimator.is_ready else None
         self.filter.add(exchange, PRECISION_NS)
-        event = self.estimator.add(exchange, _distance_ns(response) + PRECISION_NS)
+        event = self.estimator.add(exchange, error_ns + PRECISION_NS)
         if event == "jumped":
             self._reset_filter_and_poll()
         elif self.estimator.is_contradicted:  # only further exchanges can tell a jump from a wrong timestamp
@@ -292,6 +300,28 @@ class Association:
         elif before_ns is not None:
             self._adapt_poll(self.estimator.offset_at(exchange.t4) - before_ns)
         return event
+
+    def _server_error_ns(self, response: Response, exchange: Exchange) -> int:
+        """Return how wrong the server's timestamps in the exchange of a poll can be. `response` has ended the poll.
+
+        A response reports the error of its own t2, but the exchange has timestamps of earlier responses. If that t2
+        does not fit them, the server has corrected its time meanwhile, and its new, smaller error does not cover them.
+        """
+        last = self._burst[-1]
+        lowest_ns, highest_ns = exchange.confines(PRECISION_NS)
+        is_same_time = last.t1 + lowest_ns <= last.t2 <= last.t4 + highest_ns
+        return _distance_ns(response) if is_same_time else self._burst_distance_ns
+
+    def _forget_if_corrected(self, offset_ns: int, error_ns: int) -> None:
+        """Measure from the start if the server has ended a large error by a step, as after a disputed leap second.
+
+        Such a step stays within the bounds, so the estimator would see no jump, and take the step for drift.
+        """
+        has_stepped = abs(offset_ns - self._last_offset_ns) > STEP_NS
+        if has_stepped and self._last_error_ns - error_ns > STEP_NS:
+            self.forget()
+        self._last_offset_ns = offset_ns
+        self._last_error_ns = error_ns
 
     def _adapt_poll(self, moved_ns: int) -> None:
         """Poll less often after many steady offsets, and more often after a few offsets that moved (11.3)."""
@@ -306,7 +336,7 @@ class Association:
             self._hysteresis = 0
 
     def forget(self) -> None:
-        """Discard all measurements, because the machine was suspended or a leap second has passed."""
+        """Discard all measurements, after a suspend of the machine, a leap second, or a step of the server."""
         self.estimator = self.estimator.anew()
         self._reset_filter_and_poll()
 

@@ -226,3 +226,51 @@ def test_a_silent_udp_address_is_given_up_until_the_server_names_another_one() -
 
     for address in ("x:1", "x:2"):
         assert [tries(address) for _ in range(UDP_TRIES_MAX + 1)] == [True] * UDP_TRIES_MAX + [False]
+
+
+@pytest.mark.parametrize("is_interleaved", [True, False])
+@pytest.mark.parametrize("wrong_count", [1, 2])
+@pytest.mark.parametrize("wrong_ns", [SECOND_NS, -SECOND_NS, 3_000_000, -3_000_000])
+def test_the_bounds_hold_if_a_server_corrects_its_time_during_a_burst(
+    wrong_ns: int, wrong_count: int, is_interleaved: bool
+) -> None:
+    wire = Wire(is_near=True)
+
+    def burst(errors_ns: list[int]) -> None:
+        """Answer each request with a time that is wrong by the next error, and admit that error."""
+        request: Request | str = wire.source.ask(wire.now_ns)
+        previous = 0
+        for error_ns in errors_ns:
+            assert isinstance(request, Request)
+            there = from_ns(wire.now_ns + 1_000_000 + TIME_NS + error_ns)
+            fields = {"receive": there, "transmit": there, "root_dispersion_ns": abs(error_ns)}
+            if is_interleaved and previous:
+                fields |= {"origin": request.receive, "transmit": previous}
+            previous = there
+            wire.now_ns += 2_000_000
+            request = wire.source.on_response(wire.respond(request, **fields), wire.now_ns, TIME_NS)
+
+    for _ in range(4):
+        burst([wrong_ns] * 3)
+    burst([wrong_ns] * wrong_count + [0] * (3 - wrong_count))
+    during = wire.source.candidate(wire.now_ns)
+    for _ in range(4):
+        burst([0] * 3)
+    after = wire.source.candidate(wire.now_ns)
+
+    assert during.lowest_ns <= TIME_NS <= during.highest_ns
+    assert after.lowest_ns <= TIME_NS <= after.highest_ns < after.lowest_ns + 2_100_000
+
+
+@pytest.mark.parametrize("wrong_count", [2, 6])
+def test_a_step_within_the_error_that_a_server_has_admitted_is_not_taken_for_drift(wrong_count: int) -> None:
+    wire = Wire()
+    for _ in range(wrong_count):
+        there = from_ns(wire.now_ns + 1_000_000 + TIME_NS + SECOND_NS)
+        wire.poll(receive=there, transmit=there, root_dispersion_ns=SECOND_NS)
+
+    for _ in range(8):
+        wire.poll()
+
+    assert abs(wire.source.estimator.frequency) < 1e-6
+    assert abs(wire.source.estimator.offset_at(wire.now_ns) - TIME_NS) < 10_000
