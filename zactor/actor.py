@@ -630,7 +630,7 @@ class Actor:
             - Keep the name of the function, or mark the function with `@renamed`.
 
             The deploy refuses code that breaks these rules. For entities it checks only a sample, so it can miss a
-            accident.
+            violation.
 
             An entity can delete its own state with `self.erase()`. The effect on an unfinished step depends on which
             handler started the step:
