@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from zactor import Actor, Later, on
@@ -11,7 +12,7 @@ from zactor.live.process import LiveRecordings
 from zactor.message import Message, encode
 from zactor.recording.file import ACTOR, CHECKPOINT, KIND, Mapped, read
 from zactor.recording.recorder import Recorder
-from zactor.recording.values import PIECE_BYTES, ElidedBytes, checksum_of, decode_entries, keep
+from zactor.recording.values import PIECE_BYTES, ElidedBytes, checksum_of, decode_entries, freeze, keep, thaw
 from zactor.sim.virtual import Virtual
 
 
@@ -108,3 +109,15 @@ def test_a_full_disk_ends_the_recording_with_one_warning_and_not_the_actor(tmp_p
     events = [event for _, _, event, _ in virtual.logs]
     assert (events.count("recording_stopped"), events.count("handled")) == (1, 10)
     assert read(tmp_path / "p.1.rec").damage == []
+
+
+class Counts(msgspec.Struct):
+    answers: int
+
+
+def test_a_field_that_was_appended_after_the_recording_gets_its_default(monkeypatch: pytest.MonkeyPatch) -> None:
+    recorded = msgspec.msgpack.encode([freeze(Counts(3))])
+    newer = msgspec.defstruct("Counts", [("answers", int), ("refusals", int, 7)])
+    monkeypatch.setitem(globals(), "Counts", newer)
+
+    assert thaw(decode_entries(recorded)) == [newer(3, 7)]

@@ -398,7 +398,8 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
     if tag == "object" and (is_model(kind) or hasattr(kind, "__dataclass_fields__")):
         return with_attributes(object.__new__(kind), dict(zip(more[0], items, strict=True)))
     if tag == "struct" and is_struct(kind):
-        fields = dict(zip([name for name, _ in names_of(kind)], items, strict=True))
+        names = [name for name, _ in names_of(kind)][: len(items)]  # fields that were appended since get their defaults
+        fields = dict(zip(names, items, strict=True))
         return classes.with_attributes(kind(**fields), fields)  # undo any change by `__post_init__`
     raise NotRecordable(
         f"cannot rebuild a recorded value: the definition of its class {kind.__qualname__} has changed too much (for "
