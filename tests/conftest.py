@@ -13,6 +13,7 @@ import gc
 import re
 import shlex
 import signal
+import sys
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
@@ -235,6 +236,15 @@ def secrets_of_this_file_only() -> Iterator[None]:
         for name in ("_of_settings", "_revealed", "_forms"):
             patch.setattr(masking, name, getattr(masking, name).copy())
         yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def tracers_of_this_file_only() -> Iterator[None]:
+    """A tracer that a test has left behind looks like a debugger, which switches off invariants and time limits."""
+    tracer, profiler = sys.gettrace(), sys.getprofile()
+    yield
+    sys.settrace(tracer)
+    sys.setprofile(profiler)
 
 
 @pytest.fixture
