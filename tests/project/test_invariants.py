@@ -14,6 +14,7 @@ from tests.support import invariants
 from tests.support.invariants import METHOD, BrokenInvariant, checking
 from tests.support.mutants import ROOT
 from zactor import Actor, Message, on
+from zactor.live.watchdog import LoopWatchdog
 from zactor.sim.virtual import Virtual
 
 
@@ -79,6 +80,21 @@ def test_a_rule_that_is_broken_for_one_turn_is_named_and_the_run_goes_on_unchang
 def test_an_object_that_a_loop_serves_is_checked_at_each_await() -> None:
     with pytest.raises(BrokenInvariant, match="no balance is negative"), checking("all"):
         asyncio.run(Ledger().overdraw())
+
+
+def test_the_loop_of_a_watchdog_does_not_check_the_process_that_it_watches() -> None:
+    """That loop runs in another thread, and exactly while the process is in the middle of a turn."""
+    world = Ledger()
+    world.kernel = None
+
+    async def watch() -> None:
+        asyncio.get_running_loop().call_later(60, LoopWatchdog(world, "").close)
+        await asyncio.sleep(0)
+
+    with checking("all"):
+        asyncio.run(watch())
+
+    assert world.checks == 0
 
 
 def test_a_harness_has_its_objects_checked() -> None:

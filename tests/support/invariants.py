@@ -137,7 +137,12 @@ _PRODUCT = ("zactor", "nodes")
 _SIMULATOR = ("zactor.sim", "zactor.testing", "zactor.trials")
 _ON_LOOPS = ("zactor.live", "zactor.launchers", "zactor.clients", "zactor.servers")
 _IN_TURNS = ("zactor.kernel", "zactor.stateful", "zactor.recording", Actor.__module__)
-_OF_OTHER_THREADS = ("zactor.clients.blocking", "zactor.clients.client_thread", "zactor.launchers.launch")
+_OF_OTHER_THREADS = (
+    "zactor.clients.blocking",
+    "zactor.clients.client_thread",
+    "zactor.launchers.launch",
+    "zactor.live.watchdog",
+)
 _CALLBACKS = (MethodType, functools.partial)
 
 _KERNEL = _Scope(_PRODUCT, without=_SIMULATOR + _ON_LOOPS)

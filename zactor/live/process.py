@@ -140,7 +140,7 @@ class NodeProcess:
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two callbacks of the loop."""
         assert self._running <= self._instances.keys(), "only a known node runs"
-        assert self._running >= self._instances.keys() & self.world.kernel.cells.keys(), "a node runs until it stops"
+        assert self._running == self._instances.keys() & self.world.kernel.cells.keys(), "a node runs until it stops"
         assert self._degraded.keys() | self._beginning.keys() <= self._running, "a stopped node is not ready"
         assert self._beginning.keys().isdisjoint(self._degraded), "a node is reported ready after its shards begin"
         if self._instances:
