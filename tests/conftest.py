@@ -239,12 +239,14 @@ def secrets_of_this_file_only() -> Iterator[None]:
 
 
 @pytest.fixture(scope="module", autouse=True)
-def tracers_of_this_file_only() -> Iterator[None]:
-    """A tracer that a test has left behind looks like a debugger, which switches off invariants and time limits."""
-    tracer, profiler = sys.gettrace(), sys.getprofile()
+def no_tracer_left_on(request: pytest.FixtureRequest) -> Iterator[None]:
+    """A tracer or profiler that stays on would switch off the invariants of all later tests."""
+    before = sys.gettrace(), sys.getprofile()
     yield
-    sys.settrace(tracer)
-    sys.setprofile(profiler)
+    after = sys.gettrace(), sys.getprofile()
+    sys.settrace(before[0])
+    sys.setprofile(before[1])
+    assert any(before) or not any(after), f"a test of {request.path.name} has left on {after}"
 
 
 @pytest.fixture

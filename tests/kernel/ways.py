@@ -45,15 +45,17 @@ class Trace:
 
     calls: ClassVar[list[Call]] = []
     is_ask: ClassVar[bool]
+    stopped: ClassVar[asyncio.Event]
 
     @classmethod
     def start(cls) -> None:
         cls.calls = []
         sys.setprofile(cls._see)
 
-    @staticmethod
-    def stop() -> None:
+    @classmethod
+    def stop(cls) -> None:
         sys.setprofile(None)
+        cls.stopped.set()
 
     @classmethod
     def _see(cls, frame: FrameType, event: str, _argument: Any) -> None:
@@ -105,8 +107,10 @@ async def _way(folder: Path, message: Message[None]) -> list[Call]:
         world.kernel.life.start()
     ways = []
     for _ in range(TIMES):
+        Trace.stopped = asyncio.Event()
         a.tell(near.cell, near, message)
-        await asyncio.sleep(0.02)
+        await asyncio.wait_for(Trace.stopped.wait(), 60)
+        await asyncio.sleep(0.02)  # both kernels become idle
         ways.append(Trace.calls)
     for world in worlds:
         await world.close()
