@@ -20,6 +20,7 @@ import re
 
 from zactor.errors import Failure
 from zactor.kernel.actors.raised import raised_errors
+from zactor.version import major_and_minor
 
 LAST_RELEASE_WITH_OLD_WORDING = (0, 6)
 """The errors in recordings of later releases are compared letter for letter. Raise this when you reword errors."""
@@ -33,8 +34,7 @@ def is_reworded(error: BaseException, recorded: str, version: str) -> bool:
 
     The caller compares the wire names of the two failures.
     """
-    release = tuple(int(number) for number in re.findall(r"\d+", version)[:2])
-    if release > LAST_RELEASE_WITH_OLD_WORDING:
+    if major_and_minor(version) > LAST_RELEASE_WITH_OLD_WORDING:
         return False
     replayed = str(error) if isinstance(error, Failure) else f"{type(error).__name__}: {error}"
     layers = _layers_of(error)

@@ -127,7 +127,6 @@ def forget(answer: Awaitable[object] | None) -> None:
 class RetryBudget:
     """Paces the attempts of one request with growing pauses, and ends them after `give_up_s` without progress."""
 
-    # Checkpoints of 0.6.0 lack these attributes.
     _has_timed_out = False  # the last attempt did
     _slow_s = 0.0  # the timeout for a link that seems slow
     _slow_since_ns = 0  # when the last attempt with that timeout began

@@ -13,15 +13,13 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from zactor.version import major_and_minor
 from zactor.world import Replaying
 
 
 def has_old_wording(world: object) -> bool:
     """Return whether `world` replays a recording of version 0.6 or earlier."""
-    if not isinstance(world, Replaying):
-        return False
-    release = tuple(int(number) for number in re.findall(r"\d+", world.version)[:2])
-    return release <= (0, 6)
+    return isinstance(world, Replaying) and major_and_minor(world.version) <= (0, 6)
 
 
 def old_text(text: str, old_texts: Mapping[str, str]) -> str:
