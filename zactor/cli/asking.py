@@ -139,8 +139,8 @@ class NodeAsker:
         except AskTimeout:
             limit = format_duration(int(self._timeout_s * 1e9))
             raise AskTimeout(
-                f"the process of {self._node} did not take the message within {limit}: "
-                "it is busy, paused or unreachable; the message may still arrive"
+                f"the process of {self._node} did not confirm receipt of the message within {limit}: it is busy, "
+                "paused or unreachable; the message may still arrive"
             ) from None
 
     async def built(self, name: str, fields: Sequence[str], body: str | None) -> Message[Any]:

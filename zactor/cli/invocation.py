@@ -191,7 +191,9 @@ class Invocation(NamedTuple):
         for name, each in self.given.items():
             if name == each.name and not each.parameter.multiple and len(set(each.values)) > 1:
                 if self.is_destructive and name in TARGETS:
-                    raise UserError(f"{name} takes one value, found {' and '.join(each.values)}; nothing was done")
+                    raise UserError(
+                        f"{name} takes one value, but you gave {' and '.join(each.values)}; nothing was done"
+                    )
                 lines.append(f"{name} takes one value, so only the last of its {len(each.values)} counts")
         if "--set" in self.given:  # a value may be a secret, so only its name is shown
             counts = Counter(each.partition("=")[0] for each in set(self.given["--set"].values))

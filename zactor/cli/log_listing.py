@@ -131,7 +131,7 @@ def log_in_folder(folder: Path, reader: StoredReader, algorithm: str) -> PeerLog
     try:
         machine, read_page = reader(_stored_log(folder))
     except msgspec.MsgspecError:
-        raise UserError(f"{folder} has no log of {algorithm}") from None
+        raise UserError(f"{folder} has no log of the consensus algorithm {algorithm}") from None
     except (OSError, Failure) as problem:
         raise UserError(f"{folder} cannot be read: {problem}") from None
 

@@ -91,7 +91,7 @@ def build_message(
 def not_handled(kind: str, name: str, known: Iterable[str]) -> UserError:
     """Return the error for a message that a kind does not handle."""
     listed = ", ".join(sorted(known)) or "no messages"
-    return UserError(f"{kind} handles no {name!r}.{did_you_mean(name, known)} It handles {listed}")
+    return UserError(f"{kind} handles no message named {name!r}.{did_you_mean(name, known)} It handles {listed}")
 
 
 def with_fields(message: Any, settings: list[str]) -> Any:

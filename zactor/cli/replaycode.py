@@ -125,7 +125,7 @@ class Project:
             return
         if not name and registry.is_by_class(instance.kind):
             raise UserError(
-                f"cannot replay with the recorded code: no code was kept for {recording.name}. zactor does not save a "
+                f"cannot replay with the recorded code: no code was saved for {recording.name}. zactor does not save a "
                 "copy of code that ran in inline mode, in a simulation, in a pod, or under an older zactor"
             )
         if name and (kept_code.imported is None or kept_code.imported.id != name):
@@ -135,7 +135,7 @@ class Project:
         file = ReleaseStore(Home(self._run.parent.parent, ""), say).code_file(name)
         if not file.exists():
             raise UserError(
-                f"cannot replay with the code that ran at the time: its saved copy is no longer kept here ({file} is "
+                f"cannot replay with the recorded code: the saved copy of that code is no longer kept here ({file} is "
                 "missing)"
             )
         return KeptCode.read_from(file, folder)

@@ -47,7 +47,8 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
         return home_and_run(topology, folder, word)
     if not path.is_file():
         raise UserError(
-            f"{word}: there is no such file; name a topology's file, a run, or a failure that `sim` has saved"
+            f"{word}: there is no such file; name a topology file, a recorded run, or the file of a failed simulation "
+            "(written by `zactor sim`)"
         )
     if path.suffix in (".rec", ".jsonl"):
         return None, path.absolute().parent

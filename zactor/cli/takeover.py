@@ -33,8 +33,8 @@ def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Orpha
     """Find the run of a topology on its hosts. If there is none, return None with `may_start`, or raise `UserError`."""
     if not wanted.hosts:
         raise UserError(
-            f"there is nothing to take over: {wanted.name} does not run on remote hosts, and --take only takes control "
-            f"of processes on such hosts; start it with {command_name()} up"
+            f"there is nothing to take over: --take takes control of processes on remote hosts, but {wanted.name} has "
+            f"no `hosts`; start it with {command_name()} up"
         )
     found = asyncio.run(survey(wanted, home.folder.parent))
     for problem in found.away.values():

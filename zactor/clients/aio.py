@@ -100,9 +100,9 @@ class AsyncClient(AsyncRunCalls):
 
     Args:
         topology: The name of a topology, or the path of its file. You can omit it if only one topology is running. To
-            connect from another computer, pass a key file made by `zactor key new`. A client normally reconnects after
-            `zactor down` and `zactor up`. To prevent that, pass the folder of the current run
-            (`.zactor/NAME/runs/RUN`), or the address book file in that folder.
+            connect from another computer, pass a key file made by `zactor key new`. A client normally reconnects when
+            the topology is stopped and started again. To prevent reconnecting, pass the folder that zactor has created
+            for the current start (`.zactor/NAME/runs/RUN`), or the file in that folder that lists the nodes' addresses.
 
     Raises:
         NotRunning: On entering, if the topology does not run.
@@ -177,8 +177,9 @@ class AsyncClient(AsyncRunCalls):
     async def flush(self, timeout_s: TimeSpan = DELIVER_S) -> None:
         """Wait until the messages that you have sent with `send` are committed by their receivers.
 
-        A message is committed when its effects are stored on disk. `flush` waits only for messages to entities, and to
-        nodes that are replicated with the topology option `copies`.
+        A message is committed when its effects are stored on disk. `flush` waits only for messages to two kinds of
+        receivers: entities (actors that are addressed by a key, such as `carts:ada`), and nodes that are replicated
+        with the topology option `copies`.
 
         Raises `OutcomeUnknown` if some messages remain uncommitted; the error says how many. The client keeps trying to
         deliver them, unless the topology was stopped.
@@ -256,8 +257,8 @@ class AsyncClient(AsyncRunCalls):
                 `IdempotencyKeyReused`.
 
         Raises:
-            UserError: At once, if the topology has no such node, or if the entity's address is wrong. Also if you pass
-                `idempotency_key` where it is not supported: it requires a durable node or an `idempotent` message.
+            UserError: At once, if the topology has no such node, or if the entity's address is wrong. You also get this
+                error if you pass `idempotency_key` without a durable node or an `idempotent` message.
             TypeError: At once, if `message` is not a message.
             Forbidden: At once, if the client's key file does not permit this request.
             Failure: When you await the answer, if the request has failed. `Client.ask` lists the possible failures.
@@ -372,8 +373,8 @@ class AsyncClient(AsyncRunCalls):
 
         Each request that `map` sends is called a *task*. Leaving the loop cancels the remaining tasks.
 
-        You can send a large job to an overloaded load balancer this way. Tasks keep waiting in its queue, whereas
-        requests sent with `ask` are dropped if they wait too long.
+        Use `map` instead of `ask` to send a large batch of requests to a load balancer. An overloaded balancer drops a
+        request from `ask` that has waited too long, but keeps the tasks from `map` in its queue.
 
         Args:
             messages: An iterable of requests. It is read lazily, and may be endless. If it raises an exception, you
@@ -382,7 +383,8 @@ class AsyncClient(AsyncRunCalls):
             window: The maximum number of tasks that have been sent but whose answers are not yet yielded.
             ordered: If True, the answers come in the order of the requests. If False, the loop yields a pair
                 `(message, answer)` as soon as each answer arrives.
-            retries: How often to retry a task whose worker was lost. This is for `idempotent` messages only.
+            retries: How many times to retry a task if the worker that was handling it is lost. Only `idempotent`
+                messages are retried.
             return_exceptions: If True, a task's `Failure` is yielded in place of its answer. If False, it is raised.
             timeout_s: The timeout of each task, including its time in a queue.
         """
@@ -466,8 +468,8 @@ class AsyncClient(AsyncRunCalls):
         if connection.book.sharded.get(sharded_node) and name not in connection.book.nodes:
             processes = ", ".join(self.names(sharded_node))
             raise UserError(
-                f"{name[:80]!r} cannot be watched, since `watch` needs an actor that stays in one process, and the "
-                f"actors of this node can move between processes; watch the node's processes instead: {processes}"
+                f"{name[:80]!r} cannot be watched, because the actors of this node can move between processes. `watch` "
+                f"works only for an actor that stays in one process; watch the node's processes instead: {processes}"
             )
         assert self._loop is not None, "it is entered"
         watch = self._watches.add(name, self._loop)
@@ -537,8 +539,8 @@ class AsyncClient(AsyncRunCalls):
         If the call fails, some of the entities may be erased already. It is safe to repeat the call.
 
         Args:
-            entities: The addresses to erase, as `NODE:KEY`. With `purge`, pass many addresses in one call, because
-                every call has to rewrite the files in which those entities are stored.
+            entities: The addresses to erase, as `NODE:KEY`. With `purge=True`, every call rewrites the files that store
+                these entities, so one call with many addresses is cheaper than many calls.
             purge: If True, wait until the data is gone from the disk of every replica. This also removes all recordings
                 of the affected nodes, and the entities' parked messages (failed messages that are kept for a retry).
                 You can also purge entities that were erased earlier.
@@ -634,11 +636,12 @@ class AsyncClient(AsyncRunCalls):
 
         Args:
             what: What to call the node in error messages, such as "balancer".
-            mark: The end of the error message if no node is found. The example above gives "... has no balancer: no
-                node is a broker".
+            mark: A phrase that describes the filter, for the error message when no node matches. With the example
+                above, that message is "... has no balancer: no node is a broker".
             is_one: A filter that is called with the description of each replica in the topology. It returns True for
                 the replicas that your command can talk to.
-            node: The name of the node to choose among those that pass the filter. It can be None if only one passes.
+            node: The name of the node to choose if several nodes match the filter. If only one node matches, you can
+                pass None.
 
         Raises:
             UserError: No node matches, or several do.

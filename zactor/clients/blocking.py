@@ -76,15 +76,15 @@ class Client(RunCalls):
     module level. Streams, watches and `AsyncClient` objects do not survive a fork: using them in the child raises
     RuntimeError.
 
-    A client reconnects after `zactor down` and `zactor up`. The exception is a client that you created from the folder
-    of one run (`.zactor/NAME/runs/RUN`).
+    A client reconnects after `zactor down` and `zactor up`. Each start of a topology has its own folder,
+    `.zactor/NAME/runs/RUN`. If you pass such a folder as `topology`, the client does not reconnect.
 
     When the topology stops, the methods behave as follows:
 
     - For a node that is not durable, `ask`, `stream` and `map` raise `ConnectionLost`, or `ActorStopped` if the node
       stopped first.
     - An `ask` to a durable node raises `OutcomeUnknown` if the node may already have received the message. Otherwise it
-      waits for the next `up`, or until it times out. So do `start` and `cancel` for a workflow.
+      waits for the next `up`, or until it times out. The workflow methods `start` and `cancel` behave the same way.
     - `result`, which waits for a workflow, raises `ConnectionLost`. The workflow continues after `up`, so call `result`
       again.
     - `send` raises `ConnectionLost`. `flush` and `close` raise `OutcomeUnknown` if messages to entities are still
@@ -96,10 +96,11 @@ class Client(RunCalls):
     again.
 
     Args:
-        topology: The name of a running topology, its file, or a key file. None means the only one that runs.
+        topology: The name of a running topology, its file, or a key file. You can omit it if only one topology is
+            running.
         may_block: Allow blocking calls in a thread that runs an asyncio loop. This is for libraries whose callers
             expect synchronous calls.
-        lazy: Connect at the first call, and not now. Calls raise `NotRunning` until the topology runs.
+        lazy: If True, delay connecting until the first call. Calls raise `NotRunning` until the topology runs.
 
     Raises:
         NotRunning: The topology does not run.
@@ -401,8 +402,8 @@ class Client(RunCalls):
 
         Args:
             after: The offset of the last item that you have already read. Offsets increase, but are not consecutive.
-                Pass None to start at the oldest item that is still stored. Pass 0 to start there too, but to get a
-                `Missed` first if older items were dropped.
+                With None or 0, reading starts at the oldest item that is still stored. The difference is that with 0,
+                you first get a `Missed` marker if older items were dropped.
             timeout_s: The longest wait for the next item. None waits without a limit, even while the node cannot be
                 reached.
 

@@ -255,5 +255,6 @@ def check_may_wait(may_block: bool, own: asyncio.AbstractEventLoop | None) -> No
         return
     if running is own or not may_block:
         raise RuntimeError(
-            "a Client blocks, and would stall the asyncio loop of this thread; use AsyncClient and await it"
+            "cannot use a Client here: its calls block, and would stall the asyncio loop of this thread; use "
+            "AsyncClient and await its methods"
         )

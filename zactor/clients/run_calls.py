@@ -79,8 +79,9 @@ class RunCalls:
         - A call made after the replacement waits for the new run.
         - A call that was already waiting returns the old result, or raises `NoSuchEntity` if that result is gone.
 
-        In the rare case that both runs have exactly the same start time, a waiting call may return the new result. If
-        each caller must get the result of its own run, give each run its own address instead of using `again`.
+        Rarely, the old and the new run have exactly the same start time. A call that was waiting for the old run may
+        then return the new run's result. If each caller must get the result of its own run, give each run its own
+        address instead of using `again`.
 
         Args:
             run: The address of the run, written as `NODE:KEY`.
@@ -93,8 +94,8 @@ class RunCalls:
             The status of the run. Its `is_new` attribute says whether this call has started the run.
 
         Raises:
-            RunParked: You passed `again=True`, but the previous run cannot be replaced yet. It was cancelled, but was
-                parked (suspended) before it could finish.
+            RunParked: You passed `again=True`, but the previous run has not ended, so it cannot be replaced yet. That
+                run was cancelled, and was then parked (suspended) before it could finish.
         """
         start = _messages().start(message, again=again)
         status: RunStatus = self.ask(run, start, timeout_s, idempotency_key=idempotency_key)
@@ -244,7 +245,7 @@ class AsyncRunCalls:
         return status
 
     async def pause_limit(self, limit: str, key: str | None = None, timeout_s: TimeSpan = 60.0) -> None:
-        """Pause the steps that use a rate or concurrency limit. See `Client.pause_limit` for details."""
+        """Pause the workflow steps that use a rate or concurrency limit. See `Client.pause_limit` for details."""
         seconds = asyncio.get_running_loop().time
         until_s = seconds() + to_seconds(timeout_s)
         client: Any = self

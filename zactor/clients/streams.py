@@ -78,8 +78,8 @@ class AsyncStream(StreamItems[A]):
         Return an empty list if the stream has ended. If the stream has failed, raise its `Failure`. Cancelling this
         call loses no items.
 
-        The actor that produces the items slows down if you read them slowly (backpressure). The items that this call
-        returns count as read only when you call this method again.
+        The actor that produces the items slows down if you read them slowly (backpressure). For this purpose, the
+        returned items count as unread until your next call of this method.
         """
         await self._has_items()
         return self.take() or []

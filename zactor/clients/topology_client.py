@@ -43,7 +43,8 @@ class TopologyClient(AsyncClient):
 
         Call this before you send requests with a short timeout, so that connecting does not use up the timeout.
 
-        Connecting to another host takes about ten round trips, whereas a request and its answer take only one.
+        This matters on a slow network: connecting to another host takes about ten round trips, whereas a request and
+        its answer take only one.
         """
         homes = self.book.nodes
         await asyncio.gather(*map(self.reach_process, {homes[node] for node in nodes if node in homes}))
@@ -84,9 +85,9 @@ class TopologyClient(AsyncClient):
     def answer_s(self, near_s: float) -> float:
         """Return how many seconds to wait for the answer to a request, allowing for a slow network.
 
-        Pass the timeout that you would use on a fast network as `near_s`. This method adds the longest time that the
-        client has needed to connect to a host, rounded down to whole seconds. The client measures that time whenever
-        you call its method `reach`.
+        Pass the timeout that you would use on a fast network as `near_s`. The result is `near_s` plus the longest
+        connection time that `reach` has measured so far, rounded down to whole seconds. For example, if the slowest
+        connection took 2.6 s, `answer_s(1.0)` returns 3.0.
         """
         return near_s + int(self._slowest_s)
 
@@ -108,7 +109,7 @@ class TopologyClient(AsyncClient):
     async def blocked_hosts(self, *, has_failed: bool) -> list[str]:
         """Return an error message for each host that this client has tried to connect to, but cannot reach.
 
-        `has_failed` says whether one of your requests has just failed:
+        Pass `has_failed=True` if one of your requests has just failed, and you want to find the cause:
 
         - With False, the result covers only the hosts that are already known to be unreachable.
         - With True, the client also examines the hosts to which it is still trying to connect. It tests one port of
@@ -154,7 +155,7 @@ class TopologyClient(AsyncClient):
     def handling(self, message: type[Message[Any]]) -> list[str]:
         """Return the names of the actors that handle a message class, in the order of the topology.
 
-        This imports no user code.
+        This method does not import the modules that define the actors.
         """
         topology = self.topology
 

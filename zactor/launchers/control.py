@@ -250,16 +250,16 @@ class Control:
 
     async def _reply(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> ControlDone | Refusal:
         if len(self._tasks) > CONNECTIONS_MAX:
-            return self._refuse(f"there are {CONNECTIONS_MAX} requests already; try again")
+            return self._refuse(f"the launcher is busy: there are {CONNECTIONS_MAX} requests already; try again")
         try:
             async with asyncio.timeout(REQUEST_S):
                 request = _decode_request(await reader.readuntil())
         except TimeoutError:
             return self._refuse(f"no request came within {REQUEST_S:g} s")
         except asyncio.LimitOverrunError:
-            return self._refuse(f"a request has at most {format_size(REQUEST_SIZE_MAX)}")
+            return self._refuse(f"the request is too large: the limit is {format_size(REQUEST_SIZE_MAX)}")
         except (asyncio.IncompleteReadError, ConnectionError):
-            return self._refuse("the connection ended within the request")
+            return self._refuse("the connection ended before the whole request had arrived")
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as problem:
             return self._refuse(f"this is not a valid request: {problem}")
         if isinstance(request, DownRequest):

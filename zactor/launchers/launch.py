@@ -71,15 +71,15 @@ def launch(
         with zactor.launch("configs/quickstart.yaml") as client:
             print(client.ask("greeter", Greet(name="world")))
 
-    Everything that your actors print, log or raise appears on standard error. The exception is `inline=True`, with
-    which `print` still writes to standard output.
+    Everything that your actors print, log or raise appears on standard error. With `inline=True`, however, `print`
+    still writes to standard output.
 
     When a node restarts, or has failed too often to be restarted, the logger `zactor.launch` logs a warning.
 
     Args:
         topology: What to run: a topology file, a Python file with actors, one actor class, or a `zactor.Topology`. If
-            the actors are defined in the calling script, put the call under `if __name__ == "__main__":`. Pass
-            `__file__` to run all of them.
+            the actors are defined in the calling script, put the call under `if __name__ == "__main__":`. To run all
+            actors of that script, pass `__file__`.
         inline: Run all nodes in a thread of this program, instead of in separate processes. Use this with a debugger,
             or if your actor classes are defined in a notebook.
         overrides: A list of changes to the topology, such as `["greeter.salutation=Hi"]`. Each has the same form as a
@@ -90,7 +90,7 @@ def launch(
         quiet: Do not show the output of the actors. You can still read it with `zactor logs`.
 
     Raises:
-        UserError: The topology is wrong. The text has all its errors.
+        UserError: The topology is invalid. The error message lists all problems.
         StartFailed: On entering, if a process or node did not start.
         AlreadyRunning: On entering, if somebody else runs this topology.
     """

@@ -70,10 +70,10 @@ _LATE = "not ready after "
 
 
 class StartFailed(ZactorError):
-    """A process or node did not start. The text has its name and the reason."""
+    """A process or node did not start. The error message says which one, and why."""
 
     def explained(self, topology: str, logs: str) -> str:
-        """Return a message of several lines for the user who launched the topology."""
+        """Return a multi-line error message that says why `topology` did not start, and names its `logs`."""
         lines = [f"{topology} did not come up", *str(self).splitlines()]
         if str(self).startswith(_LATE):
             lines.append("if the start needs more time, give `up` a longer --timeout, or `launch` a longer timeout_s")

@@ -100,7 +100,7 @@ class Resizer:
             elif self._is_forced(going):
                 self._override(node, going, verdict)
             else:
-                because = f"it keeps running, since {node} has not let {listing(going)} go: {verdict.text}"
+                because = f"it keeps running, since {node} has not agreed to remove {listing(going)}: {verdict.text}"
                 failed = {name: because for resize in resizes.values() for name in resize.going}
                 return RequestOutcome(failed=failed, late=verdict.word != "no")
         return RequestOutcome()

@@ -393,7 +393,9 @@ class Run(Processes):
             await self._start(again, _deadline_s(timeout_s))
             idle = ", ".join(name for name in ran if name in self._held_back)
             rest = f"{idle} stay stopped" if idle else "the nodes run as before"
-            raise UserError(f"{problem}\n  no state is lost, and {rest}; call `up` again when that is fixed") from None
+            raise UserError(
+                f"{problem}\n  no state is lost, and {rest}; fix the problem above, and call `up` again"
+            ) from None
         self._held_back.clear()
 
     def _check_startable(self, names: Collection[str]) -> None:

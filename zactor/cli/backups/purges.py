@@ -28,8 +28,8 @@ def purges_in_later_save(source: str, head: SaveHead, scratch: Path | None) -> P
         if later.time < head.time:
             raise UserError(
                 f"--purges names a backup from {later.time}, which is older than the restored backup from {head.time}; "
-                "give --purges the newest backup, which lists the data that has been purged (erased for good), so "
-                "that the restore does not bring that data back"
+                "give --purges the newest backup. zactor reads from that backup which data was purged (permanently "
+                "erased), so that the restore does not bring this data back"
             )
         if later.topology != head.topology and later.cluster != head.cluster:
             raise UserError(
@@ -69,8 +69,9 @@ def all_purges(
     except UserError as problem:
         if of_later_save is None:
             raise UserError(
-                f"nothing was restored: {problem}; {_FROM_A_SAVE}. zactor then reads from it which data was purged "
-                "(erased for good) and must not come back. It may be the same backup that you are restoring"
+                f"nothing was restored: {problem}; {_FROM_A_SAVE}. That backup lists the data that was purged "
+                "(permanently erased), which must not be restored. If you are restoring the newest backup, name the "
+                "same backup again"
             ) from None
         say(f"the purges since the backup in --purges are not known: {problem}")
         lists = {}

@@ -185,7 +185,7 @@ def found(topic: str) -> str:
     if rows := mentions(topic, _sections(known)):
         say(f"no page, section or name of the API is called {shown!r}; these sections contain it")
         return _table(rows)
-    raise UserError(f"there is nothing about {shown!r}.{_hint(word, known) or ' `zactor help` lists the pages.'}")
+    raise UserError(f"the manual has nothing about {shown!r}.{_hint(word, known) or ' `zactor help` lists the pages.'}")
 
 
 def _advice_for(error: str, page: str) -> str:

@@ -102,11 +102,11 @@ def new(
     if rights.may_work and not any(map(rights.concern, balancers)):
         there = f"write --node {node_name(balancers[0])}" if balancers else f"{place.home.name} has none"
         raise UserError(
-            "the permission `work` lets an external program connect to a load balancer as a worker, so the key must "
-            f"be for a balancer with the setting `listen`; {there}"
+            "the permission `work` lets an external program connect to a load balancer as a worker, but this key "
+            f"covers no balancer with the setting `listen`; {there}"
         )
     if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
-        hint = "for an HTTP gateway make a token, with --token"
+        hint = "for clients of an HTTP gateway, make a token with --token"
         lacks = "no hosts, no gateway.zeromq, and no balancer with `listen`"
         raise UserError(
             f"clients of {place.home.name} need no key: a key file lets a client connect from outside over ZeroMQ, but "
@@ -288,7 +288,7 @@ class _KeyStore(NamedTuple):
         if stored and wanted not in stored:
             if any(each.granted for each in stored):
                 ask_launcher(self.home, RevokeRequest(wanted.name))
-            hint = "`down` and `up` start a new launcher"
+            hint = "run `down` and then `up` to start a new launcher"
             raise UserError(
                 f"cannot create the key: the launcher (the supervising process) of {self.home.name} runs a version of "
                 f"zactor that is too old for the permission {wanted.granted[-1]}; {hint}"

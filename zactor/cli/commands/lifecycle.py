@@ -293,7 +293,7 @@ def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
         state = survey.unknown.get(process.name)
         names = " ".join(survey.running_in(process, topology))
         if names and state in SILENT:
-            hint = f"try again, or first: {command_name()} restart {names}"
+            hint = f"try again, or first run: {command_name()} restart {names}"
             raise Refused(
                 f"nothing was changed: {process.name} does not answer, so zactor cannot tell which version of the code "
                 f"it runs; {hint}"

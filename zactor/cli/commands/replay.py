@@ -144,7 +144,10 @@ def replay(
             "but the other two options work only on the unaltered run"
         )
     if stop_when is not None and message is not None:
-        raise UserError("--stop-when looks at all inputs, so it cannot be used with --message")
+        raise UserError(
+            "--stop-when cannot be used with --message: --stop-when checks its condition after every input of the "
+            "actor, but --message selects only one message"
+        )
     stop = 0 if stop_at is None else parse_id(stop_at)
     where = run_folder(topology, folder, run)
     report = None

@@ -330,7 +330,7 @@ def down(
             raise
         home_found = home_of_file(path, folder)
         if (other := home_found.running()) is not None:
-            same = f"{shown(Path(other.file))} is running with the same name and state as {path}"
+            same = f"{shown(Path(other.file))} is running with the same name and state folder as {path}"
             raise UserError(
                 f"nothing was done: {same}; to delete the state of the running topology, name it with -t"
             ) from None

@@ -121,7 +121,7 @@ def _trace_entity(traces: Traces, address: str, as_json: bool) -> None:
     """Show the last requests to an entity. A workflow's run has a request for its start, and for each signal."""
     requests = traces.requests_of(address)
     if not requests:
-        hint = "it got no message, or its messages were overwritten; `record: full` keeps all messages"
+        hint = "the entity got no message, or its messages were overwritten; `record: full` keeps all messages"
         raise UserError(f"the recordings of this run have no message to or from {word(address)}: {hint}")
     if len(requests) > REQUESTS_MAX:
         _, first = requests[0]
@@ -135,7 +135,7 @@ def _trace_by_id(traces: Traces, trace_id: str, as_json: bool) -> None:
     """Show the requests that belong to a W3C trace. A program may make many within one span."""
     roots = [root for root in traces.roots_in_trace(trace_id) if traces.root_of(root) is not None]
     if not roots:
-        hint = "it did not reach this run, or was overwritten; `record: full` keeps all messages"
+        hint = "the trace did not reach this run, or its messages were overwritten; `record: full` keeps all messages"
         raise UserError(f"the recordings of this run have no message of the trace {trace_id}: {hint}")
     if len(roots) > REQUESTS_MAX:
         next_id = format_id(roots[REQUESTS_MAX])

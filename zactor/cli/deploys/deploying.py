@@ -184,7 +184,7 @@ class Deploy:
     def _check_answers(self, process: Process, state: str | None) -> None:
         """Refuse to deploy over a process that hangs, whose state cannot be checked. A return may have to end that."""
         if state in SILENT and self.wanted.present is not None:
-            hint = f"try again, or first: {command_name()} kill {process.instances[0].name}"
+            hint = f"try again, or first run: {command_name()} kill {process.instances[0].name}"
             raise UserError(
                 f"{process.name} does not answer, so zactor cannot tell which version of the code it runs; {hint}"
             )

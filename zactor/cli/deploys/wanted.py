@@ -155,13 +155,13 @@ def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> Wanted
             if (code := store.code_of(process)) is not None:
                 codes[code.id] = code
         except DamagedCode as problem:
-            hint = f"load the present files with: {command_name()} up --code"
+            hint = f"load the current files with: {command_name()} up --code"
             raise Refused(f"nothing was changed: {problem}; {hint}") from None
     running = None if (lock := home.running()) is None else home.topology_of(lock)
     if restores is not None:
         if not codes and restores.lacks_code:
             too_large = f"the project was too large to store when release {restores.number} was deployed"
-            raise Refused(f"nothing was changed: {too_large}, so its code was not kept and cannot be restored")
+            raise Refused(f"nothing was changed: {too_large}, so zactor has no copy of that release's code to restore")
         _check_only_secrets(kept, overrides)
         later = [each for each in store.releases() if each.number > restores.number]
         # A consent of that time may have ended since. Those that still hold come with the state.

@@ -215,7 +215,10 @@ def _give_up(system: Any, path: str, file: Any) -> None:
 
 
 def _taken(url: str) -> UserError:
-    return UserError(f"{masked(url)} exists; name a new file, or end the URL with / for a name with the time")
+    return UserError(
+        f"{masked(url)} exists; name a new file, or end the URL with / so that zactor generates a file name with a "
+        "timestamp"
+    )
 
 
 # --- reading

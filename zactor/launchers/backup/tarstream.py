@@ -128,7 +128,7 @@ def unpack(source: IO[bytes], name: str, folder: Path) -> Path:
             raise UserError(f"{name} is not a backup: it is empty, or not a tar file") from None
         is_whole = False
     if not is_whole:
-        raise UserError(f"{name} is not a backup: its tar is cut off or damaged")
+        raise UserError(f"{name} is not a backup: the tar archive is cut off or damaged")
     tops = list(folder.iterdir())
     return tops[0] if len(tops) == 1 and (tops[0] / ABOUT).exists() else folder
 

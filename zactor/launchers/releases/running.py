@@ -54,8 +54,8 @@ class RunningCode:
                 self._store.accept(kept)
             except OSError as problem:
                 self._warn(
-                    "the running release could not be recorded, so `up --accepted` would start an older release: "
-                    f"{problem}"
+                    "could not save which release (version of the topology) is running, so `up --accepted` would "
+                    f"start an older release: {problem}"
                 )
             else:
                 self._accepted = kept
@@ -66,8 +66,8 @@ class RunningCode:
             self._store.end_consents(inline)
         except OSError as problem:
             self._warn(
-                "the permission of an earlier `--drop-field` could not be withdrawn, so a later start may drop that "
-                f"field again: {problem}"
+                "an earlier `--drop-field` allowed zactor to delete a stored field, and zactor could not cancel this "
+                f"permission. A later start may delete that field again: {problem}"
             )
 
     def _without_failures(self, topology: Topology) -> Topology | None:

@@ -130,7 +130,7 @@ class ReleaseStore:
         with contextlib.suppress(FileNotFoundError):
             if file.read_bytes() == code.archive:
                 return
-            self._warn(f"the kept code {file} was damaged, and is written again")
+            self._warn(f"the saved copy of the code, {file}, was damaged, and is written again")
         make_folders(file.parent)
         write_whole(file, code.archive, mode=0o600)
 
@@ -178,7 +178,10 @@ class ReleaseStore:
         except (FileNotFoundError, NotADirectoryError):
             return {}
         except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as problem:
-            self._warn(f"{file} is damaged, so a field that was dropped may need `--drop-field` again: {problem}")
+            self._warn(
+                f"{file} is damaged, so you may have to repeat `--drop-field` for fields that you have dropped before: "
+                f"{problem}"
+            )
             return {}
 
     def keep_consents(self, consents: Consents) -> None:

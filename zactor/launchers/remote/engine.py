@@ -156,7 +156,7 @@ def check_unswapped(topology: Topology, found: HostSurvey, with_state: Collectio
 
 
 def _swapped(host: Host, owner: str) -> str:
-    return f"{host.address} leads to host {owner} now; write the new addresses into the file, and call `up`"
+    return f"{host.address} leads to host {owner} now; write the new addresses into the topology file, and run `up`"
 
 
 class HostLost(Exception):
@@ -327,7 +327,10 @@ class Hosts(Engine):
             runs = {kept.run for kept in met.processes.values() if kept.runs}
             if runs and all((home.run_folder(run) / ABANDONED_FILE).exists() for run in runs):
                 left[name] = self._topology.hosts[name]
-                self._warn(f"host {name} has missed the last `down`, so its processes are stopped now")
+                self._warn(
+                    f"host {name} has missed the last `down` command and still runs old processes, so zactor is "
+                    "stopping them now"
+                )
         if not left:
             return found
         with contextlib.closing(Hosts(replace(self._topology, hosts=left), self._own, lambda: None, self._warn)) as old:
@@ -507,7 +510,7 @@ class Hosts(Engine):
         try:
             sources, _, place = self._sources_for(name, instances, code)
         except UserError as problem:
-            self._warn(f"{name} keeps its code: {problem}")
+            self._warn(f"cannot send other code to {name}, so it keeps its current code: {problem}")
             return
         self.say(connection, _with_sources(AgentCommand(name, command=Command(code=place)), sources, connection))
 
@@ -524,7 +527,10 @@ class Hosts(Engine):
             found = self._found_sources.get(name)
             if found is not None and found.name in connection.code:
                 return found, has_data, code
-            self._warn(f"{name} gets the present files, since this computer lacks its kept code {code.file}")
+            self._warn(
+                f"{name} will run the current source files, because the saved copy of its code is missing on this "
+                f"computer: {code.file}"
+            )
             code = None
         if connection.has_sources:
             return NOTHING, has_data, code

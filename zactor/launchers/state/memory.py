@@ -132,7 +132,7 @@ def read_memory(home: Home, file: str = MEMORY) -> StateMemory | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (msgspec.MsgspecError, UnicodeDecodeError) as problem:
-        hint = "if you remove this file, the nodes use the state that they find"
+        hint = "if you remove this file, the nodes start with whatever state is in their folders"
         raise UserError(
             f"{path} (the record of where each node's state is stored) is damaged: {problem}; {hint}"
         ) from None
