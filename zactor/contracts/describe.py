@@ -51,7 +51,7 @@ def _by_routes(kind: type[Actor], messages: dict[str, type[Message[Any]]]) -> di
         if name != route and message.wire.startswith("zactor."):  # a user's message has that name
             continue
         if route in routes:
-            choice = f"a gateway serves {message.wire} as {route}, and not {routes[route].wire}"
+            choice = f"at a gateway, the name {route} means {message.wire}, not {routes[route].wire}"
             warn_user(f"{kind.__name__} has two messages with the same name: {choice}; rename one class")
         routes[route] = message
     return routes

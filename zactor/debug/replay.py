@@ -99,8 +99,8 @@ class Replay(IdleTap):
         if not isinstance(about, dict):
             about = {}
         if not story.seen:
-            raise NothingRecorded(f"{recording.name}: nothing of {name} was recorded")
-        self._unread = "" if story.given or story.start else "its start"
+            raise NothingRecorded(f"{recording.name}: this recording has no data about {name}")
+        self._unread = "" if story.given or story.start else "the actor's start"
         """The part without which no turn can run, or "". It is set only for a damaged recording; others are refused."""
         if story.overwritten or (self._unread and not story.damaged):
             hint = "give its class a `checkpoint` method that returns plain values, or set `record: full`"
@@ -451,7 +451,7 @@ class Replay(IdleTap):
             for number in values:
                 if cell.dispatcher is None or cell.dispatcher.queued(number) is None:
                     raise Differs(
-                        f"the place of message {format_id(number)}",
+                        f"the location of message {format_id(number)}",
                         "the message waits in the queue of its handler",
                         "the message is not in that queue",
                     )

@@ -250,7 +250,7 @@ class Home:
     def check_patience(self, waited_s: float) -> None:
         """Raise `Late` if a client has waited longer than `patience_s` for the first address book."""
         if self.patience_s is not None and waited_s > self.patience_s:
-            late = f"{self.name} is still being started after {self.patience_s:g} s, or its launcher is stopped"
+            late = f"{self.name} is still being started after {self.patience_s:g} s, or its launcher process is paused"
             raise Late(f"{late}; nothing was sent")
 
     def books(self) -> Books:
@@ -454,7 +454,8 @@ class Home:
         chosen = next(iter(known)) if node is None else node
         if node is None and len(known) > 1:
             raise UserError(
-                f"{self.name} has more than one {what}: {names}; say which: -n {chosen}, or node={chosen!r}"
+                f"{self.name} has more than one {what}: {names}; "
+                f"choose one with -n {chosen} (command line) or node={chosen!r} (Python)"
             )
         if chosen not in known:
             raise UserError(f"no {what} is called {chosen!r}.{did_you_mean(chosen, known)} There are: {names}")

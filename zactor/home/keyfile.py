@@ -79,8 +79,8 @@ class KeyHome(Home):
 
     def _needs_folder(self) -> UserError:
         return UserError(
-            f"{self._path}: a key file only lets a client ask, tell and watch nodes; this needs the topology's own "
-            "folder, so do it where `up` was called"
+            f"{self._path}: a key file only lets a client ask, tell and watch nodes; this operation needs the "
+            "topology's own folder, so run it without the key file, on the computer where `zactor up` was called"
         )
 
     def running(self) -> LockFile:

@@ -65,8 +65,8 @@ class Call(msgspec.Struct, frozen=True):
 class Operation(msgspec.Struct, frozen=True):
     """One call by one client in a test, with its start, its end and its outcome.
 
-    The test's `History` numbers all starts and answers of calls in the order in which they happen. Compare these
-    numbers to see whether one operation ended before another began:
+    Each time a call starts or is answered, the test's `History` gives that event the next sequence number. Compare
+    these numbers to see whether one operation ended before another began:
 
     - `invoked` is the number of this operation's start.
     - `completed` is the number of its answer, or None if there was no answer.
@@ -183,7 +183,7 @@ class History:
 
     Args:
         now_ns: A clock that is the same for all clients, and never goes back.
-        model: The name of the model by which the history is judged, such as `register` or `kv`.
+        model: The name of the model that describes the correct behavior, such as `register` or `kv`.
         write: A function that saves the history, such as a file's `write` method. It is called with each line,
             including the line break. If it is None, the history is kept only in memory.
     """

@@ -77,10 +77,10 @@ def is_judge(name: str, base: Path | None, actors: Sequence[str] = ()) -> bool:
     roles.check_plain(found, repr(name))
     role = roles.declared_role(found, name)
     if role is None and not roles.looks_up_actors(found, actors):
-        doubt = f"{name!r} may be a judge or an invariant, so annotate it: {roles.FORMS}"
+        doubt = f"{name!r} may be a judge or an invariant; add type annotations to show which: {roles.FORMS}"
         if roles.names_verdict(found):
             raise UserError(doubt)
-        warn_user(f"{doubt}. It runs as an invariant.")
+        warn_user(f"{doubt}. It runs as an invariant until you add them.")
     return role == "judge"
 
 

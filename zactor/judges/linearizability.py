@@ -126,8 +126,8 @@ def _check_results(model: Model, operations: Sequence[Operation]) -> None:
         if not isinstance(result, tuple | list) or len(result) != 2 or _is_swapped(result, model.initial):
             found = f"`step` of {type(model).__name__} returned {roles.discard(result)} for '{call}'"
             raise UserError(
-                f"{found}; expected a pair: whether the answer is possible, and the next state, as in `return True, "
-                "state`"
+                f"{found}; expected a pair such as `(True, state)`. The first item says whether the recorded answer "
+                "is possible, and the second item is the next state"
             )
 
 

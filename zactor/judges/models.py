@@ -88,7 +88,7 @@ class Keyed:
     """The base class of models in which each key has a state of its own."""
 
     def partition(self, call: Call) -> Hashable:
-        """Return the call's key, so that each key is judged separately."""
+        """Return the call's key, so that the calls for each key are checked separately."""
         return call.key
 
 
@@ -187,7 +187,8 @@ class KeyValue(Keyed):
 class Counter(Keyed):
     """The specification of a counter that starts at 0, for checking a test's history.
 
-    `read` returns the sum. `add` takes an amount, and returns None or the new sum.
+    The operation `read` returns the counter's value. The operation `add` increases the value by a given amount, and
+    may return either None or the new value.
     """
 
     reads = frozenset({"read"})

@@ -63,7 +63,7 @@ class CallFacts(NamedTuple):
     """Optional hints that make the check of a test's recorded calls faster. A model's method `shown` returns them.
 
     The checker searches for an order of the calls that explains all their answers. It builds that order one call at a
-    time. Each hint saves it some attempts.
+    time. The hints let the checker try fewer orders.
 
     Two fields are collections of call ids:
 
@@ -101,8 +101,8 @@ class SearchItem(NamedTuple):
     - `end` is the latest such time, or `NEVER` if the call may not have happened at all.
     - `only_reads` is true if the call never changes the state.
 
-    When you compare items, you can rely on all their start and end times being different. There are two exceptions:
-    several items may have `end=NEVER`, and several may have `start=-1`, which means before all other times.
+    Each start time and end time is unique among all items, except for two special values. Several items may have
+    `end=NEVER`. Several items may also have `start=-1`, which is earlier than all other times.
     """
 
     id: int

@@ -44,23 +44,30 @@ class Workload(Actor):
     number: int = 0
 
     model: ClassVar[str] = "register"
-    """The name of the model by which the operations are judged. `zactor judge --help` lists the models."""
+    """The name of the model that describes the correct behavior of the system under test.
+
+    The checkers compare the recorded operations with this model. `zactor judge --help` lists the models.
+    """
 
     needed: ClassVar[tuple[str, ...]] = ()
-    """The operations that must succeed once the faults have ended, even if they never succeeded during the faults."""
+    """The names of the operations that must succeed after the faults have ended.
+
+    By default, the test requires this only of operations that have succeeded earlier in the run. The operations that
+    you name here must succeed in any case.
+    """
 
     beside_group: ClassVar[tuple[str, ...]] = ()
-    """The names of the operations that do not go to the replicated group under test, but to some other node.
+    """The names of the operations that the workload sends to nodes outside the replicated group under test.
 
-    A forced recovery (`recover`) may lose the group's recent operations, and the checkers allow for that. They still
-    expect the operations named here to keep their effects.
+    This matters if the test forces the group to recover (`recover`). The group may then lose its recent operations, so
+    the checkers accept such a loss. They do not accept the loss of the operations that you name here.
     """
 
     _late_answers: ClassVar[tuple[str, ...]] = ()
     """The functions whose client cleans up before it returns the answer. The state may be replaced meanwhile."""
 
     last_client: ClassVar[str] = ""
-    """The kind of a second workload, which runs alone at the end of the test.
+    """A second workload that runs alone at the end of the test. Name it like a node's `kind` in a topology file.
 
     That workload starts after the faults have ended and the regular clients have stopped, so it can read the final
     state for a checker. Its `run` method must return within the time that the system gets to recover from the faults.
@@ -69,12 +76,12 @@ class Workload(Actor):
     _operations = 0
 
     def on_start(self) -> None:
-        """Start `run`. A subclass that overrides `on_start` must call `super().on_start()`."""
+        """Start the method `run`. A subclass that overrides `on_start` must call `super().on_start()`."""
         self.tell(self.ref, Work())
 
     @on(interleave=True)
     async def work(self, message: Work) -> None:  # noqa: ARG002 - the message has no fields
-        """Run your method `run`, and log that the workload has finished if that method returns.
+        """Call your method `run`. If that method returns, log that the workload has finished.
 
         The workload triggers this handler itself when it starts, so you do not need to call it.
         """

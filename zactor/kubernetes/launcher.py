@@ -136,7 +136,7 @@ class Switchboard:
         (self._home / PODS).mkdir(mode=0o700)
         address = addresses.join(given.address, HANDS_PORT)
         self._exchange = TunnelExchange(
-            address, given.keys.key, self._greet, self._part, lambda who: warn(f"{who} called with another key")
+            address, given.keys.key, self._greet, self._part, lambda who: warn(f"{who} used the wrong key")
         )
 
     def _greet(self, tunnel: Tunnel, content: bytes) -> bytes:

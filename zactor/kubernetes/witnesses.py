@@ -146,7 +146,10 @@ class WitnessedPods(Hosts):
                     await self._answered.wait()
         if not self._has_heard(witnesses):
             silent = ", ".join(pod for pod in witnesses if pod not in self._has_run)
-            self._warn(f"{process} starts although {silent} did not answer, so a lost volume may go unnoticed")
+            self._warn(
+                f"cannot check whether {process} has lost its volume, because {silent} did not answer; "
+                "the process starts anyway"
+            )
         self._checked.add(process)
         return await super().known(process)
 

@@ -394,7 +394,7 @@ def _from_plugins(kind: str) -> type[Actor]:
     hint = did_you_mean(kind, known)
     module, _, name = kind.rpartition(".")
     if not hint and module and name[:1].isupper():
-        hint = f" A class of a module is named with a colon: {f'{module}:{name}'[:WORD_LENGTH_MAX]}"
+        hint = f" Separate the module and the class with a colon: {f'{module}:{name}'[:WORD_LENGTH_MAX]}"
     if not hint:
         hint = f" The kinds are: {', '.join(sorted(known)) or 'none'}."
         hint += "".join(f" Not usable: {why}." for why in unusable.values())
@@ -418,7 +418,10 @@ def _from_module(kind: str, base: Path | None) -> type[Actor]:
             f"it; {hint}"
         )
     if not all(part.isidentifier() for part in (*module.split("."), name)):
-        raise UserError(f"{shown!r} names no class; expected the form orders.order:Order, or ./greeter.py:Greeter")
+        raise UserError(
+            f"{shown!r} is not a valid reference to a class; expected the form orders.order:Order, "
+            "or ./greeter.py:Greeter"
+        )
     before_import()
     if (script := _script_of(module)) is not None and module not in sys.modules:
         _take_script([module], script)
@@ -495,7 +498,7 @@ def _in_file(reference: str, base: Path | None, what: str, wanted: Callable[[Any
     """
     file, colon, name = reference.rpartition(":")
     if not colon or not file.endswith(".py") or not name:
-        raise UserError(f"{reference!r} names no class in a file; expected the form ./greeter.py:Greeter")
+        raise UserError(f"{reference!r} must name a file and a class; expected the form ./greeter.py:Greeter")
     if base is None and not os.path.isabs(file):
         raise UserError(
             f"cannot find {reference!r}: the path is relative to a topology's folder, but no topology file is in use; "
@@ -537,7 +540,7 @@ def check_file(file: Path) -> None:
     if not kept_code.is_file(path):
         raise UserError(missing_file(path))
     if not (path.stem.isidentifier() or _MODULE_NAME.fullmatch(path.stem)):
-        raise UserError(f"{str(path)!r} cannot be a module: use a file name with only letters, digits, _ and -")
+        raise UserError(f"{str(path)!r} cannot be imported: use a file name with only letters, digits, _ and -")
 
 
 def _load(path: Path, project: Path | None) -> ModuleType:
@@ -575,7 +578,7 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
     if names[0] not in free:
         other = f"there is already a module {top!r} ({holders[names[0]]})"
         if not free:
-            raise UserError(f"{path}: {other}: rename the file")
+            raise UserError(f"{path}: cannot import this file, because {other}: rename the file")
         what += f" by itself, and {other}: rename the folder {top!r}, or fix this error"
     return _guarded(what, root, lambda: _execute(free, path))
 

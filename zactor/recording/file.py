@@ -479,7 +479,7 @@ def _read(path: Path, content: bytes, starts: list[_Start], *, head_only: bool) 
 
 def _other_format(path: Path, found: int, version: str = "") -> UserError:
     hint = f"use the version that wrote it{version and f': {version}'}"
-    return UserError(f"{path}: has format {found}, this zactor reads {FORMAT}; {hint}")
+    return UserError(f"{path}: the recording has format {found}, but this zactor reads format {FORMAT}; {hint}")
 
 
 class _Start(NamedTuple):

@@ -22,7 +22,10 @@ class Send(msgspec.Struct, frozen=True):
 
 
 class Save(msgspec.Struct, frozen=True):
-    """Save `state` to disk, replacing the previous state. The effects after this one wait until it is durable."""
+    """Save `state` to disk, replacing the previous state.
+
+    The `Shell` carries out later effects only after the new state is safely on disk.
+    """
 
     state: Any
 
@@ -48,4 +51,4 @@ class Note(msgspec.Struct, frozen=True):
 
 
 Effect: TypeAlias = Send | Save | SetTimer | CancelTimer | Note
-"""An action, such as sending a message, that protocol code returns instead of doing I/O. A `Shell` carries it out."""
+"""A description of an I/O action, such as sending a message. Protocol code returns it, and a `Shell` performs it."""

@@ -48,7 +48,7 @@ class Bottleneck:
 
     def __init__(self, sim: Simulation, bits_per_s: int, fault: str = "") -> None:
         if bits_per_s <= 0:
-            raise UserError(f"narrow: expected a bandwidth such as bits_per_s=2_000_000, found {bits_per_s}")
+            raise UserError(f"fault `narrow`: expected a bandwidth such as bits_per_s=2_000_000, found {bits_per_s}")
         self._sim = sim
         self._bits_per_s = bits_per_s
         self.fault = fault

@@ -195,7 +195,7 @@ def check(topology: Topology) -> None:
     kind = workload_kind(topology)
     links_of(kind, topology)
     if not topology.nemesis and not targets_of(topology, trial).nodes:
-        fix = "spare fewer nodes, or use `without` to exclude some kinds of faults"
+        fix = "list fewer nodes under `spare`, or use `without` to exclude some kinds of faults"
         raise UserError(
             f"{topology.file}: sim.spare: no node is left to inject faults into, because this setting protects them "
             f"all; {fix}"
@@ -497,7 +497,7 @@ class TrialRun:
             span_s = self._trial.heal_ns // SECOND_NS
             raise TrialEnd(
                 "violation",
-                f"the invariant is still violated {span_s} s after the last client had gone: {because}",
+                f"the invariant is still violated {span_s} s after the last client stopped: {because}",
                 rule,
             )
 

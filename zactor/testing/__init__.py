@@ -124,7 +124,7 @@ def zactor_seed() -> int:
 
 @pytest.fixture
 def virtual(request: pytest.FixtureRequest) -> Iterator[Stage]:
-    """Give a test a `Stage`: actors in virtual time, without faults.
+    """Give a test a `Stage`, which runs actors in virtual time and injects no faults.
 
         def test_the_greeter_answers(virtual: Stage) -> None:
             greeter = virtual.add("greeter", Greeter)
@@ -165,7 +165,10 @@ def _stashed(request: pytest.FixtureRequest, stage: Stage) -> Iterator[None]:
 
 @pytest.fixture
 def s3_server(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Iterator[S3Server]:
-    """Give a test an empty `S3Server`. The `AWS_` variables of the environment point boto3 and others to the server."""
+    """Give a test an empty `S3Server`.
+
+    The fixture sets the `AWS_` environment variables, so that boto3 and other S3 clients use this server.
+    """
     from zactor.testing.s3 import S3Server
 
     server = S3Server(tmp_path_factory.mktemp("s3"))

@@ -43,7 +43,7 @@ M = TypeVar("M", bound=Message[Any])
 
 
 class Simulated(Stage):
-    """A `Stage` that can also inject faults: the fixture `simulated`.
+    """Runs actors in virtual time like `Stage`, and can also inject faults. Get it from the fixture `simulated`.
 
     The seed determines the network's latency, the behaviour of disks, the start-up of processes, and the values of
     `rng`.
@@ -55,11 +55,11 @@ class Simulated(Stage):
     target of a fault, you can name:
 
     - A process, or a node that runs in the process.
-    - An entity, or a node that is replicated with the option `copies`. The fault then affects the process that
-      currently serves that entity or node.
+    - An entity (the actor for one key, such as `carts:ada`), or a node that is replicated with the option `copies`.
+      The fault then affects the process that currently serves that entity or node.
 
     You can also script an exact order of events. The method `hold` stops messages on their way, and `deliver`, `lose`
-    and `release` decide what happens to them. To choose whose timer fires next, call `hold_timers`, and then
+    and `release` decide what happens to them. To choose which timer fires next, call `hold_timers`, and then
     `until_timer`.
 
     Args:
@@ -151,7 +151,7 @@ class Simulated(Stage):
             self.launcher.hold(self._home(node))
 
     def power(self, node: Any) -> None:
-        """Simulate a power failure of a node's process. Writes that were not synced are lost or only partly stored."""
+        """Simulate a power failure for a node's process. Writes that were not synced are lost or only partly stored."""
         self.do("power", node)
 
     @also_named(run="node")
@@ -222,7 +222,7 @@ class Simulated(Stage):
     ) -> None:
         """Inject a fault now, given its name: `simulated.do("pause", "store/0", for_s=2)`.
 
-        `kind` is one of the fault names that you can use under `nemesis` in a topology file.
+        `kind` is the name of the fault. The names are the same as under the key `nemesis` in a topology file.
 
         Args:
             others: For a network fault such as a partition, the nodes on the other side.
@@ -244,8 +244,8 @@ class Simulated(Stage):
         self._did(fault, news[0])
         if news[0] != "done":
             text = (
-                "the fault cannot be injected now. The target is not running, or would exceed its restart limit, or "
-                "has nothing that this fault could affect"
+                "the fault cannot be injected now. Possible causes: the target is not running, the target would exceed "
+                "its restart limit, or the target has nothing that this fault could affect"
             )
             raise ValueError(f"{kind} {', '.join(fault.nodes)}: nothing was done: {text}")
 
@@ -339,7 +339,7 @@ class Simulated(Stage):
     def held(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> list[HeldMessage]:
         """Return the messages that `hold` is holding back, oldest first.
 
-        No time passes. The arguments are those of `hold`.
+        The arguments select the messages in the same way as in `hold`. This call does not advance virtual time.
         """
         return [held_message(letter) for letter in self._waiting_letters(self._selection(source, target, kinds))]
 
@@ -370,7 +370,7 @@ class Simulated(Stage):
     def lose(
         self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]], within: TimeSpan = WITHIN_S
     ) -> list[HeldMessage]:
-        """Drop the next held message (see `hold`). The arguments are those of `deliver`.
+        """Drop the next held message (see `hold`). The arguments are the same as for `deliver`.
 
         ZeroMQ loses messages only when a connection breaks, so this call breaks the connection between the two
         processes. All other messages in transit between them are lost too, and unanswered requests fail with
@@ -504,7 +504,7 @@ class Simulated(Stage):
     def client(self, name: str) -> Probe:
         """Add a `Probe` (an actor that the test controls) that acts as a client.
 
-        `name` must begin with `@`. When you pass `*` as the target of a fault or of `hold`, this probe is included.
+        `name` must begin with `@`. If you pass `"*"` (all nodes) to a fault or to `hold`, this probe is affected too.
         """
         probe = super().client(name)
         if self._holding is not None:

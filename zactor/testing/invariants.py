@@ -51,7 +51,7 @@ _INPUT_WORDS: dict[InputPlace, str] = {
 class BrokenInvariant(AssertionError):
     """Raised when an invariant that was registered with `Stage.add_invariant` is violated.
 
-    The error text names the message that broke the invariant, and the last changes of the actors' attributes.
+    The error shows which message broke the invariant. It also lists the latest changes to the actors' attributes.
 
     The attribute `because` holds the description of the problem, as your invariant function returned it.
     """

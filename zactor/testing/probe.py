@@ -304,13 +304,16 @@ class Probe:
         retry: bool = False,
         idempotency_key: str | IdempotencyKey | None = None,
     ) -> A:
-        """Ask an actor, and advance virtual time until the answer arrives. Raises as `Actor.ask` does."""
+        """Ask an actor, and advance virtual time until the answer arrives. Raises the same errors as `Actor.ask`."""
         __tracebackhide__ = True
         return self.start_ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key).result()
 
     @also_named(target="node")
     def stream(self, node: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
-        """Ask an actor for a stream, and return its items. Raises as `Actor.stream` does."""
+        """Ask an actor for a stream, and return an iterator over its items.
+
+        Raises the same errors as `Actor.stream`.
+        """
         caller = Caller(self._acting())
         return StageStream(self._stage, caller.stream(caller.ref(name_of(node)), message, to_ns(timeout_s)))
 

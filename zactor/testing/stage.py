@@ -76,7 +76,9 @@ OUTSIDE = "@test"
 
 
 class Stage(RunCalls):
-    """Runs actors in virtual time for a test: the fixture `virtual`. Time passes only while you call its methods.
+    """Runs actors in virtual time for a test. Get it from the pytest fixture `virtual`.
+
+    Virtual time passes only while you call a method of this object.
 
         greeter = virtual.add("greeter", Greeter)
         assert virtual.ask(greeter, Greet(name="world")) == "Hello, world!"
@@ -131,7 +133,7 @@ class Stage(RunCalls):
         The actor starts when the test next advances virtual time, for example by calling `ask`.
 
         Args:
-            kind: The actor's class, or a kind as a topology names it, such as `"entities.limit"`.
+            kind: The actor's class, or its name as in a topology file, such as `"entities.limit"`.
             process: The name of the actor's process. By default each actor gets a separate process, so its messages are
                 serialized as in production.
             given: The actor's settings and links, as keyword arguments. You can write a setting as in a topology file,
@@ -144,7 +146,7 @@ class Stage(RunCalls):
 
         Raises:
             TypeError: The class has no such setting or link, or a setting has the wrong type.
-            ValueError: The name is taken, or the process runs already.
+            ValueError: The name is already in use, or the process is already running.
         """
         if isinstance(kind, str):
             kind = find(kind, Path.cwd())
@@ -478,7 +480,7 @@ class Stage(RunCalls):
         )
 
     def watch(self, node: Addressee, timeout_s: TimeSpan | None = None) -> Watch:
-        """Report when a node goes `Down` and is `Up` again, as `Client.watch` does."""
+        """Report when a node goes down (`Down`) and when it is up again (`Up`), as `Client.watch` does."""
         return self._as_client().watch(name_of(node), timeout_s)
 
     def follow(
@@ -495,7 +497,7 @@ class Stage(RunCalls):
         return self._as_client().erase(*entities, purge=purge, timeout_s=timeout_s)
 
     def purge_former_values(self, *entities: str | Ref[Any], timeout_s: TimeSpan = 30.0) -> Erasure:
-        """Remove overwritten data of entities from the disks, such as a customer's former address.
+        """Remove the entities' old, overwritten values from the disks, for example a customer's former address.
 
         The entities keep their current state. See `Client.purge_former_values` for details.
         """
@@ -510,7 +512,7 @@ class Stage(RunCalls):
         return self._as_client().names(nodes)
 
     def ref(self, node: str) -> Ref[Any]:
-        """Return a ref to a node, a child or an entity, as `Client.ref` does."""
+        """Return a `Ref` (an address) for a node, a child actor or an entity, as `Client.ref` does."""
         return self._as_client().ref(node)
 
     def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> dict[str, Any]:
@@ -717,7 +719,7 @@ class Stage(RunCalls):
         self.begin()
         kernels = self._backend.kernels()
         if process not in kernels:
-            raise ValueError(f"no process {process!r} is up.{did_you_mean(process, kernels)}")
+            raise ValueError(f"there is no running process {process!r}.{did_you_mean(process, kernels)}")
         return kernels[process]
 
     def is_durable(self, name: Any) -> bool:
@@ -794,7 +796,7 @@ class Stage(RunCalls):
         return None
 
     def story(self, *, whole: bool = False) -> str:
-        """Return a text with the latest log events and all faults and restarts, one per line.
+        """Return a report of the test so far: all faults, all restarts and the latest log events, one per line.
 
         With `whole=True`, the text includes all log events instead of only the latest.
         """

@@ -299,7 +299,7 @@ def read_text(path: Path) -> str:
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         found = error.object[error.start]
-        hint = "save it as UTF-8, if it is Windows-1252 (ANSI) or Latin-1 now"
+        hint = "save it as UTF-8 (its present encoding may be Windows-1252, also called ANSI, or Latin-1)"
         raise UserError(f"{path}:{line}: a topology must be UTF-8, found the byte {found:#04x}; {hint}") from error
 
 

@@ -151,7 +151,7 @@ class Links:
         kind = self._kinds[node.name]
         sends = " | ".join(message.__name__ for message in link.messages) or "Any"
         if link.is_limit and f"{BUILT_IN}ExchangePermits" not in self._kinds[other.name]._wires:
-            hint = "; let it lead to a node such as {kind: entities.limit, settings: {at_once: 5, rate: 10/s}}"
+            hint = "; link it to a node such as {kind: entities.limit, settings: {at_once: 5, rate: 10/s}}"
             return f"this link is a Limit, and {other.name} is of the kind {other.kind}", hint
         if link.is_limit and not other.sharding and len(other.instances()) > 1:
             return (
@@ -159,7 +159,7 @@ class Links:
                 "; give it `copies` in place of `replicas`",
             )
         if link.keyed and not other.keyed:
-            hint = f"; write durable=True, keyed=True at {other.kind}, or `{link.name}: Ref[{sends}]`"
+            hint = f"; write durable=True, keyed=True in the class {other.kind}, or `{link.name}: Ref[{sends}]`"
             return f"this link is Keyed, and {other.name} has no keys", hint
         if not other.sharding:
             return None
@@ -193,7 +193,7 @@ class Links:
         found = expand(node.links[link.name], node, node.instances()[0], self._nodes)
         twice = [name for name, count in Counter(found).items() if count > 1]
         if twice:
-            self._complain(node, link.name, f"{_listed(twice)}: named more than once")
+            self._complain(node, link.name, f"this link names {_listed(twice)} more than once")
         elif not link.many and len(found) != 1 and (found or not link.optional):
             takes = "at most one actor" if link.optional else "exactly one actor"
             text = f"this link takes {takes}, found {len(found)}"

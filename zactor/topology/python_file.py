@@ -129,7 +129,7 @@ class PythonTopology:
     def _by_node(self, kinds: list[type[Actor]]) -> dict[str, type[Actor]]:
         if not kinds:
             hint = "define one at the file's top level, for example `class Counter(Actor):`, or pass a topology file"
-            raise UserError(f"{self._file} defines no actor class, and imported classes are not started; {hint}")
+            raise UserError(f"{self._file} defines no actor class (imported classes do not count); {hint}")
         nodes: dict[str, type[Actor]] = {}
         for kind in kinds:
             node = snake_case(kind.__name__)

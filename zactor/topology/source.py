@@ -175,7 +175,7 @@ class _Builder:
         if isinstance(event, DocumentStartEvent):
             return self._document(event)
         if isinstance(event, ScalarEvent | SequenceStartEvent | MappingStartEvent) and event.tag is not None:
-            self._complain(f"tags are not allowed here, found {self._word(event.tag)}")
+            self._complain(f"YAML tags are not allowed in a topology, found {self._word(event.tag)}")
         if isinstance(event, ScalarEvent | AliasEvent) and not self._wants_key():
             self._note(event)
         if isinstance(event, ScalarEvent):
@@ -206,9 +206,9 @@ class _Builder:
     def _document(self, event: DocumentStartEvent) -> bool:
         self._documents += 1
         if self._documents > 1:
-            self._complain("a topology is one document; a second one begins here")
+            self._complain("a topology must be a single YAML document, but a second document begins here")
         elif event.version not in (None, (1, 2)):
-            self._complain("a topology is YAML 1.2; leave the %YAML line out")
+            self._complain("a topology must use YAML 1.2; remove the %YAML line")
         else:
             return True
         return False
@@ -220,7 +220,7 @@ class _Builder:
         text = event.value
         is_plain = event.style is None and event.tag is None
         if not text.isprintable() and any("\ud800" <= character <= "\udfff" for character in text):
-            self._complain("half a surrogate pair is not a character")
+            self._complain("this string is not valid Unicode: it contains half a surrogate pair")
             return False
         if self._wants_key():
             self._key(text, is_plain)
@@ -238,10 +238,10 @@ class _Builder:
         first = mapping.tree.keys.get(text)
         if is_plain and text == "<<":
             mapping.kept = False
-            self._complain("merge keys are not part of YAML 1.2; write the keys out")
+            self._complain("YAML 1.2 does not support merge keys (<<); write each key explicitly")
         elif first is not None:
             mapping.kept = False
-            self._complain(f"the key {word(text)} is in line {first.line} already")
+            self._complain(f"duplicate key {word(text)}: it first appears in line {first.line}")
 
     def meaning(self, text: str) -> bool | float | Decimal | str | None:
         """Return the value of an unquoted word by YAML's core schema: None, a boolean, a number or the text.
@@ -264,7 +264,7 @@ class _Builder:
             return False
         known = self._anchors.get(anchor)
         if known is None:
-            self._complain(f"there is no finished anchor {self._word(anchor)} before this alias")
+            self._complain(f"the YAML anchor {self._word(anchor)} must be fully defined before this alias uses it")
             return False
         return self._add(known, None)  # no copy, so a change in place shows at each alias
 
@@ -273,7 +273,7 @@ class _Builder:
             self._complain(f"a key must be text, found {word(value)}")
             return False
         if len(self._open) >= DEPTH_MAX:
-            self._complain(f"deeper than {DEPTH_MAX} levels")
+            self._complain(f"the YAML is nested deeper than {DEPTH_MAX} levels")
             return False
         self._open.append(_Open(value, self.at, anchor))
         return True
@@ -295,7 +295,10 @@ class _Builder:
         into.size += tree.size
         into.depth = max(into.depth, tree.depth + 1)
         if into.size > VALUES_MAX or len(self._open) + tree.depth > DEPTH_MAX + 1:
-            self._complain(f"more than {VALUES_MAX} values or {DEPTH_MAX} levels after aliases are expanded")
+            self._complain(
+                f"the YAML is too large: it has more than {VALUES_MAX} values or {DEPTH_MAX} levels of nesting "
+                "after aliases are expanded"
+            )
             return False
         if isinstance(into.tree.value, list):
             into.tree.value.append(tree)

@@ -118,7 +118,7 @@ class TrialReader:
             first, dots, last = str(entry.value).partition("..")
             if node is None or node.replicas is None:
                 known = [each.name for each in self._nodes.values() if each.replicas is not None]
-                hint = did_you_mean(name, known) or f" Those with replicas are: {', '.join(known) or 'none'}."
+                hint = did_you_mean(name, known) or f" The nodes with replicas are: {', '.join(known) or 'none'}."
                 self._report.add(tree.keys[name], where, f"there is no node {word(name)} with replicas.", hint)
             elif dots and first.isdecimal() and last.isdecimal() and 1 <= int(first) <= int(last) <= REPLICA_COUNT_MAX:
                 found[name] = (int(first), int(last))

@@ -345,7 +345,8 @@ class ChaosTrial:
         if name not in finished:
             raise TrialEnd(
                 "stuck",
-                f"the workload's last client, {instance.kind}, did not finish within {self._trial.heal_ns // 10**9} s",
+                f"the workload's `last_client` ({instance.kind}) did not finish "
+                f"within {self._trial.heal_ns // 10**9} s",
                 "progress",
             )
 

@@ -37,7 +37,7 @@ class TransactionStep(msgspec.Struct, frozen=True):
 
 
 class TransactionAborted(Refused):
-    """A transaction has certainly not committed, and never will. See `TransactionWorkload.transact`."""
+    """Raise this in `TransactionWorkload.transact` if the transaction has certainly not committed, and never will."""
 
 
 class TransactionWorkload(Workload):
