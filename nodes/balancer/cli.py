@@ -118,7 +118,7 @@ def _drain(worker: str, node: str | None, timeout: str, flags: TopologyFlags, *,
                 raise
             late = f"{worker} has not finished {status.held} of its requests after {timeout}"
             raise AskTimeout(
-                f"{late}; the worker stays draining: it can finish those requests, and gets no new requests"
+                f"{late}; the drain continues: the worker can finish those requests, and gets no new requests"
             ) from None
         return _outcome(await _status_of(client, broker, worker), is_draining=is_draining)
 

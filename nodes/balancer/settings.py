@@ -91,7 +91,7 @@ def without_effect(placed: NodeConfig, defaults: Mapping[str, Any]) -> Iterator[
         refused = "each request, unless a concurrent or batch handler has a free slot for it"
         yield f"its queue is {settings['queue']}, so it refuses {refused}"
     if not settings["target"] and not settings["patience"]:
-        yield "its target and patience are 0s, so it drops each request that has to wait at all"
+        yield "its settings `target` and `patience` are 0s, so it drops each request that has to wait at all"
     if settings["listen"] and not settings["plain"]:  # "" is `workers.LINKED`
         yield (
             "its setting `plain` is empty, so plain ZeroMQ programs share the queue of linked workers; give their "

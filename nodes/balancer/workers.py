@@ -69,7 +69,7 @@ class Request(msgspec.Struct, eq=False):
     - `is_task` is true if the request comes from `client.map`. Such a request waits behind all others, and is not
       dropped under overload. If it fails, the client retries it, and the balancer does not.
     - `is_job` is true if the request is a background job, whose sender does not wait for the result.
-    - `is_declined` is true if your `pick` has returned None for the request, although all workers were idle.
+    - `is_declined` is true if your method `pick` has chosen no worker for the request, although all workers were idle.
     - `is_late` is true if the request would probably miss its deadline on every available worker. The balancer then
       sends it only to a worker that is idle.
     - `tried` names the workers that have failed to handle the request, and `error` is the error to report.
@@ -109,7 +109,7 @@ class PoolWorker:
     - `name` is the worker's name, and `weight` is its value in the balancer's setting `weights`.
     - `held` is a dict of the unanswered requests, oldest first. It maps a request's id to `(request, sent_ns)`.
     - `credit` is the maximum number of unanswered requests that the worker may have.
-    - `says_credit` is true if `credit` was set by the worker or by a setting, rather than by the policy.
+    - `says_credit` tells you who has set `credit`: true means the worker or a setting, and false means the policy.
     - `execution_ns` estimates how long the worker needs for one successful request. The estimate is reliable once
       `is_measured` is true.
     - `answered` counts the worker's answers, and `refusals` counts how many of those answers were refusals.
@@ -255,8 +255,8 @@ class PoolWorker:
         The result is the worker's capacity minus its unanswered requests. Normally, the capacity is the attribute
         `credit`.
 
-        A worker that handles one request at a time gets a slow start when it is new or has just recovered. Its capacity
-        begins at 1, and grows by 1 with each answer until it reaches `credit`.
+        The exception is a new or just recovered worker that handles one request at a time. Its capacity begins at 1,
+        and grows by 1 with each answer until it reaches `credit` (slow start).
         """
         if self.is_parallel:
             return self.credit - self.left - len(self.held)
@@ -306,8 +306,8 @@ class PoolWorker:
         The balancer uses this optimistic estimate to decide whether the request would miss its deadline. The estimate
         is the time for the worker's earlier requests, plus the time for `request` itself.
 
-        Normally, `request` is assumed to need the worker's usual time. But if the client chose a timeout shorter than
-        that, the client probably knows that the request is quick. Then only the earlier requests are counted.
+        Normally, `request` is assumed to take as long as the worker's usual request. It is assumed to take no time if
+        its timeout is shorter than that usual time, since the client then probably knows that the request is quick.
         """
         is_quick = request.deadline_ns - request.arrived_ns < self.execution_ns
         own_count = 0 if is_quick else 1
@@ -440,7 +440,7 @@ class Workers:
         return len(self._well)
 
     def first_in_time(self, request: Request, now_ns: int) -> PoolWorker | None:
-        """Return an available worker that may finish a request before its deadline, or None."""
+        """Return an available worker that has a chance to meet the deadline of `request`, or None if there is none."""
         for worker in self._available:
             if not worker.is_late_for(request, now_ns):
                 return worker

@@ -616,7 +616,8 @@ def load_(
 
     if reads + swaps > 1:
         raise UserError(
-            f"--reads {reads:g} and --swaps {swaps:g} add up to more than 1, but they are fractions of all requests"
+            f"--reads {reads:g} and --swaps {swaps:g} add up to more than 1; each is a fraction of all requests, so "
+            "their sum must be at most 1"
         )
     asked_for = load.LoadSettings(
         clients=clients,

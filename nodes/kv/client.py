@@ -236,8 +236,8 @@ class KvClient:
     ) -> Awaitable[Any]:
         """Send any query to the store, such as a `Get` or a `Range`.
 
-        Awaiting the result gives the store's answer. To convert the answer first, pass a function as `take`: you then
-        get `take(answer)`.
+        Await the result to get the store's answer. `take` is an optional function that converts the answer: if you pass
+        it, the result is `take(answer)`.
         """
         if question.__class__ is not op.Get or not 0 < len(question.key) <= op.KEY_SIZE_MAX:
             check_limits(question)
@@ -269,8 +269,8 @@ class KvClient:
         Each change is yielded once, and the changes of one revision always come together. To miss nothing after a read,
         set `start` to the revision of that read plus 1.
 
-        With `start=0`, the watch yields only new changes. It leaves out every change that the store had confirmed
-        before you called `watch`. It includes every change that this client makes afterwards.
+        With `start=0`, the watch yields only new changes. Changes that the store confirmed before you called `watch`
+        are never included. Changes that this client makes after the call are always included.
 
         The watch continues when replicas fail, as long as at least one replica answers. While too few replicas are up
         to accept changes, the watch simply waits.
@@ -288,8 +288,8 @@ class KvClient:
         Pass `WatchFrom(key, end, start)` as `watch`: `key` and `end` give the range, and `start` is the first revision
         to check. If no key has changed yet, this method waits up to `wait_s` for a change.
 
-        If the store's history no longer reaches back to `watch.start`, a change cannot be ruled out, so the result is
-        True.
+        The result is also True if the store has already discarded its history for the revision `watch.start`, because a
+        key may have changed in that case.
         """
         check_limits(watch)
         self._warn_if_empty(watch.key, watch.end)
@@ -344,9 +344,9 @@ class KvClient:
     async def rewind(self, revision: int) -> None:
         """Prepare this store for loading the keys that were exported from another store.
 
-        Pass the other store's last revision as `revision`. Despite the name of this method, the revision counter of
-        this store then jumps forward, past that number. So clients never get a revision, or a lock's fencing token,
-        that the other store has already given out.
+        Pass the other store's last revision as `revision`. This store then moves its revision counter forward (despite
+        the name `rewind`), past that number. As a result, it never reuses a revision or a fencing token of the other
+        store.
 
         Any watch that is running on this store ends with the error `Compacted`.
         """
@@ -432,7 +432,7 @@ class HeldLease:
                     ) from error
 
     async def ended(self) -> None:
-        """Wait until the lease may have expired, which is when the property `left_s` reaches 0.
+        """Wait until the client can no longer be sure that the lease is valid (until `left_s` is 0).
 
         When this method returns, stop the work that needs the lease. Do not wait for `keep` to raise `LeaseLost`, since
         that error can come later.
@@ -508,9 +508,9 @@ def check_limits(request: Any) -> None:
 def empty_range(key: bytes, end: bytes | None) -> str:
     """Return a warning if a range can hold no key, and else ""."""
     if end is None and not key:
-        return "no key is empty, so this range can hold none; for all keys, give an empty end, too"
+        return "this range can hold no key, since the empty key cannot exist; for all keys, give an empty end, too"
     if end and end <= key:
-        return f"the range from {key!r} up to {end!r} can hold no key: its end must sort behind its first key"
+        return f"the range from {key!r} up to {end!r} can hold no key: its end must sort after its first key"
     return ""
 
 

@@ -324,7 +324,7 @@ def _check_places(operations: Sequence[Operation]) -> None:
     places: set[tuple[str, str, int]] = set()
     for each in _answered(operations, "list", "watch"):
         if GOES_ON in each.call.arguments and (each.client, each.call.key, each.call.arguments[0]) not in places:
-            raise Wrong("a watch continued from a revision that this store never returned", each)
+            raise Wrong("a watch was resumed from a revision that this store never returned to the client", each)
         places.add((each.client, each.call.key, revision_of(each) + 1))  # the next watch begins after this answer
 
 

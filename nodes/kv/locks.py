@@ -40,8 +40,8 @@ def places(name: bytes) -> tuple[bytes, bytes]:
 class Lock:
     """A distributed lock, which is released automatically when its `lease` ends.
 
-    Create a separate `Lock` object for each task. Of all objects with the same name, only one can hold the lock at a
-    time, even if they share a lease.
+    Create a separate `Lock` object for each task. All `Lock` objects with the same `name` compete for the same lock.
+    Only one object holds it at a time, even if the objects share a lease.
 
     You lose the lock if the lease expires. While `lock.lease.left_s` is above 0, the lease has not expired. To make a
     transaction succeed only while you hold the lock, add `lock.condition` to its conditions.
@@ -83,8 +83,8 @@ class Lock:
         `value` is stored with the lock, where other clients can read it. If this object already holds the lock, the
         call only changes that value.
 
-        Clients wait for the lock in a queue. If `acquire` fails or is cancelled, call `release` to be sure that you
-        have left that queue. `acquire` itself tries to leave it, but only once.
+        Clients wait for the lock in a queue. If `acquire` fails or is cancelled, it makes one attempt to remove you
+        from the queue. This attempt can fail, so call `release` afterwards to be sure.
 
         Raises:
             LeaseLost: The lease has ended.

@@ -159,8 +159,8 @@ class Put(msgspec.Struct, frozen=True, array_like=True, tag="put", gc=False):
 class Delete(msgspec.Struct, frozen=True, array_like=True, tag="delete"):
     """Delete a key or a range of keys. The answer is `Deleted`.
 
-    With a `limit`, at most that many keys are deleted, in key order. Without one, a range of more than
-    `DELETE_KEYS_MAX` keys raises `TooMuch`.
+    With a `limit`, at most that many keys are deleted, in key order. Without a `limit`, the request fails with
+    `TooMuch` if the range has more than `DELETE_KEYS_MAX` keys.
     """
 
     key: First
@@ -322,7 +322,10 @@ class Denied(msgspec.Struct, frozen=True, array_like=True, tag="no"):
 
 
 class Written(msgspec.Struct, frozen=True, array_like=True, tag="w", gc=False):
-    """The answer to a `Put`. If the `Put` had `previous=True`, then `previous` is the item that it replaced."""
+    """The answer to a `Put`.
+
+    If you sent the `Put` with `previous=True`, the field `previous` has the key's old value and metadata.
+    """
 
     revision: Number
     previous: Item | None = None
@@ -341,7 +344,10 @@ class Deleted(msgspec.Struct, frozen=True, array_like=True, tag="d"):
 
 
 class Swapped(msgspec.Struct, frozen=True, array_like=True, tag="s", gc=False):
-    """The answer to `compare_and_set`. `done` says whether the value was set; if not, `item` is the current item."""
+    """The answer to `compare_and_set`.
+
+    `done` is True if the value was set. Otherwise, `item` has the current value and metadata of the key.
+    """
 
     revision: Number
     done: bool

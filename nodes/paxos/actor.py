@@ -24,9 +24,11 @@ from .messages import NO_OP
 
 
 class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
-    """A peer with all roles of Paxos, in a group that replicates the state machine `machine`.
+    """A Paxos peer that is proposer, acceptor and learner at once. Its group replicates a state machine.
 
-    These are its settings:
+    The setting `machine` names the state machine.
+
+    The other settings are:
 
     - `heartbeat`: The time between two heartbeats of the leader.
     - `election_timeout`: How long the leader must be silent before another peer runs for leader.

@@ -44,8 +44,8 @@ class PaxosAdmin(GroupAdmin[PaxosStatus]):
                 return leader
             if leader and not answered.keys() & set(proposers) - {leader}:
                 others = ", ".join(name for name in proposers if name != leader)
-                fix = f"start one of {others}" if others else "the group has none"
-                await patience.pause(Refused(f"{leader} goes on leading, since no other proposer answers: {fix}"))
+                fix = f"start one of {others}" if others else "the group has no other proposer"
+                await patience.pause(Refused(f"{leader} remains the leader, since no other proposer answers: {fix}"))
                 continue
             if leader and self._caller.now_ns() >= next_ns:
                 self._first = self.member(leader)

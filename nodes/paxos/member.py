@@ -494,8 +494,8 @@ def disjoint_quorums(placed: NodeConfig, acceptor_count: int) -> Iterator[str]:
         phase2 = other.settings.get("phase2") or majority
         if other.kind not in NEVER_LEAD and phase1 + phase2 <= acceptor_count:
             yield (
-                f"its phase1 of {phase1} and the phase2 of {phase2} of {other.name} need not intersect in "
-                f"{acceptor_count} acceptors, so two values could be chosen: expected the same phase1 and phase2 in "
+                f"it has phase1 = {phase1}, and {other.name} has phase2 = {phase2}. Among {acceptor_count} acceptors, "
+                "these quorums need not intersect, so two values could be chosen. Set the same phase1 and phase2 in "
                 "all roles; a node that has run with other values needs an empty folder"
             )
 
@@ -513,7 +513,10 @@ def idle_settings_of_role(placed: NodeConfig, *, is_proposer: bool) -> Iterator[
     elif "acceptors" in placed.links:
         unknown = ", ".join(name for name in placed.instances[1:] if name not in placed.links["peers"])
         if unknown:
-            yield f"its link peers lacks {unknown}, so its replicas get no heartbeats, and depose each other"
+            yield (
+                f"its link `peers` lacks {unknown}, so its replicas get no heartbeats, and keep taking the "
+                "leadership from each other"
+            )
     for other in proposers:
         if _phases(other) != _phases(placed) and (is_proposer or any(_phases(placed))):
             effect = "the quorums depend on who leads" if is_proposer else "they have no effect"

@@ -67,9 +67,9 @@ _HEARTBEATS = (Heartbeat, HeartbeatReply)
 
 
 class RaftPeer(ServingMember[Raft]):
-    """A Raft peer, in a group that replicates the state machine `machine`.
+    """A Raft peer. Its group replicates the state machine that is named in the setting `machine`.
 
-    These are its settings:
+    The other settings are:
 
     - `heartbeat`: The time between two heartbeats of the leader.
     - `election_timeout`: How long the leader must be silent before another peer runs for leader.
@@ -102,7 +102,11 @@ class RaftPeer(ServingMember[Raft]):
     explain: bool = False
 
     takes_in_all: ClassVar[bool] = False
-    """Whether a peer that an operator has removed may rejoin the group by itself, if it has no stored state."""
+    """Whether a removed peer may rejoin the group automatically.
+
+    This applies to a peer that an operator has removed, and that then starts with no stored state. If False, the
+    operator must add the peer again with `zactor raft add`.
+    """
 
     _storage: RaftStorage
     _identities: dict[str, str]  # by node

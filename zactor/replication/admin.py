@@ -96,7 +96,7 @@ class GroupAdmin(Generic[S]):
         budget = RetryBudget(self._caller, RECOVER_S)
         joining = RetryBudget(self._caller, JOIN_S)
         while lack := await self._lack_of_repaired(peer, prepared):
-            error = Unavailable(f"{node} has given its log up, and {lack}")
+            error = Unavailable(f"the repair is not finished: {node} has discarded its log, and {lack}")
             await (joining if lack == NOT_JOINED else budget).pause(error)
             if lack != NOT_JOINED:
                 joining.progress()

@@ -386,7 +386,7 @@ class Founding(Generic[A, R]):
             try:
                 return await write()
             except DiskFull as error:
-                self._actor.log.error("log_full", because=str(error), rule="a peer begins when there is free space")
+                self._actor.log.error("log_full", because=str(error), rule="this peer waits for free disk space")
                 await self._actor.sleep(ASK_S)
 
     async def recover(self, stand_alone: Callable[[], Awaitable[T]]) -> T:
@@ -452,7 +452,7 @@ class Founding(Generic[A, R]):
                 else:
                     await self._form_group(heard)
             except DiskFull as error:
-                actor.log.error("log_full", because=str(error), rule="a peer begins when there is free space")
+                actor.log.error("log_full", because=str(error), rule="this peer waits for free disk space")
             if not actor.has_group:
                 await actor.sleep(SEEK_S)
 

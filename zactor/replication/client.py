@@ -222,8 +222,8 @@ class SessionClient:
     `give_up_s` seconds, and then raises one of these errors:
 
     - `OutcomeUnknown`, if the request was a change that may have been applied.
-    - Otherwise `Unavailable`, if you gave several targets.
-    - Otherwise the error of the last attempt, such as `ConnectionLost`.
+    - `Unavailable`, if the request has changed nothing, and `targets` has several replicas.
+    - The error of the last attempt, such as `ConnectionLost`, in all other cases.
 
     The attribute `origin` is the id of the group of replicas, or None before the first answer. If it changes, the
     group's state was deleted, for example by `zactor down --delete-state`. Discard all indices and ids that you got
@@ -253,8 +253,8 @@ class SessionClient:
     def silent_s(self) -> float:
         """The number of seconds since the leader last answered a request of this client's session.
 
-        An idle session expires after the time that the replicas' setting `lease` gives. Call `renew` well before
-        `silent_s` reaches that time.
+        A session expires if it is idle for too long. The limit is the setting `lease` of the replicas. Call `renew`
+        well before `silent_s` reaches this limit.
         """
         return (self._door.now_ns() - self._heard_ns) / 1e9
 
@@ -288,7 +288,7 @@ class SessionClient:
         `body` tells the state machine which change to wait for.
 
         The answer may come from a replica that lags behind the leader. To limit the lag, set `at_least` to the index of
-        a command that the replica must have applied first.
+        a command. The replica then answers only after it has applied this command.
 
         If no replica can be reached, the client retries for `give_up_s` seconds (an argument of the constructor).
         Raises `OtherGroup` if the replicas' state was deleted meanwhile.
@@ -421,7 +421,8 @@ class SessionClient:
     async def close(self) -> None:
         """End the session, and release its locks and other resources.
 
-        If the leader cannot end the session now, the session expires by itself after the group's `lease`.
+        If the leader cannot end the session now, the session expires by itself later. The setting `lease` of the
+        replicas says how long that takes.
         """
         session = self._session
         self._session = None
@@ -836,8 +837,8 @@ class Mark:
         while self._is_asking and self._is_open:
             if not budget.left_s:
                 raise Unavailable(
-                    "the change was not sent, because no leader answers (the change had to wait until the leader "
-                    "confirmed an earlier call of `watch`)"
+                    "the change was not sent, because no leader answers. After a call of `watch`, this client sends no "
+                    "changes until a leader has confirmed the start of the watch"
                 )
             await self._client._door.sleep(TURN_S)
         if not self._is_open:

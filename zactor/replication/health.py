@@ -225,7 +225,10 @@ class MachineHealth:
             member.core.follow("", because="the leader is silent", rule="a half changed state does not run for leader")
         if parts.log_files.grown > JOURNAL_SIZE_MAX and parts.lineage_guard.current is not None:
             parts.lineage_guard.current = None  # the log is in memory, too, and no snapshot will shorten it
-            member.log.error("log_closed", because="its state machine has halted, and its log has reached its limit")
+            member.log.error(
+                "log_closed",
+                because="this peer stores no more entries: its state machine has halted, and its log is too large",
+            )
 
     # --- for operators
     @property

@@ -62,7 +62,7 @@ def _of_replicas(placed: NodeConfig) -> Iterator[str]:
     if unknown and not targets:
         yield f"{NO_PEERS}; write `links: {{peers: {placed.name}}}`"
     elif unknown and "acceptors" not in placed.links:
-        yield f"its link peers lacks {', '.join(unknown)}, so its replicas do not agree on who is in the group"
+        yield f"its link `peers` lacks {', '.join(unknown)}, so its replicas do not agree on who is in the group"
 
 
 def _of_other(placed: NodeConfig, other: NodeConfig) -> Iterator[str]:
@@ -73,7 +73,7 @@ def _of_other(placed: NodeConfig, other: NodeConfig) -> Iterator[str]:
     mine = placed.settings.get("machine")
     theirs = other.settings.get("machine")
     if mine and theirs and mine != theirs:
-        yield f"its machine is {mine}, and that of {other.name} is {theirs}; a group has one machine"
+        yield f"its machine is {mine}, but {other.name} has {theirs}; all members must run the same state machine"
     timeout_ns = placed.settings["election_timeout"]
     heartbeat_ns = other.settings["heartbeat"]
     if timeout_ns < 3 * heartbeat_ns and "machine" in other.settings:

@@ -113,10 +113,11 @@ class LogFiles(Generic[H]):
     is_alone = False
     """Whether this is the only member of its group.
 
-    If so, `recover` raises an error for a truncated journal, because no peer could supply the missing records.
+    A member without peers cannot get lost records back. So its method `recover` raises an error if the journal is
+    truncated.
     """
     has_origin = False
-    """Whether the group has a cluster id.
+    """Whether the group has a cluster id (a random number that identifies the group, also called its origin).
 
     If so, the files are written with a higher format version, so that older versions of zactor refuse to open them.
     """
@@ -172,10 +173,11 @@ class LogFiles(Generic[H]):
     # --- after a start
     @contextmanager
     def advising(self) -> Iterator[None]:
-        """Read the log files inside `with log_files.advising():`, so that errors about damage give safe advice.
+        """A context manager that corrects the advice in errors about damaged files, if the member has no peers.
 
-        Such an error normally tells the operator to remove the member's folder, because its peers have the data, too.
-        If the member has no peers, the `with` block changes the advice to restoring a backup.
+        Read the log files inside `with log_files.advising():`. An error about a damaged file normally tells the
+        operator to remove the member's folder, because the peers have a copy of the data. Without peers, that would
+        destroy the only copy. In that case, the error tells the operator to restore a backup instead.
         """
         try:
             yield
@@ -231,7 +233,7 @@ class LogFiles(Generic[H]):
         return self._length.doubt
 
     def end_doubt(self) -> None:
-        """Clear the flag `doubt`, which says that records may be missing from the journal.
+        """Declare that the journal is complete again, by resetting the property `doubt` to `NONE`.
 
         Call this once you have rewritten and synced all records that may have been lost.
         """

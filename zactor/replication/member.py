@@ -237,7 +237,10 @@ class Member(Actor, Generic[C]):
     # --- news of peers
     @on
     def down(self, message: Down) -> None:
-        """Handle the news that a peer is down. If it was the leader, an election begins without the usual timeout."""
+        """Handle the notice that a peer is down.
+
+        If that peer was the leader, an election begins without waiting for the usual timeout.
+        """
         self.regrouping.on_down(message.ref.name)
         if self._core is not None and message.ref.name == self._member_parts.roster.node_of(self._core.leader):
             self._core.leader_lost(self.now_ns())
@@ -303,7 +306,10 @@ class Member(Actor, Generic[C]):
 
     @on
     def beat(self, message: Beat) -> None:  # noqa: ARG002
-        """End the sessions of clients that have been silent for longer than `lease`. A periodic timer calls this."""
+        """End the sessions of clients that have been silent for too long.
+
+        The limit is the setting `lease`. A periodic timer calls this handler.
+        """
         self._member_parts.core_timer.on_beat()
 
     @on(interleave=True)
@@ -363,7 +369,8 @@ class Member(Actor, Generic[C]):
     def save(self, ready: Any) -> None:
         """Begin to write new log entries and votes to disk.
 
-        They are listed in `ready`, the pending work that the consensus algorithm has returned from `self.core.ready()`.
+        The argument `ready` lists these entries and votes. It is the result of `self.core.ready()`, which returns the
+        pending work of the consensus algorithm.
         """
         self._member_parts.actions.save(ready)
 
@@ -429,10 +436,11 @@ class Member(Actor, Generic[C]):
         self._member_parts.log_service.begin()
 
     def has_stopped_serving(self) -> bool:
-        """Stop serving clients if this member has just lost its leadership. Return True if this call stopped it.
+        """Stop serving clients and return True, if this member has just lost its leadership. Otherwise return False.
 
-        Override this method to end work that only a leader does: call the inherited method, and clean up if it returns
-        True. If you only want to know whether the member serves clients, read `is_serving`.
+        If your subclass does extra work while it is the leader, override this method. Call the inherited method, and
+        stop your extra work if the result is True. If you only want to know whether the member serves clients, read
+        `is_serving`.
         """
         service = self._member_parts.log_service
         if not service.is_serving or (self._core is not None and self._core.leadership is service.leadership):
@@ -453,8 +461,7 @@ class Member(Actor, Generic[C]):
         Override this property if your subclass can detect such a loss, for example when another server reports newer
         data than the leader has.
 
-        Returning True allows an operator to run the command `recover` on this member. Normally, that command cannot be
-        used on a leader.
+        A leader normally refuses the operator's command `recover`. If this property is True, the leader accepts it.
         """
         return False
 
@@ -473,7 +480,7 @@ keep_former_properties(Member, ATTRIBUTES_OF_A_MEMBER)
 class ServingMember(Member[C]):
     """A `Member` that also handles the commands, queries and watches of clients.
 
-    The setting `lease` is the time for which a client may be silent before its session ends.
+    A client's session ends if the client is silent for too long. The setting `lease` is that time limit.
     """
 
     lease: Duration = 30_000 * MS_NS
@@ -517,10 +524,11 @@ class ServingMember(Member[C]):
 
     @on
     def rewind(self, message: Rewind) -> Later[None]:
-        """Make all future commands get an index (a sequence number) greater than `message.given`.
+        """Advance the counter that numbers the commands, so that all future indices are above `message.given`.
 
-        `zactor kv restore` requests this before it loads exported data, so that new commands do not reuse the indices
-        in that data. Raises `NotLeader` or `NoSpace`.
+        Despite the name of this method, the counter moves forward. `zactor kv restore` sends this request before it
+        loads exported data, so that new commands do not reuse the indices in that data. Raises `NotLeader` or
+        `NoSpace`.
         """
         self._member_parts.log_service.check_writable()
         later: Later[None] = self.later()
@@ -537,7 +545,7 @@ class ServingMember(Member[C]):
 
     @on
     def watch_machine(self, message: Watch) -> Later[bytes]:
-        """Handle a client's request to wait for a change, using this replica's own state.
+        """Answer a client's `Watch` request when the state of this replica changes.
 
         Raises `Refused` if the state machine rejects the request.
         """

@@ -51,13 +51,13 @@ class OutOfWindow(Refused):
 
 
 class OtherGroup(Refused):
-    """The request was meant for a different group of replicas, usually one whose state has since been deleted.
+    """The request was meant for a different group of replicas. Usually, the group was deleted and created again.
 
     A request can carry the id of the group that it is meant for. When a group's state is deleted, the group gets a new
     id, and refuses requests with the old one.
 
-    If you use a `SessionClient`, you need to handle this error only for `watch`: start a new watch. The client sends
-    changes and queries to the new group by itself.
+    A `SessionClient` handles this error for changes and queries: it sends them to the new group. If its method `watch`
+    raises this error, start a new watch.
 
     The property `origin` is the id of the group that refused, and `index` is the number of its last applied command.
     The attribute `detail` has both as text.
@@ -91,7 +91,10 @@ class OpenSession(Message[int], repeated=True):
 
 
 class Renew(Message[None], repeated=True):
-    """Keeps an idle session alive. Each `Submit` also renews its session. Raises `SessionExpired`."""
+    """Keeps an idle session alive. Raises `SessionExpired` if the session has already ended.
+
+    A client that keeps sending `Submit` messages does not need `Renew`, because they renew the session, too.
+    """
 
     session: Session
 
@@ -214,7 +217,7 @@ class Watch(Message[bytes], repeated=True):
     """Waits for changes of the state. The answer comes as soon as there is a change, or is b"" after `wait_ns`.
 
     You may send this to any replica, even one that lags behind the leader. To limit the lag, set `at_least` to the
-    index of a command that the replica must have applied before it answers.
+    index of a command. The replica then answers only after it has applied this command.
 
     To make sure that you reach the right group of replicas, set the field `origin` to its cluster id. Any other group
     then raises `OtherGroup`.

@@ -44,9 +44,10 @@ class ResizeVerdict(msgspec.Struct, frozen=True):
 
 
 class MayGo(Message[ResizeVerdict], wire="zactor.MayGo", idempotent=True):
-    """Asks a group or pool whether the actors in the field `going` could be removed. This changes nothing.
+    """Asks a replica group or a worker pool whether some of its actors could be removed. This changes nothing.
 
-    If you plan to add actors before the removal, list them in the field `coming`. They then count as members.
+    List the actors to remove in the field `going`. If you plan to add other actors first, list those in the field
+    `coming`. The answer then assumes that they are already members.
     """
 
     going: tuple[str, ...]
@@ -54,7 +55,7 @@ class MayGo(Message[ResizeVerdict], wire="zactor.MayGo", idempotent=True):
 
 
 class LetGo(Message[ResizeVerdict], wire="zactor.LetGo", idempotent=True):
-    """Tells a group or pool to remove or drain the actors in `going`.
+    """Tells a replica group or a worker pool to remove or drain the actors that are listed in the field `going`.
 
     The answer is `yes` once these actors can be stopped without losing anything.
     """
@@ -63,7 +64,7 @@ class LetGo(Message[ResizeVerdict], wire="zactor.LetGo", idempotent=True):
 
 
 class Welcome(Message[ResizeVerdict], wire="zactor.Welcome", idempotent=True):
-    """Tells a group or pool to add the actors in `coming`, or to cancel their removal.
+    """Tells a replica group or a worker pool to add the actors in the field `coming`, or to cancel their removal.
 
     The answer is `yes` once these actors are full members. An actor that was a member before may still have its old
     state.

@@ -147,7 +147,7 @@ class Saving:
         is_still_full = self.is_full
         self.is_full = True
         if not is_still_full:
-            self._actor.log.error("log_full", because=str(error), rule="a peer with free space leads")
+            self._actor.log.error("log_full", because=str(error), rule="only a peer with free disk space can lead")
         self._refused = [each.save for each in self._writes]
         self._storage.cut(self._writes[0].size_before)
         self._writes.clear()

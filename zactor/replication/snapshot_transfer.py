@@ -201,7 +201,7 @@ class Snapshots(Generic[H]):
         Without `keeps_entries`, `keep_bytes` counts as 0. A new peer then gets the snapshot, and not the commands.
         """
         if not self._actor.has_group:
-            raise Refused("this peer has no group yet; try again when it has joined one")
+            raise Refused("cannot take a snapshot: this peer has no group yet; try again when it has joined a group")
         if self._actor.saving.is_full:
             raise Refused("the disk of this peer is full; free some space first")
         if self._is_busy:

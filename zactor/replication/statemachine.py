@@ -20,8 +20,8 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     """One command that a state machine has to apply.
 
     `body` has the bytes that the client has sent. `index` is the number of the command, counted from 1. `time_ns` is
-    the time that the leader gave the command, in nanoseconds since 1970, and is the same at all replicas. `session` is
-    the id of the client's session, or 0 if the leader itself made the command.
+    the command's timestamp, in nanoseconds since 1970. The leader sets it, so it is the same at all replicas. `session`
+    is the id of the client's session, or 0 if the leader itself made the command.
     """
 
     index: int
@@ -81,8 +81,10 @@ class StateMachine(Protocol):
     def snapshot(self) -> Iterator[bytes]:
         """Return or yield the whole state as a series of `bytes`, each smaller than 16 MiB.
 
-        zactor applies no command until it has read all parts, unless the method has the decorator `frozen_snapshot`. It
-        reads only one snapshot at a time, and closes the iterator if it abandons the snapshot.
+        New commands wait until zactor has read the whole snapshot. To avoid this wait, decorate the method with
+        `frozen_snapshot`.
+
+        zactor reads only one snapshot at a time. If it abandons a snapshot, it closes the iterator.
         """
         ...
 
@@ -121,9 +123,10 @@ class Timed(Protocol):
     Return your next deadline from the property `due_ns`. When it is reached, zactor calls your `apply` with an empty
     log entry. A state machine has no clock, so read the time from `entry.time_ns`.
 
-    A restart can delay a deadline, because the time that has passed since the last log entry is forgotten. To keep this
-    delay short, set `takes_early_entries = True` in your class. You then get an empty entry every second while a
-    deadline is pending, so compare `entry.time_ns` with the deadline before you act.
+    After a restart, the machine's time continues from the last log entry, so a deadline can be reached late. To keep
+    this delay short, set `takes_early_entries = True` in your class. zactor then adds an empty entry every second while
+    a deadline is pending. These entries come before the deadline, so compare `entry.time_ns` with the deadline before
+    you act.
     """
 
     @property
@@ -145,10 +148,10 @@ class Watched(Protocol):
     """
 
     def watch(self, token: int, body: bytes) -> bytes | None:
-        """Handle a client's request to wait for a change (a watch). Return the answer, or None if it must wait.
+        """Handle a client's request to wait for a change (a watch). Return the answer, or None to answer later.
 
-        After returning None, remember the `token`. When the awaited change happens, return a `WatchAnswer` with that
-        token from `events`. Raise `Refused` to reject the watch.
+        If you return None, store the `token`, which identifies the request. When the change happens later, your method
+        `events` must return a `WatchAnswer` with this token. Raise `Refused` to reject the watch.
         """
         ...
 
@@ -189,9 +192,10 @@ class Rewindable(Protocol):
         A rollback happens when the operator restores a backup, or runs the command `recover`. Clients may then remember
         changes that are lost. Your method should make that harmless:
 
-        - Release what clients may no longer know they own, such as locks.
-        - If you number your changes, continue counting from `index`, so that no number is used twice. All lost commands
-          have an index below `index`, and all future commands get one above it.
+        - Release resources such as locks. The rollback may have brought back a lock that its client has already
+          released.
+        - If you number your changes, continue counting from the argument `index`, so that no number is used twice. This
+          argument is higher than the index of any lost command, and lower than the index of any future command.
 
         zactor calls this method at every replica, at the same position in the log.
         """

@@ -18,9 +18,9 @@ class Policy:
 
     Override `pick`. To learn about events, such as a worker's answer, also override the matching `on_` methods.
 
-    The balancer creates one instance of your class for each queue, without arguments. To remember something about a
-    worker, store any value in `worker.cost`. For the time and for random numbers, use only the arguments `now_ns` and
-    `rng`, so that simulations and replays are reproducible.
+    The balancer creates one instance of your class for each queue, without arguments. The attribute `worker.cost` is
+    reserved for your policy: store any data about the worker there. For the time and for random numbers, use only the
+    arguments `now_ns` and `rng`, so that simulations and replays are reproducible.
 
     A *serial* worker handles one request at a time, and further requests wait in its mailbox. Set the class attribute
     `credit` to limit how many unanswered requests such a worker may have; by default there is no limit. With a small
@@ -44,7 +44,7 @@ class Policy:
     """Set this to True if the policy reads `request.key`. Otherwise the balancer saves time by not computing it."""
 
     has_runs = False
-    """Set this to True to send several consecutive requests to the worker that one call of `pick` returns.
+    """Set this to True to let one call of `pick` choose the worker for several consecutive requests.
 
     Such a series of requests is called a run, and `run_length` decides how long it is. The policy then gets fewer
     events: `on_sent` is called only for the first request of each run, and `on_reply` is skipped for some of the
@@ -82,11 +82,11 @@ class Policy:
     def on_sent(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
         """Called when a request was sent to a worker.
 
-        `worker.held` has the worker's unanswered requests, and already includes this one.
+        The request is already in `worker.held`, the dict of the worker's unanswered requests.
         """
 
     def on_reply(self, worker: PoolWorker, request: Request, now_ns: int, took_ns: int) -> None:
-        """Called when a worker has answered or refused a request, `took_ns` after the request was sent."""
+        """Called when a worker has answered or refused a request. `took_ns` is the time since the request was sent."""
 
     def on_error(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
         """Called when a request to `worker` ends without an answer: it failed, or was cancelled or withdrawn.
