@@ -116,7 +116,8 @@ class Candidacy:
                 "torn_end_given_up",
                 shard=copy.shard,
                 because=because,
-                rule="zactor assumes that the incomplete end of the log was never acknowledged",
+                rule="zactor assumes that the incomplete entries at the end of the log were never acknowledged, and "
+                "continues without them",
             )
             copy.storage.end_doubt()
         if copy.storage.doubt:

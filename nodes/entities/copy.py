@@ -633,8 +633,8 @@ class ShardCopy(CopyHost):
         source = self.parts.roster.source_of(message.lineage, envelope.sender)
         if not source:
             raise Refused(
-                f"cannot help to repair a damaged replica of this shard: that replica asked {self.ref.name} for data, "
-                "but the two do not belong to the same replica group, or this replica has been superseded"
+                f"{self.ref.name} cannot send data to repair a damaged replica of this shard: either the two "
+                "replicas belong to different replica groups, or this replica has been superseded"
             )
         return await self.repair.give(message, source)
 

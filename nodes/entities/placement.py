@@ -168,15 +168,20 @@ class ShardPlacement(PlacementHost):
         try:
             memory = await read_note(self.disk, MEMORY, PlacementMemory)
         except Corrupt as error:
-            self.log.error("placement_damaged", because=str(error), rule="it is rebuilt from copies and peers")
+            self.log.error(
+                "placement_damaged",
+                because=str(error),
+                rule="zactor rebuilds the damaged placement file from the local copies of the shards and from the "
+                "other replicas",
+            )
             memory = None
             if runtime.instances() == [runtime.name]:  # nobody could tell it, and a shard that is missing must stay so
                 memory = PlacementMemory(runtime.sharding.shards, new_token(self), is_open=True)
         if memory is not None and memory.genesis and memory.shards != runtime.sharding.shards:
             raise UserError(
                 f"{runtime.node} was stored with `shards: {memory.shards}`, and the topology says "
-                f"{runtime.sharding.shards}; set it back to the stored number. To change the number of shards, use "
-                "`zactor save` and `zactor restore`"
+                f"{runtime.sharding.shards}; set `shards` back to the stored number. To change the number of "
+                "shards, use `zactor save` and `zactor restore`"
             )
         return replace(memory or PlacementMemory(0), shards=runtime.sharding.shards)
 

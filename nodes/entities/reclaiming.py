@@ -290,7 +290,10 @@ class CopyResidue:
         reserve = self._reserve
         free = await self.copy.disk.free_bytes()
         if free < self.size + reserve.portion and not self._borrow():
-            raise DiskFull("no free space for a merge, while another shard uses the reserve")
+            raise DiskFull(
+                "cannot compact the files of this shard now: the disk has too little free space, and another shard "
+                "is using the space that is reserved for compaction"
+            )
         await reserve.give(self.copy, reserve.portion - free, keeps=self.size)
 
     async def make_space(self, size: int) -> bool:

@@ -74,7 +74,12 @@ class Scrubber:
         file = self._copy.table.file
         flaws = [await self._check_rows(file) if file else "", await self._check_journal()]
         if any(flaws) and copy.table.file == file:  # else a merge has replaced both files meanwhile
-            copy.log.error("file_damaged", shard=copy.shard, because=max(flaws), rule="a merge writes it again")
+            copy.log.error(
+                "file_damaged",
+                shard=copy.shard,
+                because=max(flaws),
+                rule="zactor starts a compaction, which writes a new file to replace the damaged file",
+            )
             copy.parts.snapshotter.rewrite()
         await self._check_note()
         copy.scrubbed()
@@ -156,7 +161,12 @@ class Scrubber:
         assert folder.memory is not None, "only a member scrubs"
         if found != folder.memory and not copy.is_busy:
             because = f"the file {COPY} is damaged or missing"
-            copy.log.error("file_damaged", shard=copy.shard, because=because, rule="it is written again")
+            copy.log.error(
+                "file_damaged",
+                shard=copy.shard,
+                because=because,
+                rule="zactor writes the file again from the data in memory",
+            )
             try:
                 await folder.mark(folder.memory)
             except DiskFull as error:

@@ -122,8 +122,9 @@ class ShardStorage(RaftStorage):
                 )
             if shards != wanted:
                 raise UserError(
-                    f"{where} was written with `shards: {shards}`, and the topology says {wanted}; set it back to the "
-                    "stored number. To change the number of shards, use `zactor save` and `zactor restore`"
+                    f"{where} was written with `shards: {shards}`, and the topology says {wanted}; set `shards` "
+                    "back to the stored number. To change the number of shards, use `zactor save` and "
+                    "`zactor restore`"
                 )
             raise UserError(
                 f"{where} should contain shard {wanted_shard}, but contains shard {shard}; "

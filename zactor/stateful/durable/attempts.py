@@ -102,7 +102,7 @@ class Attempt:
 
         - The run had started before the backup.
         - The step has the same function and the same arguments, apart from arguments that are times.
-        - The run's address has the same part after the colon, such as `17` in `checkouts:17`.
+        - The run has the same key as before. The run's key is the end of its address: `17` in `checkouts:17`.
         """
         return self._key
 
@@ -173,13 +173,14 @@ class Attempt:
 
             left = attempt.ask("stock:tea", Reserve(count=1), idempotency_key=attempt.key)
 
-        `node` is the name of the target, or a link that was passed to the step's function. A step may run twice, so
-        give each ask that changes something its own `idempotency_key`. To reach a workflow, send `start_of(...)`,
-        `GetStatus` or `CancelRun`.
+        `node` is the name of the target, or a link (a `Ref`) that was passed to the step's function. A step may
+        run twice, so give each ask that changes something its own `idempotency_key`. If the target is a workflow run,
+        send it `start_of(...)`, `GetStatus` or `CancelRun`.
 
-        Write the call of `ask` in the step's function, or in a function or class that the step's function names. This
-        matters in a simulation, and in a test with virtual time. There, zactor searches that code for the name `ask` to
-        find out which steps need a thread to wait in. Despite these threads, the same seed gives the same result.
+        In a simulation, or in a test with virtual time, a step can wait for an answer only if zactor gives it a thread.
+        To find such steps, zactor searches for the name `ask` in the step's function, and in the functions and classes
+        that this function refers to by name. So call `ask` from one of these places. The threads do not affect
+        determinism: the same seed gives the same result.
 
         Raises:
             Failure: As `Actor.ask` does.
@@ -195,7 +196,10 @@ class Attempt:
             in_stage = (
                 "in virtual time, call it from the step's function, or from a function that the step calls by name"
             )
-            raise RuntimeError(f"attempt.ask cannot wait here; {fix}; {in_stage}")
+            raise RuntimeError(
+                "attempt.ask cannot wait here, because this step is not running in a thread of its own; "
+                f"{fix}; {in_stage}"
+            )
         answer: concurrent.futures.Future[A] = concurrent.futures.Future()
         self._begin_ask(node, message, timeout_s, idempotency_key, functools.partial(_settle, answer))
         patience_s = min(to_seconds(timeout_s) + STOPPED_S, threading.TIMEOUT_MAX)

@@ -398,7 +398,10 @@ def warn_of_stored_defaults(cell: Cell, actor: Actor, warned: set[str]) -> None:
         if same(value, settings[name].default) and not same(value, cell.given[name]):
             warned.add(name)
             because = "the stored state holds the default of this setting, which overrides the value in the topology"
-            fix = f"if no handler has set it, raise `version` and assign self.{name} in `upgrade`"
+            fix = (
+                "to use the topology's value if no handler has changed this setting, increase the class's "
+                f"`version`, and assign self.{name} in `upgrade`"
+            )
             # The event is no output of the actor, so earlier recordings replay as they were.
             cell.kernel.world.log(
                 "warning", cell.name, "setting_hidden_by_state", {"setting": name, "because": because, "fix": fix}

@@ -31,7 +31,8 @@ class IdempotencyKey(NamedTuple):
 
     - `scope` is the name of the caller. It lets two callers use the same idempotency key without a conflict.
     - `fingerprint` is the raw request, before it was decoded into a message. If it is given, zactor recognizes a retry
-      by comparing fingerprints. This helps if each decoding gives a different message, as with a random default value.
+      by comparing fingerprints instead of messages. You need this if the same request can be decoded into different
+      messages, for example because a field has a random default value.
 
     These rules hold for every idempotency key, also for a `str` and for the header `Idempotency-Key`:
 
@@ -42,13 +43,13 @@ class IdempotencyKey(NamedTuple):
       state changes that the handler made.
     - If the first ask raised `Refused` or `ActorFailed`, a repeated ask raises the same error.
     - If the first ask raised `Overloaded`, the key is not stored, so you can try again with the same key.
-    - If the key was used for another message, the ask raises `IdempotencyKeyReused`, and a gateway answers 422.
-      Messages are compared by their class and their fields. The comparison ignores the order of a dict's items, and any
-      newly added field that has its default value.
+    - If the key was already used for a different message, the ask raises `IdempotencyKeyReused`, and a gateway
+      answers 422. Messages are compared by their class and their fields. The comparison ignores the order of a dict's
+      items, and any newly added field that has its default value.
     - If an entity is erased, its stored answers are erased some time later. A repeated ask then raises `AnswerErased`.
     - Balancers, and nodes that are not durable, store no idempotency keys. They accept a key only with a message that
       is declared `idempotent`. With any other message, `ask` raises `UserError`, and a gateway answers 400.
-    - The keys move with the node's state, and are included in each backup that `zactor save` makes.
+    - The keys are part of the node's state. So they move with the node, and each backup (`zactor save`) has them.
     - `zactor state restore`, which replaces the state of one actor, leaves that actor's idempotency keys as they are.
     - Each stored key makes the state larger. With very many keys, the state can get too large for `zactor replay`.
     """

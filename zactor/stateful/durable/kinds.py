@@ -373,12 +373,15 @@ def _check(kind: type[Actor], version: int) -> None:
     if any(vars(base).get("__slots__") for base in kind.__mro__):
         where = f"{place_of_class(kind)}: {kind.__name__}"
         fix = "remove __slots__, or pass slots=False to @dataclass or @define"
-        raise TypeError(f"{where} has __slots__, which a durable actor would not store; {fix}")
+        raise TypeError(f"{where} has __slots__, but a durable actor cannot store attributes that are in slots; {fix}")
     for container in (dict, list, set, deque, bytearray):
         if container in kind.__mro__:
             where = f"{place_of_class(kind)}: {kind.__name__}"
             fix = "keep the items in an attribute, and remove that base class"
-            raise TypeError(f"{where} is a {container.__name__}, whose items a durable actor would not store; {fix}")
+            raise TypeError(
+                f"{where} is a {container.__name__}, but a durable actor stores only its attributes, so the items "
+                f"would be lost; {fix}"
+            )
     if "upgrade" in kind.__zactor_handler_names__:
         raise TypeError(
             f"{kind.__name__}.upgrade is a handler, "

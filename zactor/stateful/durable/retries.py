@@ -51,10 +51,11 @@ class RetryAfter(Exception):
 
     zactor logs the warning `retry_after_changed` if it has changed or ignored the time that you gave.
 
-    Pass `hold_key=True` to keep other steps away from the busy service, too. For this, the step must use a `Limit`,
-    which is a node that limits the rate or concurrency of steps. Suppose that the step has `limit=self.crm(tenant)`.
-    Then all steps for that tenant wait until `when`, in all processes. If `when` gives no time, they wait for 1 s.
-    Their wait begins as soon as the `Limit` node learns of the failure, even if the failed step has no retries left.
+    Pass `hold_key=True` to make other steps that call the busy service wait, too. For this, the step must use a
+    `Limit`, which is a node that limits the rate or concurrency of steps. Suppose that the step has
+    `limit=self.crm(tenant)`. Then all steps for that tenant wait until `when`, in all processes. If `when` gives no
+    time, they wait for 1 s. Their wait begins as soon as the `Limit` node learns of the failure, even if the failed
+    step has no retries left.
 
     Args:
         when: Seconds, a `timedelta`, a `datetime` (without a zone: UTC), or the text of the HTTP header `Retry-After`.
@@ -65,7 +66,10 @@ class RetryAfter(Exception):
     when: TimeSpan | datetime | str | None = None
     """The argument `when`, unchanged. It says when the next attempt may begin."""
     hold_key: bool = False
-    """Whether all other attempts that use the same key of the step's `Limit` are delayed, too."""
+    """Whether other steps must wait until `when`, too.
+
+    This affects the steps that have the same `limit` argument as the failed step, such as `limit=self.crm(tenant)`.
+    """
 
     def __init__(self, when: TimeSpan | datetime | str | None, reason: str = "", *, hold_key: bool = False) -> None:
         super().__init__(when, reason)

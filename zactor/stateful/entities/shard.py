@@ -198,7 +198,9 @@ class Shard:
         _, version = values.get(CLASS, ("", 0))
         if version > about.version:
             self.runtime.refuse(
-                self, f"it has version {version}, and {self.cell.name} runs {about.version}: run the newer code"
+                self,
+                f"the shard's stored state has version {version}, but {self.cell.name} runs version "
+                f"{about.version}: run the newer code",
             )
             return
         self.timers.queued.read()  # before any change: a `NotCached` repeats this method

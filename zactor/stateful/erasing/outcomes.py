@@ -16,7 +16,7 @@ class Erasure(msgspec.Struct, frozen=True):
     """The addresses of the entities that had stored data, and are now erased."""
 
     elsewhere: tuple[str, ...] = ()
-    """The places outside the nodes, such as older backups, that may still have the entities' data after a purge."""
+    """The places that a purge does not clean, such as older backups. They may still have the entities' data."""
 
     remaining: tuple[str, ...] = ()
     """After `PurgeIncomplete`, this lists where the nodes may still store the erased data.

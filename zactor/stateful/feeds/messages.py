@@ -36,8 +36,9 @@ class Missed:
     A feed is the stored list of the items that an actor or a workflow run has emitted. When it is full, it drops its
     oldest items. The field `count` is the number of items that you have missed.
 
-    You never miss a `Reset`, the notice to discard items, if it concerns items that you have read. So one gap in the
-    feed may be reported as a `Missed`, a `Reset`, and another `Missed`.
+    The dropped part of the feed may have contained a `Reset`, which is a notice to discard earlier items. If you have
+    read any of those earlier items, you still get the `Reset`. So one gap in the feed may be reported as a `Missed`, a
+    `Reset`, and another `Missed`.
     """
 
     count: int
@@ -55,8 +56,8 @@ class Reset:
     The field `is_complete` is normally True. If it is False, `ranges` may also cover old items that this attempt did
     not emit, so you may discard too much. `step` may then be empty.
 
-    That can happen only to items that zactor has already deleted to make room for newer ones. zactor remembers which
-    attempt emitted a deleted item, but only within these limits:
+    The ranges can be inexact only for old items that zactor has already deleted from the full feed. For deleted items,
+    zactor has limited space to remember which attempt emitted them. It remembers at most:
 
     - 256 ranges of offsets for each attempt
     - the last 256 `Reset` notices, up to 256 KiB in total

@@ -34,36 +34,38 @@ class Limit(Ref[Any]):
     the node, as it would wait for a semaphore. `zactor help jobs` explains the settings, and how limits work with
     thread pools.
 
-    Write `limit=self.crm`, or call the link as in the example, to give the step a key (such as a tenant) or a priority.
-    A step can have only one limit. To limit each key separately as well, use the node's setting `each_key`. A value
-    that is not a `Limit`, as in `limit=10`, is passed to your function as an ordinary argument.
+    To limit a step, pass `limit=self.crm`. To also give the step a key (such as a tenant) or a priority, call the link
+    as in the example. A step can have only one limit. To limit each key separately as well, use the node's setting
+    `each_key`. A value that is not a `Limit`, as in `limit=10`, is passed to your function as an ordinary argument.
 
     Waiting steps get their permits in this order:
 
     - Steps with a higher `priority` come first. The default is 0.
-    - Among steps of equal priority, the keys take turns (round robin). All steps without a key share one turn.
+    - Among steps of equal priority, the keys take turns (round robin). The steps without a key count as one more key.
     - Among steps with the same key and priority, the one that began to wait first comes first. Each computer measures
       that time with its own clock.
     - A retry joins the end of the queue once its retry delay is over.
 
-    If your functions must also start in that order, set `at_once: 1` and no `rate`. An attempt is then overtaken only
-    if its process needs over 2 s to get it ready. With other settings, expect small changes of the order:
+    The functions do not always start in the order of their permits. If they must, set `at_once: 1` and no `rate`. The
+    order then changes only if a process needs over 2 s to prepare an attempt. With other settings, expect small changes
+    of the order:
 
     - Attempts that get their permits together run concurrently, so any of them may call the service first.
     - With a `rate`, permits are given out about 200 ms in advance. A step that arrives later cannot claim such a
       permit, even if it has a higher priority.
-    - With a `rate`, a slow process or disk can make an attempt miss its start time. While it waits for another permit,
-      attempts in other processes may overtake it. So may attempts in its own process, if the step is still being
-      written to disk.
+    - With a `rate`, a slow process or disk can make an attempt miss its start time. The attempt then waits for a new
+      permit, and attempts in other processes may overtake it. Attempts in the same process may overtake it only while
+      its step is still being written to disk.
 
     Further rules:
 
-    - For each node whose steps it runs, a process can use at most 256 permits of a limit at once.
+    - In one process, the steps of one node can hold at most 256 permits of a limit at the same time.
     - A running step does not release its permit early when its workflow run is cancelled, erased or parked (suspended).
-    - A waiting step does not start if its run is cancelled or erased. To start it after all, a cancelled run can await
-      the step again.
-    - After a step has waited for one second, zactor saves its place in the queue with one disk write. A run with a
-      short history can then wait on disk instead of in memory. Deploying new code cannot move the step forward.
+    - A waiting step does not start if its run is cancelled or erased. If a cancelled run still needs the step, the run
+      can await the step again.
+    - After a step has waited for one second, zactor saves its place in the queue with one disk write. If the step's
+      workflow run has a short history, zactor can then unload the run from memory while it waits. Deploying new code
+      cannot move the step ahead in the queue.
     - A step may lose its place in the queue if its node restarts in the first few seconds of the wait.
 
     To rename the limit's node, point the existing links to the new name. Waiting steps then move to the new node. Do

@@ -211,9 +211,9 @@ class QueryDatabase:
             elif not self._functions.lacks_limbs:
                 return
         raise Refused(
-            "cannot compute an exact sum of more than 15 digits: zactor runs the query several times to compute such "
-            "a sum, but this query gives different values each time; remove random() and the current time from the "
-            "query"
+            "cannot compute an exact sum of more than 15 digits, because this query gives different values "
+            "each time it runs. Such a sum needs several runs of the query; remove random() and the current "
+            "time from the query"
         )
 
     def rows(self) -> Iterator[tuple[object, ...]]:

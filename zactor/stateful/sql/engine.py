@@ -154,7 +154,9 @@ class QueryEngine:
             return UserError(f"{text}; {fix}")
         if text.startswith("cannot join using column "):
             name = text.removeprefix("cannot join using column ").partition(" - ")[0]
-            return UserError(f"both tables of `using` need the column: {self._no_column(name, database)}")
+            return UserError(
+                f"a column in `join ... using` must exist in both tables: {self._no_column(name, database)}"
+            )
         near = text.removeprefix('near "').partition('"')[0] if text.endswith("syntax error") else ""
         if "authoriz" in text or "unsafe use" in text or near.lower() in ("insert", "update", "delete", "replace"):
             return UserError(f"{text}; {_ONLY_READS}")

@@ -86,7 +86,9 @@ class ExactFunctions:
         if isinstance(value, str) and NUMBER.fullmatch(value):
             return _Term(Decimal(value), _DECIMAL)
         if isinstance(value, str | bytes):
-            self.error = UserError(f"sum got {value!r:.60}, which is not a number; leave such rows out by `where`")
+            self.error = UserError(
+                f"sum got {value!r:.60}, which is not a number; exclude such rows with a `where` clause"
+            )
             raise self.error
         if isinstance(value, int):
             return _Term(Decimal(value), _WHOLE)
@@ -105,7 +107,10 @@ class ExactFunctions:
         if isinstance(exponent, int):
             self._needed_limbs.update(range(exponent // LIMB_DIGITS, number.adjusted() // LIMB_DIGITS + 1))
         if not number.is_finite() or len(self._needed_limbs) > LIMBS_MAX:
-            self.error = Refused(f"a sum over a window cannot take {number:.6}; leave such rows out by `where`")
+            self.error = Refused(
+                f"`sum` as a window function cannot add {number:.6}: the value is not finite, or the values need "
+                "too many digits for an exact sum; exclude such rows with a `where` clause"
+            )
             raise self.error
         return sort
 

@@ -105,8 +105,8 @@ def new_arguments(subject: T) -> T:
 
     After you have deployed, run `zactor state upgrade` to update the stored fingerprints. Then remove the wrapper.
 
-    Arguments are compared only by the check described above. Besides the ordinary arguments, it compares the `self` of
-    a bound method, and the values that a `partial`, a lambda or a closure has captured.
+    zactor compares arguments only in this check. Besides the ordinary arguments, the check compares the `self` of a
+    bound method, and the values that a `partial`, a lambda or a closure has captured.
 
     The check ignores the following, so you can change them without `new_arguments`:
 
@@ -123,10 +123,11 @@ def new_arguments(subject: T) -> T:
 
     If an argument is an object such as an API client, and is not a global, the check compares two things:
 
-    - Where the object is stored, such as `clients["eu"]`. If there is no such place, its class is compared instead.
+    - Where the object is stored, such as `clients["eu"]`. If zactor finds no such place, it compares the object's
+      class.
     - The strings and ids that its constructor got, so `Deployer("eu")` differs from `Deployer("us")`. This works only
-      if the constructor stores them under their own names, as in `self.region = region`. Names like `api_key` or
-      `password` are ignored.
+      if the constructor stores each value in an attribute with the parameter's name, as in `self.region = region`.
+      Names like `api_key` or `password` are ignored.
 
     If two clients are alike in both respects, the check does not notice when you swap them. To make it notice, give the
     step a further argument, such as the region.

@@ -94,7 +94,10 @@ class RunCheck:
             if wire not in self._signal_wires:
                 name = wire.rpartition(".")[2]
                 kind = type(self._entity).__name__
-                hint = f"keep its `receive` call; or, to leave it unread, write `signals = ({name},)` in {kind}"
+                hint = (
+                    "keep the `receive` call for this signal; or, to leave the signal unread, write "
+                    f"`signals = ({name},)` in {kind}"
+                )
                 raise UnreadableRun(f"the signal {name} is still queued, but {kind} no longer accepts it: {hint}")
 
     def _replay(self, run: StoredRun, tables: RunTables) -> None:
@@ -203,7 +206,7 @@ def _difference(changed: ChangedArguments, position: int) -> RunDiffers:
             what = "another prompt or other deps" if new.name.endswith(":model") else what
             role = "model" if new.name.endswith(":model") else "tool"
             marked = f"`with {role}_steps(new_arguments=True):` around agent.run"
-        advice = f"if these runs are to keep the result of the old arguments, write {marked}"
+        advice = f"to let these runs keep the result that they got with the old arguments, write {marked}"
     else:
         what = "other fields"
         advice = f"to accept the message that these runs have already sent, write new_arguments({new.name}(...))"

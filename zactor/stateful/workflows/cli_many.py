@@ -71,7 +71,10 @@ def has_kept_pause(retried: RunStatus) -> bool:
 
 def kept_pause(address: str) -> Refused:
     """Return the error for a run that `has_kept_pause`."""
-    return Refused(f"the pause goes on: retries have added {FORCED_MAX:,} attempts to the run, or {too_old(address)}")
+    return Refused(
+        f"the step still waits for its retry delay to end. Either manual retries have already added {FORCED_MAX:,} "
+        f"attempts to this run, which is the limit, or {too_old(address)}"
+    )
 
 
 def too_old(address: str) -> Refused:

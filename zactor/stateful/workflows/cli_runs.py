@@ -171,9 +171,8 @@ async def refuse_drop(client: TopologyClient, parked: str, timeout_s: float) -> 
                         f"resume the run with `zactor lost retry {parked}`, or delete the run with `zactor state erase"
                     )
                     raise Refused(
-                        f"{parked} is a parked run of a workflow (suspended after a failure), and only messages can be "
-                        "dropped: "
-                        f"{hint} {one_line(each.target)}`"
+                        f"cannot drop {parked}: it is a parked run of a workflow (suspended "
+                        f"after a failure), and not a message; {hint} {one_line(each.target)}`"
                     )
 
 

@@ -190,7 +190,7 @@ class RunDriver:
         header = run.header
         name = type(message).__name__
         if header.status in ENDED:
-            raise RunEnded(f"{run.context.name} has ended, so it takes no {name}")
+            raise RunEnded(f"the run {run.context.name} has ended, so it cannot receive the signal {name}")
         body = stored_value(message, name)
         run.trace_signal(message)
         waiting = run.attributes.get(SIGNALS, {})

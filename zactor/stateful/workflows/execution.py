@@ -285,7 +285,10 @@ class Execution:
                 self._python = mark
             elif not self._patches.setdefault(mark, True):  # the mark also answers a call that comes later now
                 differs = RunDiffers(f'got True from `patched("{mark}")`', "", "asks earlier, and gets False", "")
-                differs.advice = "leave that call of `patched` in its place, and give the earlier one another name"
+                differs.advice = (
+                    "leave the original call of `patched` where it was, and use another name in the call that now "
+                    "comes before it"
+                )
                 raise differs
         try:
             self._take(turn)

@@ -50,7 +50,8 @@ class RunStatus:
 
     A parked run has failed, and waits for a retry. These fields give details:
 
-    - `waits_for` says what a running run awaits, and `place` names the line of code, such as `shop.py:41`.
+    - `waits_for` says what the run is waiting for while its status is "running", and `place` names the line of code,
+      such as `shop.py:41`.
     - `error` says why a run is parked or was refused.
     - `started_ns` and `ended_ns` are nanoseconds since 1970. `ended_ns` is 0 until the run ends.
     - `is_new` says whether your call of `start` started a new run. It is None if the status comes from any other call.
@@ -60,7 +61,7 @@ class RunStatus:
 
     - `attempt` is the number of the running attempt, or of the next one.
     - `last_error` is the error of the previous attempt.
-    - `next_attempt_ns` is the time at which the pause before the attempt ends. A `Limit` may delay the attempt further.
+    - `next_attempt_ns` is the time at which the retry delay ends. A `Limit` may delay the attempt further.
 
     `is_cancelled` is true once the run has been cancelled, even while the run is parked or is still cleaning up.
     """

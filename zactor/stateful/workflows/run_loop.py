@@ -255,7 +255,7 @@ class RunLoop(DrivenLoop):
             return
         self._has_warned_of_lock = self.execution.is_live  # a replay logs nothing, so it does not count
         because = f"`{begun.command}` has begun before its task waits for the {type(lock).__name__}"
-        fix = "make that call within the `async with`"
+        fix = "a step starts when it is called, not when it is awaited, so move the call into the `async with` block"
         self.warn("lock_without_effect", because=because, place=begun.command.place, fix=fix)
 
     def check_unknown_order(self) -> None:
@@ -320,7 +320,12 @@ class RunLoop(DrivenLoop):
     def note_cancellation(self, thrown: CancelledError) -> None:
         """Warn if a second cancellation has cut the block that handles the first one."""
         if isinstance(thrown.__context__, CancelledError) and (place := place_of(thrown, self.module)):
-            self.warn("cleanup_cancelled", place=place, fix="await it through asyncio.shield(...)")
+            self.warn(
+                "cleanup_cancelled",
+                place=place,
+                fix="a second cancellation has interrupted the cleanup; to protect the cleanup, await it through "
+                "asyncio.shield(...)",
+            )
 
 
 def _begun_argument(task: LoopTask) -> CommandPromise | None:

@@ -314,7 +314,11 @@ class RunState:
             return False
         forced = self.attributes.setdefault(FORCED, {})
         if sum(read_forced(each).count for each in forced.values()) >= FORCED_MAX:
-            self.log("warning", "pause_kept", because=f"retries have added {FORCED_MAX:,} attempts to this run")
+            self.log(
+                "warning",
+                "pause_kept",
+                because=f"manual retries have added {FORCED_MAX:,} attempts to this run, which is the limit",
+            )
             return False
         for index, turn in self._failed_attempts():
             if (step := paused.pop(turn.number, None)) is not None:

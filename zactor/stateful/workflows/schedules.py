@@ -60,8 +60,8 @@ class Schedule:
     scheduled times were missed, for example while the node was down, only one run starts to catch up: see `Cron`. A run
     starts even if the previous run has not ended. `zactor ps` shows the next time.
 
-    To let the topology choose the times, declare the `Cron` as the default of a setting, and pass it to `Schedule`. The
-    schedule then uses the value of that setting. The value None turns the schedule off:
+    To make the times configurable in the topology file, declare a setting whose default is a `Cron`, and pass this
+    setting to `Schedule`. The schedule then uses the value of that setting. The value None turns the schedule off:
 
         at: Cron | None = Cron("0 3 * * *")
         nightly = Schedule(at, Night())
@@ -71,8 +71,8 @@ class Schedule:
     gives different numbers, both in the repeated run and in any runs that it starts.
 
     These idempotency keys depend on the schedule's name, the scheduled time, the key of the run, and the calls that the
-    run makes. So take care if two topologies with the same nodes and code call one service: it gets the same
-    idempotency keys from both.
+    run makes. So two topologies with the same nodes and code produce the same idempotency keys. If both call the same
+    service, the service may treat the calls of the second topology as duplicates.
 
     If you rename a schedule, it counts as a new schedule, and starts its first run at the next scheduled time.
 

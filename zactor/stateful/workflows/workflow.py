@@ -140,14 +140,14 @@ class Workflow(Actor):
     A workflow cannot have timers, or the methods `on_start` and `upgrade`. To start runs at fixed times, use a
     `Schedule`.
 
-    The code that a run executes between two waits is called a turn. When a turn ends, zactor commits it to disk, and
-    only then starts its steps and sends its messages. You need not await a step, an ask or a sleep to start it: the
-    call is enough.
+    The code that a run executes between two waits is called a turn. When a turn ends, zactor commits the run's progress
+    to disk. Only then does zactor start the steps and send the messages of that turn. You need not await a step, an ask
+    or a sleep to start it: the call is enough.
 
     The rules of queries:
 
-    - A query is read-only. It gets copies of the attributes that it reads, and `self.step`, `self.tell` and `self.rng`
-      raise TypeError.
+    - A query is read-only. It gets copies of the attributes that it reads. In a query, `self.step`, `self.tell` and
+      `self.rng` raise TypeError.
     - In a query, `self.wall_ns()` is the time at which the run last resumed from a wait.
     - A query does not see the run's `ContextVar`s.
     - If an attribute refers to a module-level constant, the query gets the original, so `self.state is IDLE` works. Do
@@ -263,8 +263,8 @@ class Workflow(Actor):
         An attempt that a crash interrupts does not count against `retries`. It begins again within 1 s, or within 10 s
         if it had run for a long time. A crash does not reset the pause between two attempts.
 
-        Before a run ends, it waits for the steps that it has not awaited. If some of them fail, the run ends with the
-        error of the failed step that was called first.
+        Before a run ends, it waits for the steps that it has not awaited. If one of these steps fails, the run ends
+        with that step's error. If several fail, the step that was called first provides the error.
 
         Data that you pass to the function is copied for each attempt. For example, if the function appends to a list
         argument, the run's own list stays unchanged. zactor copies:
@@ -339,8 +339,8 @@ class Workflow(Actor):
         A durable actor, an entity or a workflow handles it exactly once, however long that takes. Any other actor
         handles it at most once.
 
-        The messages of this run's `ask` and `tell` calls keep their order. If a workflow or a durable actor raises
-        `Refused`, the exception that you get keeps its attributes and its cause.
+        The messages of this run's `ask` and `tell` calls keep their order. If the target is a workflow or a durable
+        actor and raises `Refused`, you get that exception with its attributes and its cause.
 
         Raises:
             Failure: The await raises the handler's `Refused`, or `ActorFailed`, `Unhandled`, `AskCycle` or
@@ -448,7 +448,8 @@ class Workflow(Actor):
 
         Within a run, the same `name` always gives the same answer. Give each code change its own name. Do not remove or
         rename the call while runs from before the change exist, or they may take the wrong branch when they are
-        replayed. zactor can detect that problem only if the two branches make different calls, such as different steps.
+        replayed. zactor can detect a wrong branch only if the two branches make different calls, such as different
+        steps.
         """
         return self._execution.patched(str(name), _caller(self))
 
@@ -567,8 +568,8 @@ def _check_members(kind: type, own: list[type]) -> None:
             if isinstance(value, property) and value.fset and name in annotated:
                 where = f"{place_of(value.fset)}: {kind.__name__}.{name}"
                 raise TypeError(
-                    f"{where} has a setter, but a workflow does not call setters for its settings; compute the value "
-                    "in `run`"
+                    f"{where} has a setter, but a workflow never calls the property setter of a setting; "
+                    "compute the value in `run`"
                 )
         for name, field in own_fields(base).items():
             if field.factory is not None and (name[0] == "_" or not field.parameter):
@@ -577,7 +578,7 @@ def _check_members(kind: type, own: list[type]) -> None:
                     f"{where} has a default factory, which a workflow never calls; set the attribute in `run`"
                 )
     if any(name in annotated and name[0] != "_" for name in slots_of(kind)):
-        fix = "remove them, or write slots=False at @dataclass or @define"
+        fix = "remove __slots__, or pass slots=False to @dataclass or @define"
         raise TypeError(
             f"{place_of_class(kind)}: {kind.__name__} has settings in __slots__, which a workflow does not support; "
             f"{fix}"

@@ -173,7 +173,10 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
                 raise
             open_calls().pop(ctx.run_id, None)  # calls that the agent has returned as deferred
         if fields := sorted(set(varying_defaults(result.output))):
-            fix = "each replay makes these defaults again: set them in the run, from self.rng or self.wall_ns()"
+            fix = (
+                "these fields get a different default value in each replay: set them in the workflow's `run`, from "
+                "self.rng or self.wall_ns()"
+            )
             running_workflow().log.warning("output_not_replayable", found=fields, fix=fix)
         return result
 
@@ -187,8 +190,8 @@ class ZactorDurability(BaseDurabilityCapability[Any]):
     def get_wrapper_toolset(self, toolset: ai.AbstractToolset[object]) -> ai.AbstractToolset[object] | None:
         """Check and wrap the agent's toolset. pydantic-ai calls this hook.
 
-        In a workflow, this raises pydantic-ai's `UserError` if the tools would not run as steps, because each replay
-        would then call them again.
+        In a workflow, each tool call must run as a step, or else each replay would call the tool again. If the toolset
+        does not allow this, the hook raises pydantic-ai's `UserError`.
         """
         if is_in_run():
             toolset.apply(_check_toolset)
@@ -325,8 +328,10 @@ def _warn_if_cut(response: ai.ModelResponse) -> None:
     """Warn of a stream that lacks its last events. This is no error, since some servers never send these events."""
     has_end = response.usage.output_tokens or "finish_reason" in (response.provider_details or {})
     if response.provider_url and not has_end:
-        fix = "to repeat such a request, set openai_chat_streaming_requires_finish_reason in the profile of the model"
-        running_workflow().log.warning("answer_may_be_cut", because="its stream had no finish reason", fix=fix)
+        fix = "to retry such requests, set openai_chat_streaming_requires_finish_reason in the model's profile"
+        running_workflow().log.warning(
+            "answer_may_be_cut", because="the model's response stream ended without a finish reason", fix=fix
+        )
 
 
 def _text_in(event: ai.AgentStreamEvent) -> str:

@@ -49,7 +49,8 @@ class ApprovalNeeded(Message[None]):
 
     - A default that comes from a `default_factory`.
     - The defaults inside an argument of a type such as `A | B`, if the model's value fits both types.
-    - The defaults of an object for which the model used a field name that is not in the schema, such as an alias.
+    - The defaults inside an object, if the model gave that object a field name that is not in the schema, such as an
+      alias.
 
     The tool runs with the arguments that were approved, even if you deploy code with other defaults meanwhile. If the
     new code cannot run the tool with these arguments, the call fails with pydantic-ai's `UserError`.

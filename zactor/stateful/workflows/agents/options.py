@@ -52,9 +52,9 @@ def model_steps(**options: Unpack[AgentStepOptions]) -> contextlib.AbstractConte
 
     If you nest such blocks, the inner options override the outer ones.
 
-    zactor normally refuses to deploy code that changes the prompt or the `deps` of an `agent.run` call that an
-    unfinished workflow run has already made. Pass `new_arguments=True` to allow this. Those runs then continue with the
-    model's stored answers.
+    Suppose that an unfinished workflow run has already called `agent.run`, and your new code changes the prompt or the
+    `deps` of this call. By default, zactor refuses to deploy the new code. Pass `new_arguments=True` to allow the
+    change. The unfinished run then continues with the model's stored answers.
 
     Args:
         options: `new_arguments`, and these options of `self.step`: `limit`, `retries`, `pause_s` and `timeout_s`.
