@@ -87,13 +87,13 @@ class Up(Message[None]):
 
 
 class LinkChanged(Message[None]):
-    """The message that an actor gets when one of its links points to a different set of actors (its targets).
+    """The message that an actor gets when the targets of one of its links (the actors it points to) have changed.
 
     You get this message only for a link that you have declared with `link(follow=True)`.
 
     - `link` is the name of the link's attribute. When the message arrives, that attribute is already up to date.
-    - `dropping` lists the names of the targets that are linked with `overflow="drop"`. When you `tell` such a target
-      and its mailbox or connection is full, the message is dropped. For other targets, `tell` raises `Overloaded`.
+    - `dropping` lists the names of the targets that have the option `overflow="drop"`. If the mailbox or connection of
+      one of these targets is full, `tell` drops the message instead of raising `Overloaded`.
     """
 
     link: str
@@ -164,7 +164,10 @@ def _check_hooks_of_mixins(kind: type[Actor]) -> None:
             if name in vars(base) and getattr(kind, name) is getattr(Actor, name) and read_own_handlers(base, {}):
                 where = f"{place_of(vars(base)[name])}: {base.__name__}.{name}"
                 fix = f"write {base.__name__} first among the bases of {kind.__name__}"
-                raise TypeError(f"{where} would never run, since Actor.{name} hides it; {fix}")
+                raise TypeError(
+                    f"{where} would never run: Actor comes before this mixin among the base classes, so Actor.{name} "
+                    f"hides it; {fix}"
+                )
 
 
 def _collect_handlers(kind: type[Actor]) -> None:
@@ -247,15 +250,15 @@ class Actor:
     message is dropped instead.
     """
     turn_messages: ClassVar[int] = 64
-    """The maximum number of messages that the actor handles in a row (one turn), before `on_turn_end` is called."""
+    """The maximum number of messages in one batch (a turn). zactor calls `on_turn_end` after each batch."""
     supervision: ClassVar[Supervision] = Supervision()
     """The policy that decides what the actor does if a handler raises: resume, restart, stop or escalate."""
     needs_own_process: ClassVar[bool] = False
     """Whether this actor must be the only node in its process, for example because it runs a server."""
     inherits: ClassVar[bool] = False
-    """Whether the first replica inherits the stored state when you turn a single actor into several replicas.
+    """Whether the first replica takes over the stored state when you scale a single actor to several replicas.
 
-    To turn this on, write `inherits_state = True` in the class.
+    Do not set this attribute directly. Write `inherits_state = True` in your class, and zactor copies that value here.
     """
 
     __zactor_methods__: ClassVar[dict[str, Any] | None] = {}  # the methods when the class was last read
@@ -346,7 +349,7 @@ class Actor:
         def disk_bytes(cls, placed: NodeConfig) -> int:  # noqa: ARG003
             """Return how many bytes of disk an actor with these settings may use.
 
-            This sets the size of its Kubernetes volume.
+            zactor uses the number to set the size of the actor's Kubernetes volume.
             """
             return 0
 
@@ -409,7 +412,7 @@ class Actor:
         `degraded` instead of `ready`. A degraded node still gets its messages.
 
         Args:
-            down: The watched actors that are down.
+            down: The names of the actors that this actor monitors with `watch`, and that are down now.
         """
         return {}
 
@@ -442,9 +445,9 @@ class Actor:
     def checkpoint(self) -> Any:
         """Override this to return a snapshot of the actor's state, made of plain values, messages and refs.
 
-        zactor records the inputs of actors, so that you can replay them. A recording may overwrite its oldest inputs,
-        so a replay cannot always begin at the actor's start. In that case, the replay passes one of these snapshots to
-        `from_checkpoint`, and begins there.
+        The snapshots are for debugging. zactor records the inputs of each actor, so that you can replay them later. If
+        the oldest inputs have been overwritten, the replay cannot begin at the actor's start. It then begins at a
+        snapshot, which it passes to `from_checkpoint`.
         """
         slots = {name: getattr(self, name) for name in slots_of(type(self)) if hasattr(self, name)}
         return {name: value for name, value in (vars(self) | slots).items() if name != "_cell"}
@@ -539,14 +542,15 @@ class Actor:
         Args:
             timeout_s: How long to wait. If this actor is itself handling a request, the wait ends no later than the
                 deadline of that request.
-            later: Use this if you are asking on behalf of an earlier request, which you have not answered yet. Pass the
-                object that `self.later()` returned for that request. Its deadline then applies, instead of the deadline
-                of the current message.
-            retry: Ask again within `timeout_s` while the target restarts or moves. The message must be `idempotent`.
+            later: Use this if you need the answer for an earlier request that you deferred with `self.later()`. Pass
+                the `Later` of that request. The earlier request's deadline then limits the wait, instead of the
+                deadline of the current message.
+            retry: If the target is restarting or moving to another process, send the request again, until `timeout_s`
+                has passed. The message's class must be declared with `idempotent=True`.
 
         Raises:
-            Failure: At the await: `AskTimeout`, `AskCycle`, `ActorFailed`, `ActorStopped`, `ConnectionLost`,
-                `Unhandled`, `Overloaded`, or the `Refused` that the handler raised.
+            Failure: Awaiting the result may raise `AskTimeout`, `AskCycle`, `ActorFailed`, `ActorStopped`,
+                `ConnectionLost`, `Unhandled`, `Overloaded`, or the `Refused` that the handler raised.
         """
         cell = self._cell
         if retry:
@@ -614,30 +618,32 @@ class Actor:
                 self.step(charge, message.cents, then=Charged(order=17), retries=5)
 
             The step starts only after your handler's changes to the state are committed. If the handler raises, the
-            step does not run. Otherwise it runs at least once. To recognize a repeated run, give your function a
-            parameter `idempotency_key`: it gets a text that identifies the step.
+            step does not run. Otherwise the step runs at least once, and possibly several times. To detect a
+            repetition, give your function a parameter `idempotency_key`. zactor passes the same string in each attempt
+            of the step.
 
             The function must be defined at module level. Its arguments must be storable, since zactor saves them with
             the actor's state, in the attribute `_steps`. A `def` runs in a thread, and an `async def` on the event loop
             of the process.
 
-            To handle a failed step yourself, give the `then` message a field `error`. Without that field, a failed step
-            is *parked*: it is stored until you run it again with `zactor lost retry`.
+            To handle a failed step yourself, give the `then` message a field `error`. Without that field, zactor
+            *parks* a failed step: the step stays stored, and waits until you run it again with the command
+            `zactor lost retry`.
 
             If you deploy new code while a step may be unfinished, follow two rules:
 
             - Keep the handler for the `then` message.
             - Keep the name of the function, or mark the function with `@renamed`.
 
-            The deploy refuses code that breaks these rules. For entities it checks only a sample, so it can miss a
-            violation.
+            zactor refuses to deploy code that breaks these rules. If the class is keyed (one actor, called an entity,
+            for each key), zactor checks only a sample of the entities, so it can miss a violation.
 
-            An entity can delete its own state with `self.erase()`. The effect on an unfinished step depends on which
-            handler started the step:
+            If an entity deletes its state with `self.erase()` while a step is unfinished, there are two cases:
 
-            - An earlier handler: the step is cancelled, and zactor logs the warning `steps_cancelled`.
-            - The handler that calls `erase`: the step still runs, with all its retries, but the entity gets no `then`
-              message. If the step fails, it is parked.
+            - If an earlier handler call started the step, zactor cancels the step and logs the warning
+              `steps_cancelled`.
+            - If the same handler call both starts the step and calls `erase`, the step still runs, with all its
+              retries. The entity gets no `then` message. If the step fails, it is parked.
 
             Args:
                 then: The message, or message class, that this actor gets once when the step has ended. zactor sets the
@@ -646,8 +652,9 @@ class Actor:
                 retries: How often to retry after an exception or a timeout. A `Refused` is not retried.
                 pause_s: The pause before the second attempt. It doubles, up to a minute.
                 timeout_s: The time for each attempt.
-                named: Keyword arguments for the function. To throttle your steps, pass `limit=` with a link of the type
-                    `Limit`. Each attempt then waits until that `Limit` allows it to start.
+                named: Keyword arguments for the function. To throttle your steps, declare a link of the type `Limit` in
+                    your class, and pass that link as `limit=`. Each attempt then waits until the `Limit` allows it to
+                    start.
 
             Returns:
                 The step's idempotency key: a string that is unique to this step, and the same in all its attempts.
@@ -673,14 +680,14 @@ class Actor:
             - If you pass None, the request times out after one day.
 
             If a forwarded request crashes the target's handler, the target restarts immediately. The usual limit on the
-            number of restarts does not apply, so bad requests cannot stop the target for good.
+            number of restarts does not apply, so bad requests cannot stop the target permanently.
 
             Returns:
                 The pending request, which you can pass to `cancel` or `take_back`.
 
             Raises:
                 TooLarge: The message exceeds 8 MiB, including the header that zactor adds to forward it.
-                ValueError: The `Opaque` holds no message.
+                ValueError: The `Opaque` does not contain a valid encoded message.
             """
             cell = self._cell
             return cell.kernel.forward(cell, later, target, message, done, tag)
@@ -700,15 +707,16 @@ class Actor:
 
             The requests that `map` sends are called tasks. Leaving the loop cancels the remaining tasks.
 
-            Tasks may wait in a load balancer's queue for a long time. Unlike ordinary requests, they are not dropped
-            for having waited too long while the balancer is overloaded.
+            An overloaded load balancer drops ordinary requests that have waited too long in its queue. It does not drop
+            tasks for that reason, so a task may wait for a long time.
 
             Args:
                 messages: The tasks. This input is read lazily, and may be endless. If it raises, the loop ends with
                     that error.
                 window: The maximum number of tasks that have been sent but whose answers are not yet yielded.
                 ordered: With False, the loop yields `(message, answer)` as the answers come.
-                retries: How often to retry a task whose worker was lost. This is for `idempotent` messages only.
+                retries: How many times to retry a task if the worker that handles it dies or becomes unreachable. Only
+                    messages that are declared with `idempotent=True` are retried.
                 return_exceptions: With True, the loop yields a task's `Failure` and goes on. With False, it raises.
                 timeout_s: The timeout of each task, including its time in a queue.
 
@@ -758,10 +766,11 @@ class Actor:
             return self._cell.kernel.streams.iterate(self._cell, source, values, named)
 
         def emit(self, item: object) -> None:
-            """Add an item to the feed of this workflow run, entity or durable actor: `self.emit(Progress(done=3))`.
+            """Append an item, such as a progress report, to this actor's feed: `self.emit(Progress(done=3))`.
 
-            A feed is a stored list of items, which clients read with `Client.follow`. The item is stored exactly once,
-            together with the changes that the current handler makes to the state.
+            A feed is a stored list of items, which clients read with `Client.follow`. Only durable actors have a feed;
+            this includes entities and workflow runs. The item is stored exactly once, together with the changes that
+            the current handler makes to the state.
 
             A feed keeps its last 10,000 items, and at most 8 MiB. To keep a different number of items (up to 100,000),
             write `feed_items=N` in the `class` statement.
@@ -797,11 +806,14 @@ class Actor:
     def ask_soon(
         self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0
     ) -> Awaitable[A]:
-        """Like `ask`, but delay the request, so that several handlers can share it.
+        """Like `ask`, but send the request a little later, so that one request can serve several incoming messages.
 
-        An actor handles its waiting messages in batches, called turns. The request is built and sent at the end of the
-        current turn. So one request can serve all handlers of that turn: the first handler calls `ask_soon` and saves
-        the returned awaitable in an attribute. Each handler then awaits that attribute, and gets the same answer.
+        An actor handles its waiting messages in batches, called turns. zactor builds and sends the request at the end
+        of the current turn.
+
+        For example, ten messages of one turn all need the current price. The handler of the first message calls
+        `ask_soon`, and stores the returned awaitable in an attribute. All ten handlers await that attribute. Only one
+        request is sent, and all ten get its answer.
 
         Args:
             make: A function that is called at the end of the turn. It returns the target and the message, or None if
@@ -900,7 +912,7 @@ class Actor:
     def wall_ns(self) -> int:
         """Return the wall-clock time in nanoseconds since 1970, as log events show it. The value never decreases.
 
-        This time is for people to read. A protocol whose decisions depend on the time should use `clock`.
+        Use this time only for display. If the correctness of your protocol depends on the time, use `self.clock`.
         """
         kernel = self._cell.kernel
         kernel.hooks.has_used_date = True
@@ -997,10 +1009,10 @@ class Actor:
 
             guest = self.spawn(Guest, "ada", title="Dr. Ada")
 
-        Without a name the child gets a number. Keyword arguments give its settings and links.
+        If you give no name, the child's name is a number. Keyword arguments set the child's settings and links.
 
         Raises:
-            TypeError: A setting is unknown or missing, or the kind is durable.
+            TypeError: A setting is unknown or missing, or the class `kind` is durable.
             ValueError: The name is taken, or contains characters other than a-z, 0-9, - and _.
         """
         # The keywords `kind` and `name` are the parameters, unless those were given by position. Then they are

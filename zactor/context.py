@@ -103,8 +103,8 @@ class Later(Generic[A]):
         - The job is reported as lost (a dead letter) if you call `fail`, or if this actor restarts or stops first.
 
         Returns:
-            Normally True. False if the job came from a load balancer. In that case it is the balancer, and not this
-            actor, that waits for the job and reports it if it is lost.
+            Normally True. False if the job came from a load balancer. The balancer then stays responsible for the job:
+            the balancer waits for the job to finish, and reports a lost job.
 
         Raises:
             Overloaded: The node is stopping. Pass this exception to `fail`.
@@ -117,8 +117,9 @@ class Later(Generic[A]):
     def has_parts(self) -> bool:
         """Whether the sender has already received some items of the stream that it requested.
 
-        Check this before you retry a stream request that you had passed to another actor with `Actor.forward`. If the
-        value is True, do not retry: the stream would start again, and the sender would get its first items twice.
+        Suppose that you have forwarded a stream request to a worker with `Actor.forward`, and the worker fails. Retry
+        the request only if this value is False. Otherwise the stream would start again, and the sender would get the
+        first items twice.
         """
         relay = getattr(self, "relay", None)  # only a stream has one
         return relay is not None and bool(relay.reading())
@@ -136,8 +137,8 @@ class Later(Generic[A]):
     def fail(self, error: Failure) -> None:
         """Answer with an error, such as a `Refused`. The asker gets it as an exception.
 
-        If the message was sent with `tell`, there is no asker to get the error. A `Refused` is then only logged. With
-        any other error, zactor reports the message as lost (a dead letter).
+        If the message was sent with `tell`, nobody is waiting for the error. In that case, zactor only logs the error
+        if it is a `Refused`. For any other error, zactor reports the message as lost (a dead letter).
 
         Raises:
             ReplyDropped: This `Later` was answered before.
@@ -182,7 +183,7 @@ class ZeroMQPort:
         - With `PUB` or `SUB`, a message is just `[frame, ...]`.
 
         Raises:
-            Refused: At the await, if the address cannot be bound.
+            Refused: The address cannot be bound. You get this error when you await the result.
         """
         if socket == "ROUTER":
             return self.open(address)
@@ -258,7 +259,7 @@ class Udp:
                 when this process reads the datagram.
 
         Raises:
-            Refused: At the await, if the address cannot be bound.
+            Refused: The address cannot be bound. You get this error when you await the result.
         """
         return self._port.open(address, has_stamps=has_stamps)
 
@@ -267,8 +268,8 @@ class Udp:
 
         To get `Datagram` objects, write `datagrams(await self.udp.recv())`.
 
-        Besides the received datagrams, that list has the ones that you have sent meanwhile, so that you can learn
-        exactly when they left. These have `is_sent=True`; skip them if you do not need their timestamps.
+        The result also reports the datagrams that you have sent in the meantime, with the exact time at which each was
+        sent. These entries have `is_sent=True`. Skip them if you do not need the send times.
         """
         return self._port.recv()
 
@@ -354,7 +355,7 @@ class ClusterClock(msgspec.Struct):
     def raw_ns(self) -> int:
         """Return this machine's raw clock in nanoseconds.
 
-        It is never adjusted, so use it for durations and timestamps.
+        Time synchronization never adjusts this clock, so use it to measure durations and to timestamp events.
         """
         raw_ns: int = self._told(self.cell.kernel.clock.raw_ns())
         return raw_ns
@@ -367,8 +368,8 @@ class ClusterClock(msgspec.Struct):
     def lease(self, ttl_s: TimeSpan) -> Lease:
         """Start a countdown for a lease: a right, such as a lock, that another node grants for `ttl_s` seconds.
 
-        This method does not contact that node. Call it just before you send your request, so that your countdown starts
-        before the other node's does.
+        This method does not contact the granting node: you request the lease yourself. Call the method just before you
+        send that request, so that your countdown starts earlier than the countdown of the granting node.
 
         Afterwards, `lease.left_ns(self.clock.raw_ns())` tells how much longer you can rely on the lease. The clocks of
         the two nodes need not be synchronized.
@@ -401,8 +402,8 @@ class Log:
     zactor adds its own fields to each event, such as `level`, `node` and `cause`. If one of your fields has such a
     name, it gets a trailing underscore: your `level` is logged as `level_`.
 
-    You can also log with structlog or Python's `logging`. What they would print to the console goes into zactor's log
-    instead. If you configure these libraries, the configuration applies to the whole process:
+    You can also log with structlog or Python's `logging`. Their console output is redirected to zactor's log. If you
+    configure these libraries, the configuration applies to the whole process:
 
     - Your log level, filters and structlog processors work as usual.
     - Your structlog processors also process the events of `self.log`, except in tests and simulations.
@@ -414,9 +415,9 @@ class Log:
 
     Each line that loguru, `warnings` or another library prints is logged as an event named `printed`.
 
-    An event normally says which node logged it, and which message that node was handling. If a library logs from a
-    thread of its own, the event does not name the message. If the process has several nodes, such an event does not
-    name the node either.
+    An event normally says which node logged it, and which message that node was handling. Events from a library's own
+    threads are an exception: they never name the message, and they name the node only if the process runs just one
+    node.
 
     Each call of an actor's handler has its own context variables. So fields that you bind with `bind_contextvars` apply
     only while that one message is handled.
@@ -429,7 +430,7 @@ class Log:
 
     @property
     def has_debug(self) -> bool:
-        """Whether debug events are kept. Check this before computing expensive fields."""
+        """Whether debug events are logged. Check this before you compute expensive fields for a debug event."""
         return self._cell.kernel.log_debug
 
     def debug(self, event: str = _UNNAMED, /, **fields: Any) -> None:
@@ -437,7 +438,7 @@ class Log:
         self._write("debug", event, fields)
 
     def info(self, event: str = _UNNAMED, /, **fields: Any) -> None:
-        """Log a change that a reader of the logs wants to see."""
+        """Log a normal event that is worth knowing about, such as a change of state."""
         self._write("info", event, fields)
 
     def warning(self, event: str = _UNNAMED, /, **fields: Any) -> None:
@@ -467,7 +468,7 @@ class Log:
 class BoundLog(Log):
     """A log that adds `fields` to each of its events. `self.log.bind` returns such a log.
 
-    If you pass a field of the same name when you log an event, the value that you pass is used.
+    A field that you pass with an event overrides a bound field of the same name.
     """
 
     __slots__ = ("fields",)

@@ -115,10 +115,11 @@ class Description(msgspec.Struct, frozen=True):
 class NodeConfig(msgspec.Struct):
     """The configuration of one node of a topology. zactor passes it to `Actor.check_config`.
 
-    Two dicts describe where the node's links lead. For example, for a link named `workers`:
+    A link is an attribute that holds the addresses of other actors, its targets. Two dicts describe the targets of the
+    node's links. For example, for a link named `workers`:
 
-    - `linked["workers"]` has the `NodeConfig` of each node to which the link leads.
-    - `links["workers"]` has only names: those of the actors to which the link leads.
+    - `linked["workers"]` contains the `NodeConfig` of each target node.
+    - `links["workers"]` contains the name of each target actor.
 
     If this node has several replicas, `links` describes the links of the first replica.
     """
@@ -129,13 +130,13 @@ class NodeConfig(msgspec.Struct):
     linked: dict[str, tuple[NodeConfig, ...]]
     instances: tuple[str, ...] = ()
     messages: tuple[str, ...] = ()
-    """The messages that the node handles, by the names under which they are sent between processes."""
+    """The names of the message classes that the node handles. These are the names that are used on the wire."""
     kind: str = ""
     """The value of the node's `kind` in the topology, which names its actor class."""
 
 
 class Need(msgspec.Struct, frozen=True):
-    """A quorum: declares that a node works only while enough actors of a group are running.
+    """A quorum requirement: a node works only while enough actors of a group are running.
 
     Return it from `Actor.needs`. `zactor check` then warns if the loss of one host would leave too few of these actors.
     The fields are:
@@ -164,8 +165,8 @@ def link(*, overflow: Literal["fail", "drop"] = "fail", own: bool = False, follo
     Args:
         overflow: What `tell` does when the target's mailbox or the connection is full. "fail" raises `Overloaded`, and
             "drop" drops the message and counts it.
-        own: If true, the link leads to the other replicas of this actor's node by default. The topology file can still
-            name a different target.
+        own: If true, the link's default targets are this actor's peers: the other replicas of the same node. The
+            topology file can still name a different target.
         follow: What happens when `zactor up` changes the link's targets in a running topology. By default, the actor is
             restarted. With True, it keeps running: zactor updates the link, and sends the actor a `LinkChanged`
             message.

@@ -27,7 +27,7 @@ class ZactorError(Exception):
 
 
 class UserError(ZactorError):
-    """A file or a command is wrong. The text says what was found, what was expected, and the fix."""
+    """An error in a user's file or command. The text says what was found, what was expected, and how to fix it."""
 
 
 class InvalidKey(UserError):
@@ -214,11 +214,11 @@ class OutcomeUnknown(Failure):
 
 
 class WorkerLost(ConnectionLost):
-    """The worker to which a balancer gave the request is gone. It may already have begun to handle the request."""
+    """A load balancer sent the request to a worker, and then lost that worker. The work may already have begun."""
 
 
 class DeadlineExceeded(AskTimeout):
-    """The deadline of a request passed before any worker of the balancer was free to take it."""
+    """A request reached its deadline while it was waiting in a load balancer's queue for a free worker."""
 
 
 def _pin(kind: type[Failure], plugin: str) -> None:
@@ -253,7 +253,7 @@ class DiskFull(Refused):
 
 
 class DiskFailed(ZactorError):
-    """The disk has lost written data, or may have. The process can no longer trust its state, and ends."""
+    """Data that was written to disk may have been lost. The process can no longer trust its state, so it exits."""
 
 
 class Corrupt(Refused):

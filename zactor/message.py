@@ -98,7 +98,10 @@ def check_key(node: str, key: str) -> None:
 
 
 class Keyed(Ref[M_contra]):
-    """A link to a node that has one actor (an entity) for each key. `self.stock["tea"]` is the `Ref` of `stock:tea`.
+    """A link to a keyed node: a node that has a separate actor (an entity) for each key.
+
+    Index the link with a key to get the `Ref` of one entity. In this example, `self.stock["tea"]` is the address of the
+    entity `stock:tea`:
 
         class Order(Actor, durable=True, keyed=True):
             stock: Keyed[Reserve | Release]
@@ -291,8 +294,8 @@ else:
 
         - `idempotent=True` says that it is safe to handle the message twice. A balancer, or a call with `retry=True`,
           may then send it again.
-        - `repeated=True` is for a message that you send again and again, such as a heartbeat. Losing one is harmless,
-          so zactor does not report a loss that is caused by an unreachable receiver or a full mailbox.
+        - `repeated=True` is for a message that you send again and again, such as a heartbeat. If such a message is lost
+          because the receiver is unreachable or its mailbox is full, zactor does not report the loss.
         """
 
         wire: ClassVar[str] = "zactor.Message"
@@ -314,9 +317,9 @@ else:
             class Generate(Stream[str]):
                 prompt: str
 
-        A stream has fields like any `Message`. With `idempotent=True`, a balancer may give the stream to another worker
-        as long as no item has been sent. Passing a stream to `ask` or `tell` raises TypeError. `zactor help streams`
-        has the guarantees.
+        A stream has fields like any `Message`. With `idempotent=True`, a load balancer may retry the request on another
+        worker, but only if no item has been sent yet. Passing a stream to `ask` or `tell` raises TypeError. For the
+        delivery guarantees, see `zactor help streams`.
         """
 
         _is_stream: ClassVar[bool] = True  # its answer is the count of its items
@@ -357,7 +360,7 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
     is_idempotent: bool = False
     load: Load | None = None
     layout: Any = None
-    """The fields of the message's class as the sender knows them: a `zactor.kernel.formats.layouts.Layout`."""
+    """The schema of the message in the sender's version of the code: a `zactor.kernel.formats.layouts.Layout`."""
     is_stream: bool = False
     """Whether the message inside is a `Stream`. The stream's items are then `Opaque`, too."""
 

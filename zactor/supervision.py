@@ -37,8 +37,8 @@ class Supervision(msgspec.Struct, frozen=True, kw_only=True):
 
     With this policy, the actor continues with its next message after a `ZeroDivisionError`, instead of restarting.
 
-    If a node stops itself on purpose, the topology file decides whether it restarts, and not the class. To restart such
-    a node, set "always" under `restart` in that file.
+    This policy does not apply when a node (an actor that the topology file lists) stops itself on purpose. To restart
+    the node in that case too, set "always" under `restart` in the topology file.
 
     Args:
         when: When to restart the actor: "failure" (after a failure), "always" or "never".

@@ -34,11 +34,11 @@ cost a Python call for each change.
 class Table(MutableMapping[K, V]):
     """A dictionary for large durable state. A durable actor writes only the rows that have changed.
 
-    Use a table for each attribute with more than some hundred items. Keys and values may have any type that can be
+    Use a table for each attribute with more than a few hundred items. Keys and values may have any type that can be
     stored. A row (a key with its value) may have at most 1 MiB, and cannot contain another table.
 
-    You may change a value in place, as the example does. But look the value up in the table again in each handler call.
-    If you change a value through a reference from an earlier handler call, the change is not stored.
+    You may modify a value in place, as the example does, but each handler call must get the value from the table again.
+    If you keep a reference to the value and modify it in a later handler call, the change is not stored.
 
     Example:
         class Shop(Actor, durable=True):

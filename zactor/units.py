@@ -308,10 +308,10 @@ class Unit:
 
 
 ByteSize: TypeAlias = Annotated[int, Unit(SIZE_FORMS, parse_size, write_size)]
-"""The type of a setting for a size. The topology writes `2GiB`, and the actor gets the number of bytes."""
+"""The type of a size setting. You write `2GiB` in the topology file, and the actor gets the number of bytes."""
 
 Duration: TypeAlias = Annotated[int, Unit(DURATION_FORMS, parse_duration, write_duration)]
-"""The type of a setting for a duration. The topology writes `100ms`, and the actor gets `Nanoseconds`.
+"""The type of a duration setting. You write `100ms` in the topology file, and the actor gets `Nanoseconds`.
 
 You can pass the value to `after`, `every` and `sleep`, and use it as a timeout.
 """

@@ -166,7 +166,10 @@ def read_init(kind: type, names: Collection[str]) -> InitCall | None:
             if each.kind in _NAMED and name in names:
                 passed[each.name] = name
             elif each.default is each.empty and each.kind not in _VARIADIC and owner is owners[0]:
-                fix = f"give it a default, or declare the setting `{each.name.lstrip('_')}: TYPE` and take it by name"
+                fix = (
+                    f"give it a default, or declare the setting `{each.name.lstrip('_')}: TYPE` and let the "
+                    "parameter accept a keyword argument of that name"
+                )
                 raise TypeError(
                     f"{_place_of_init(owner)} needs `{each.name}`, but that is not a setting or a link, so zactor has "
                     f"no value to pass for this parameter; {fix}"

@@ -46,7 +46,9 @@ WAIT_NS_MAX = 86_400_000_000_000
 _STREAM_FORM = (
     "write `async def` with `yield`. If the items come from a blocking generator, read it through `self.iterate`"
 )
-_HOLDS_UP = "yields, so one slow reader would hold up all messages of its actor"
+_HOLDS_UP = (
+    "yields a stream, but does not let other messages run meanwhile, so one slow reader would block the whole actor"
+)
 _PARAMETERS = "a handler takes a message and, optionally, `envelope`; for plain parameters write @method"
 _BATCH_PARAMETERS = "a batch handler takes messages and, optionally, `laters`"
 _NO_PROPERTY = "a handler is called with a message, so it cannot be a property; remove one of the two decorators"
@@ -157,8 +159,8 @@ def on(
     - The handler returns a list with one answer for each message, or a numpy array with one row for each.
     - If the handler raises, or returns the wrong number of answers, all requests of the batch fail. zactor counts this
       as one failure of the handler, not one per request.
-    - The messages of a batch can have different deadlines. If the handler calls `ask`, the new request inherits the
-      latest of them. `zactor trace` shows that request under the batch's first message.
+    - The messages of a batch can have different deadlines. If the handler calls `ask`, the new request gets the latest
+      of these deadlines. `zactor trace` shows the new request under the batch's first message.
     - If the limit set by `concurrency` is reached, the next batch waits, and so do the messages behind it.
     - A batch handler cannot stream. A durable actor cannot use the options `batch` and `concurrency`.
 
@@ -169,12 +171,14 @@ def on(
             refuse one message, return a `Refused` as its answer. To answer later, write a plain `def` that returns
             nothing and has a second parameter `laters`. That parameter receives one `Later` object for each message.
         wait_s: How long a batch that is not full waits for more messages. By default it does not wait.
-        shield: Let this async handler finish even if the caller times out, cancels or goes away after it has begun. A
-            caller that times out still gets `AskTimeout`, but the handler and its requests ignore that deadline.
-            Stopping or restarting the actor does cancel the handler. A handler that streams cannot use this option.
+        shield: Once this async handler has begun, it continues even if the caller times out, cancels or goes away. A
+            caller that times out still gets `AskTimeout`. The caller's deadline does not apply to the handler, or to
+            the requests that the handler sends. The handler is still cancelled if the actor stops or restarts. A
+            handler that streams cannot use this option.
 
     Raises:
-        TypeError: When the class is defined, if the options do not fit each other or the method's signature.
+        TypeError: The options conflict with each other, or with the method's signature. This error is raised when the
+            actor's class is defined.
     """
 
     def mark(handler: Any) -> Any:
@@ -559,7 +563,9 @@ def _check_stream(
     yielded = [next(iter(typing.get_args(each)), Any) or type(None) for each in iterators]
     if expected not in yielded:
         wanted = f"AsyncIterator[{type_name(expected)}]"
-        raise TypeError(f"{where} returns {type_name(returned.bare)}, but {name} needs {wanted}")
+        raise TypeError(
+            f"{where} returns {type_name(returned.bare)}, but {name} needs {wanted} as the return type of its handler"
+        )
 
 
 def _writing(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -186,7 +186,10 @@ class _Signature:
         is_value = all(_is_class_of_values(each, self.owner) for each in kinds)
         if is_value or "self" in self.written.__code__.co_names:
             fix = f"write def {self.name}(self, {name}, ...)"
-            warn_of_class(self.owner, f"{self.where} takes no `self`, so `{name}` gets the actor; {fix}")
+            warn_of_class(
+                self.owner,
+                f"{self.where} takes no `self`, so Python passes the actor itself as the parameter `{name}`; {fix}",
+            )
 
     def _check(self, name: str) -> None:
         if name not in self.hints:
@@ -198,7 +201,7 @@ class _Signature:
                 "name"
             )
         if Envelope in arms_of(self.hints[name]):
-            fix = "write @on and a class for the message"
+            fix = "write @on instead, and define a Message class for this handler"
             raise TypeError(f"{self.where} takes an Envelope, which @method does not support; {fix}")
 
     def check_default(self, name: str, default: Any) -> None:
@@ -223,7 +226,10 @@ class _Signature:
         base: Any = Stream if outer in _ITERATORS else Message
         answer = inner if outer in _ITERATORS or outer is Later else returned
         if base is Message and inspect.isasyncgenfunction(self.written):
-            raise TypeError(f"{self.where} yields; write the type of its items as `-> AsyncIterator[str]`")
+            raise TypeError(
+                f"{self.where} uses `yield`, so its return type must be an async iterator of the items that it yields, "
+                "such as `-> AsyncIterator[str]`"
+            )
         if inspect.isgeneratorfunction(self.written):
             fix = "write `async def` and `-> AsyncIterator[str]` for a stream, or return a list"
             raise TypeError(f"{self.where} yields in a plain def; {fix}")
@@ -310,7 +316,9 @@ def _give_function_its_defaults(signature: _Signature, defaults: dict[str, Any])
             by_position.append(value)
         elif by_position:
             fix = "give it `default=`, or write `*,` before it"
-            raise TypeError(f"{signature.where}: `{each.name}` has no default, and follows a parameter with one; {fix}")
+            raise TypeError(
+                f"{signature.where}: `{each.name}` has no default, but an earlier parameter has a default; {fix}"
+            )
     signature.written.__defaults__ = tuple(by_position) or None
     signature.written.__kwdefaults__ = by_keyword or None
 
@@ -434,9 +442,10 @@ def method(
 
         total = client.ask("counter", Counter.add(amount=2))
 
-    `Counter.add` is the message class: the parameters are its fields, and the return type is its answer. An `async def`
-    that yields makes a `Stream`. Inside the actor, `self.add(2)` is an ordinary method call. If a subclass overrides
-    the method, the override handles the same message class. If you need an `Envelope` or batches, use `@on` instead.
+    `Counter.add` is the message class: the method's parameters are the message's fields, and the return type is the
+    type of the answer. If the method is an `async def` with `yield`, the message is a `Stream`. Inside the actor,
+    `self.add(2)` is an ordinary method call. If a subclass overrides the method, the override handles the same message
+    class. If you need an `Envelope` or batches, use `@on` instead.
 
     Args:
         interleave: The actor handles other messages while this async handler waits. See `on`.
@@ -450,8 +459,8 @@ def method(
         shield: The handler is not cancelled when its asker times out, cancels or goes away. See `on`.
 
     Raises:
-        TypeError: When the class is defined, if no message can be made from the signature, or if the name is already in
-            use.
+        TypeError: No message class can be made from the signature, or the method's name is already in use. This error
+            is raised when the actor's class is defined.
     """
 
     def mark(handler: Any) -> MessageMethod:

@@ -73,21 +73,25 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     Daylight saving time neither drops nor doubles a daily message. Suppose that the line says 02:30:
 
     - On the day that skips 02:30, the schedule fires at 03:00.
-    - On the day that has 02:30 twice, the schedule fires only the first time. (The library croniter fires twice. Tests
-      in the time zones of Berlin, New York and Lord Howe show no other difference from croniter.)
+    - On the day that has 02:30 twice, the schedule fires only the first time.
 
     A line that matches every hour, such as `*/5 * * * *`, keeps its usual interval on both days.
+
+    If you know the library croniter: it fires twice on the day that has 02:30 twice. Tests in the time zones of Berlin,
+    New York and Lord Howe show no other difference between croniter and `Cron`.
 
     If somebody changes the system clock, the schedule follows the new time within an hour:
 
     - If the clock was set back by up to three hours, no message is repeated.
-    - If it was set back by more, restart your durable actors, because their clock cannot go back without a restart.
-      This is not necessary for replicated actors (those with `copies` in the topology file).
+    - If the clock was set back by more than three hours, restart your durable actors. The time that a durable actor
+      sees never decreases while the actor runs. Replicated actors (those with `copies` in the topology file) need no
+      restart.
 
     A replicated actor gets one message for each scheduled time, however many copies it has.
 
-    An entity's schedule begins when the entity's state is first stored. If you change `line`, the entity switches to
-    the new schedule when it next handles a message or a timer.
+    A keyed class has one actor, called an entity, for each key. An entity's schedule begins when the entity's state is
+    first stored. If you change `line`, the entity switches to the new schedule when it next handles a message or a
+    timer.
 
     Raises:
         ValueError: The line or the zone is wrong, or the line never fires.
@@ -263,7 +267,9 @@ def _check_strides(line: str) -> None:
             if int(stride) > size:
                 cause = f"has /{stride:.12} for the {name}, which begins again after {size}"
                 fix = f"give `every` a timedelta for such an interval, or name the times, {_EXAMPLE}"
-                raise ValueError(f"the cron line {line!r:.80} {cause}; {fix}")
+                raise ValueError(
+                    f"the cron line {line!r:.80} {cause}, so the line cannot fire at the interval that you wrote; {fix}"
+                )
 
 
 @functools.lru_cache(maxsize=1024)

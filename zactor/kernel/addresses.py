@@ -81,7 +81,7 @@ class NotServed(Failure):
 
 
 class NoLeader(ActorStopped):
-    """The replicas that store the entity had no leader, and did not elect one before the timeout.
+    """The replicas that store the target actor's state had no leader, and did not elect one before the timeout.
 
     The message had no effect, so it is safe to send it again.
     """

@@ -73,8 +73,8 @@ class TypeChecks:
             body, pieces = take_apart(value, kind.answer if self._of_answers else None)
             content = Raw(encoded(body))
             if len(content) > MESSAGE_SIZE_MAX:
-                limit = f"at most {MESSAGE_SIZE_MAX} travel to another process, besides 1 GiB of arrays and Bulk fields"
-                raise TooLarge(f"it is too large, with {len(content)} bytes; {limit}")
+                limit = f"the limit is {MESSAGE_SIZE_MAX} bytes, plus 1 GiB for arrays and Bulk fields"
+                raise TooLarge(f"the value has {len(content)} bytes, too many to send to another process; {limit}")
         except Exception as problem:
             self._warn("value_cannot_travel", kind, sender, receiver, problem)
             return

@@ -20,13 +20,13 @@ F = TypeVar("F", bound=Callable[..., Any])
 _PLACES = {
     name: place
     for names, place in {
-        "replicas copies shards host hosts": "at the node in the topology",
+        "replicas copies shards host hosts": "in the node's entry in the topology file",
         "mailbox_size turn_messages supervision needs_own_process thread_pool_size": "in the body of the actor's class",
         "durable": "in the `class` line of the actor",
         "keyed version snapshot_bytes feed_items": "in the `class` line of the actor, beside durable=True",
-        "idempotent repeated wire": "in the `class` line of the message, or at its @method",
-        "interleave concurrency shield": "at the handler's @on or @method",
-        "batch wait_s": "at the @on of a handler that takes a list of messages",
+        "idempotent repeated wire": "in the `class` line of the message, or as an option of its @method",
+        "interleave concurrency shield": "as an option of the handler's @on or @method",
+        "batch wait_s": "as an option of @on, above a handler that takes a list of messages",
     }.items()
     for name in names.split()
 }

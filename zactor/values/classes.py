@@ -258,7 +258,10 @@ def made(kind: Any, fields: Mapping[str, Any], is_set: Collection[str] | None = 
         elif name in defaults_of(kind):
             values[name] = defaults_of(kind)[name](values)
         elif not may_be_unset(kind, name):
-            raise ValueError(f"{kind.__name__} was kept without {name}: give a new field a default")
+            raise ValueError(
+                f"the stored {kind.__name__} has no value for the field {name}: if you have added this field, give it "
+                "a default"
+            )
     if is_row(kind):
         return tuple.__new__(kind, values.values())
     if is_model(kind):

@@ -282,7 +282,7 @@ class Converter:
                 value = self._object(annotation, plain, path)
             else:
                 value = self.value(_without_rules(annotation), plain, path)
-            unchecked = WrongValueError(path, f"checking its rules has raised {type(problem).__name__}")
+            unchecked = WrongValueError(path, f"the validation of this value raised {type(problem).__name__}")
             self.tolerated.append(problem if isinstance(problem, WrongValueError) else unchecked)
             return value
 

@@ -33,10 +33,10 @@ class Secret:
     __slots__ = ("_marked",)
 
     blanks_used: ClassVar[int] = 0
-    """The number of times that replayed code has revealed or compared a secret whose text was not recorded."""
+    """How often code has called `reveal` on a secret, or compared one, in a replay that lacks the secret's text."""
 
     on_reveal: ClassVar[Callable[[str], None]] = staticmethod(lambda _text: None)
-    """A hook that `reveal` calls with the secret's text. A real process uses it to mask that text in its log."""
+    """A hook that `reveal` calls with the secret's text, so that the process can mask that text in its log."""
 
     masked: ClassVar[Callable[[str], str]] = staticmethod(lambda text: text)
     """A hook that gets the text of an error, and replaces each secret that this process knows with `***`."""
@@ -72,8 +72,8 @@ class Secret:
         Because the text is not recorded, a replay may be unable to repeat what your actor did:
 
         - If the actor's outputs depend on the secret's text, the replay reports that it cannot check them.
-        - If the actor has read a secret from its journal, or from data that `zactor state restore` sent, the replay
-          finds a wrong checksum. This does not mean that your stored data is damaged.
+        - The replay reports a wrong checksum if the actor has read a secret from stored state: from its journal on
+          disk, or from data that `zactor state restore` sent. This does not mean that your stored data is damaged.
         """
         digits = self._digits()
         if digits[0] == "*":

@@ -27,7 +27,7 @@ R = TypeVar("R")
 
 
 class Ref(Generic[M_contra]):
-    """The address of an actor in any process. `Ref[Greet | Bye]` declares which messages the actor takes.
+    """The address of an actor in any process. `Ref[Greet | Bye]` declares which messages the actor accepts.
 
     You get refs from `Actor.spawn`, for example, or from a message or its `Envelope`. You can keep any ref for later,
     and send it to other actors. Two refs are equal if their names are equal.

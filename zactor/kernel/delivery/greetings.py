@@ -115,9 +115,9 @@ class Greetings:
                 source, "wrong HELLO", f"{process!r} looks for {expected!r} of topology run {hello.run!r}"
             )
             is_wrong_secret = hello.run == us.topology_run and expected == us.process
-            what = "has another secret" if is_wrong_secret else f"was for {expected!r} of topology run {hello.run!r}"
+            what = "has the wrong secret" if is_wrong_secret else f"was for {expected!r} of topology run {hello.run!r}"
             here = f"{us.process} of topology run {us.topology_run}"
-            self._refuse(source, frame, f"this is {here}; the HELLO {what}")
+            self._refuse(source, frame, f"the connection reached {here}, but the handshake {what}")
             return False
         protocol = self._protocol_with(source, frame, hello)
         if not protocol:
@@ -131,7 +131,7 @@ class Greetings:
                 self._early[process] = (source, frame)  # it was (re)started or added, and the new book has not come yet
                 return True
             self._peers.note_rejection(source, "unknown process", repr(process))
-            self._refuse(source, frame, f"{process} is not in the address book of {us.process}")
+            self._refuse(source, frame, f"{process} is not in the list of processes that {us.process} knows")
             return False
         if link.incarnation != incarnation:
             self._peers.note_rejection(source, "old incarnation", f"{process!r} {incarnation}")
@@ -140,7 +140,7 @@ class Greetings:
         events = link.hear_hello(source, frame.session, self._kernel.world.now_ns(), protocol, hello.reads_objects)
         if events is None:
             self._peers.note_rejection(source, "false name", f"{process!r} has another connection")
-            self._refuse(source, frame, f"{process} has another connection")
+            self._refuse(source, frame, f"a process with the name {process} is already connected")
             return False
         link.key_format = hello.key_format
         if not link.is_client:
@@ -158,8 +158,11 @@ class Greetings:
             return protocol
         theirs = f"{its_low} to {its_high}"
         self._peers.note_rejection(source, "wrong version", f"{hello.process!r} speaks {theirs}")
-        known = f"{us.process} speaks versions {low} to {high} of zactor's protocol, and {hello.process} {theirs}"
-        self._refuse(source, frame, f"{known}: upgrade the older one")
+        known = (
+            f"{us.process} speaks versions {low} to {high} of zactor's protocol, but {hello.process} speaks "
+            f"versions {theirs}"
+        )
+        self._refuse(source, frame, f"{known}: upgrade zactor in the process that has the older versions")
         return 0
 
     def _new_client(
@@ -172,7 +175,7 @@ class Greetings:
             because = f"it has {CLIENTS_MAX:,} clients"
         if because:
             self._peers.note_rejection(source, "no room for a client", because)
-            self._refuse(source, frame, f"it takes no more clients now: {because}")
+            self._refuse(source, frame, f"the process takes no more clients now: {because}")
             return None
         self._lives += 1
         link = PeerLink(self._peers.us, process, incarnation, frame.session, self._lives, rights)

@@ -287,9 +287,15 @@ def _matched(writer: Node, reader: Node) -> list[int | None]:
     left = [field.name for place, field in enumerate(written) if place not in places and field.was != ""]
     if unknown and left:
         hint = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
-        raise LayoutMismatch(f"{_shown(writer)} was sent, and {_shown(reader)} is known here: {hint}")
+        raise LayoutMismatch(
+            f"{_shown(writer)} was sent, but the receiver's class is {_shown(reader)}. The fields differ, "
+            f"and one may have been renamed, so {hint}"
+        )
     if missed:
-        raise LayoutMismatch(f"{_shown(writer)} was sent, without {missed[0]}, which {_shown(reader)} needs here")
+        raise LayoutMismatch(
+            f"{_shown(writer)} was sent without the field {missed[0]}, but the receiver's class {_shown(reader)} "
+            "requires that field; give the field a default"
+        )
     return places
 
 
@@ -374,7 +380,10 @@ def _plan_union(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> 
     if len(theirs) > 1 or len(ours) > 1:
         if sorted(repr(_bare(each)) for each in theirs) == sorted(repr(_bare(_node(kind, ()))) for kind in ours):
             return None
-        raise LayoutMismatch("one of several types in it has changed, and which one was sent cannot be known")
+        raise LayoutMismatch(
+            "a type in a union differs between sender and receiver, and the receiver cannot tell which of the union's "
+            "types was sent"
+        )
     plan = _plan(theirs[0], ours[0], within)
     if plan is None:
         return None
@@ -407,9 +416,15 @@ def _is_map(kind: object) -> bool:
 def _plan_struct(writer: Node, kind: Any, within: _Enclosing) -> Mapper:
     is_array = _sort(writer) == "array"
     if is_array != _is_array(kind):
-        raise LayoutMismatch(f"{_class_name(writer)} was written as an {_sort(writer)}, and is none here")
+        raise LayoutMismatch(
+            f"{_class_name(writer)} was written as an {_sort(writer)} by the sender, but the receiver's class uses "
+            "a different encoding; both classes must be encoded as arrays, or both as objects"
+        )
     if getattr(getattr(kind, "__struct_config__", None), "tag", None) is not None:
-        raise LayoutMismatch(f"{_class_name(writer)} has a tag, and is the same in all versions or nothing")
+        raise LayoutMismatch(
+            f"{_class_name(writer)} has a tag (msgspec's option `tag`), so sender and receiver must define this class "
+            "in the same way, but their definitions differ"
+        )
     written = _fields(writer)
     places = _matched(writer, _node(kind, ()))
     fields = fields_of(kind)
