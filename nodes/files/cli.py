@@ -105,7 +105,7 @@ def put(
     """Store local files; a file of the same name is replaced."""
     local_folders = {each for each in local if os.path.isdir(each)}
     if append and (recursive or resume or local_folders):
-        raise UserError("--append works only with files; leave out folders, -r and --resume")
+        raise UserError("--append works only with files; it cannot be used with a folder, with -r or with --resume")
     for each in local:
         if each.endswith("/") and each not in local_folders:
             raise UserError(f"{each} is not a folder")
@@ -489,8 +489,8 @@ async def _why_stranded(files: FilesClient, health: Health | None, server: str) 
     async for problem in files.problems():
         if server in problem.chunk.servers and not problem.up:
             servers = " and ".join(problem.chunk.servers)
-            fix = f"zactor start {server}, or remove the files that zactor fs fsck names"
-            return f"the last copies of {problem.path} are on {servers}, out of service; first {fix}"
+            fix = f"run `zactor start {server}`, or remove the files that `zactor fs fsck` lists"
+            return f"the last copies of {problem.path} are on {servers}, which cannot serve them now; first {fix}"
     return ""
 
 

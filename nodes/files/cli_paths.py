@@ -54,7 +54,10 @@ class Destination:
         As in cp(1), `FOLDER/.` means the content of the folder.
         """
         if source == "-" and self._is_folder:
-            raise IsAFolder(f"{self._path} is a folder; standard input needs a file name: {join(self._path, 'NAME')}")
+            raise IsAFolder(
+                f"{self._path} is a folder; to store standard input, give the path of a file, such as "
+                f"{join(self._path, 'NAME')}"
+            )
         name = source.rstrip("/").rpartition("/")[2]
         return self._target("" if name in (".", "..") else name, is_folder=is_folder)
 

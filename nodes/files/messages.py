@@ -111,7 +111,7 @@ class AlreadyExists(Refused):
 
 
 class OtherVersion(Refused):
-    """The file at this path is not the version (the inode) that the request expects."""
+    """The request expects a specific version of the file (`Stat.inode`), but the file has a different version."""
 
 
 class AttributesTooLarge(Refused):
@@ -207,7 +207,7 @@ class ReadOnly(Refused):
 
 
 class NotUpgraded(Refused):
-    """The request needs a newer feature of zactor; check that this client and all metadata servers are upgraded.
+    """This client or a metadata server runs a version of zactor that is too old for the requested feature.
 
     Examples of such features are hard links, and modifying a file in place.
     """

@@ -703,7 +703,7 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     - `is_implied`: True for a folder that was created automatically, as the parent of a file. Such a folder disappears
       when it becomes empty.
     - `ctime_ns`: The time of the last change of any kind.
-    - `owner`, `group`: None unless a mount has set them.
+    - `owner`, `group`: None, unless they were set through a mounted folder (`zactor fs mount`).
     - `folders`: The number of subfolders of a folder.
     - `is_read_only`: True within a snapshot.
     - `hole_size`: How many bytes of a sparse file are in holes, and so take no space.
@@ -713,11 +713,11 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
 
     - `id` identifies the file itself. It stays the same through puts, appends and renames, and is never reused.
     - `inode` identifies one version of the file. Each put or append makes a new inode.
-    - `origin` lets you detect appends. If two versions have the same `id` and `origin`, the file has only been appended
-      to in between.
+    - `origin` lets you detect appends. If two versions have the same `id` and the same `origin`, the newer version is
+      the older version with more bytes at its end.
 
-    Old versions of the metadata server have no file ids. With such a server, `id` and all fields that are declared
-    after it have their default values.
+    Old versions of the metadata server have no file ids. With such a server, `id` has its default value, and so do
+    all fields that follow `id` in this class.
 
     **Be careful when you compare checksums.** Two files with equal content are only sure to have the same `checksum` if
     both of these are true:

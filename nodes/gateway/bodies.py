@@ -70,7 +70,9 @@ def check_json(body: bytes) -> None:
         body.decode()
         _check_syntax(body)
     except UnicodeError:
-        raise malformed("the body is not JSON: it is not UTF-8; convert it, if it is Windows-1252 or Latin-1") from None
+        raise malformed(
+            "the body is not JSON: it is not UTF-8; if it is encoded as Windows-1252 or Latin-1, convert it to UTF-8"
+        ) from None
     except (msgspec.DecodeError, RecursionError) as problem:
         because = str(problem).removeprefix("JSON is malformed: ")
         if _HALF_PAIR.search(body):  # msgspec calls that "truncated"

@@ -37,7 +37,7 @@ from .plot import points_of, svg
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
 
-ADD_A_CLOCK = "write clock: {source: NODE} into the topology, with a node of kind ntp.server"
+ADD_A_CLOCK = "add `clock: {source: NODE}` to the topology, where NODE is a node of kind ntp.server"
 
 FIRST_EXCHANGE_S = 10.0
 """The seconds that `exchange` waits for a slave. With PTP's defaults, the choice of a master takes about six."""
@@ -128,7 +128,7 @@ def exchange(node: NodeOption = None, flags: TopologyFlags = ONLY, json: JsonOpt
             say(f"none of {', '.join(names)} has measured a master; see: zactor time status")
         return OK if found else FAILED
 
-    _run(LastExchange, work, node, *flags, "add two nodes of kind ptp.clock, as configs/ptp.yaml has them")
+    _run(LastExchange, work, node, *flags, "add two nodes of kind ptp.clock; for an example, see configs/ptp.yaml")
 
 
 async def _exchanges(client: TopologyClient, names: list[str]) -> dict[str, PtpExchange]:
@@ -244,7 +244,7 @@ def _run(
     async def joined(client: TopologyClient) -> int:
         names = client.handling(message)
         if not names:
-            raise UserError(f"{client.topology.name} has no such clock: {fix}")
+            raise UserError(f"{client.topology.name} has no clock that supports this command: {fix}")
         chosen = [name for name in names if is_like(name, node)]
         if not chosen:
             raise UserError(f"no clock matches {node!r}; the clocks are {', '.join(names)}")

@@ -72,7 +72,7 @@ class NtpServer(Actor):
         """
         raw_ns, wall_ns = self.clock.machine()
         if moved_ns := self._jumps.since_last(raw_ns, wall_ns):
-            because = "this machine's clock was set, and with it the time of all clients"
+            because = "this machine's clock was set, so the time of all clients will change too"
             self.log.warning("machine_clock_jumped", by=signed(moved_ns), because=because)
         ahead_ns = wall_ns - raw_ns + self.offset
         reference = Reference(

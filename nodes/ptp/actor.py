@@ -311,7 +311,7 @@ class PtpClock(Actor):
     def _log_machine_jump(self, raw_ns: int, wall_ns: int) -> None:
         """Warn if the machine's clock was set, since this master passes the jump on to all slaves."""
         if moved_ns := self._machine_jumps.since_last(raw_ns, wall_ns):
-            because = "this machine's clock was set, and with it the time of all slaves"
+            because = "this machine's clock was set, so the time of all slaves will change too"
             self.log.warning("machine_clock_jumped", by=signed(moved_ns), because=because)
             if self.steers:
                 self.log.warning("clock_stepped", **Step(moved_ns, "this machine's clock was set").fields())

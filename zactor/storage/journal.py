@@ -275,9 +275,11 @@ class Journal:
     async def save(self, payload: bytes) -> None:
         """Add one record, and return when it is durable. After a crash, the journal has the whole record or none of it.
 
-        Concurrent handlers may save at the same time, and share a sync. The records are stored in the order of the
-        calls, and the calls return in that order. If a handler is cancelled during the call, its record may still be
-        saved. Declare the handler with `shield=True` to protect it from cancellation.
+        Several handlers may call `save` at the same time. One disk sync can then cover all their records.
+
+        The records are stored in the order of the calls, and the calls return in that order. If a handler is cancelled
+        during the call, its record may still be saved. Declare the handler with `shield=True` to protect it from
+        cancellation.
 
         Raises:
             DiskFull: There is no space for the record, and the journal is unchanged. Later calls of `save` that are
@@ -293,7 +295,9 @@ class Journal:
         if not payload:
             raise ValueError(f"{self.file}: a record cannot be empty; give it at least one byte")
         if not self._is_recovered:
-            raise RuntimeError(f"{self.file} is not open: write `await journal.open()` in on_start, before any save")
+            raise RuntimeError(
+                f"the journal {self.file} is not open: call `await journal.open()` in on_start, before you call `save`"
+            )
         begin = self.size
         undone_count = self._undone_count
         writing = self.__write(begin, self.__added(payload, ()))
@@ -321,7 +325,10 @@ class Journal:
                     await self._disk.synced()
             raise
         if undone_count != self._undone_count:  # with `ahead`, a write may succeed after one that has failed
-            raise DiskFull(f"{self.file}: this record was not saved, since there was no free space for an earlier one")
+            raise DiskFull(
+                f"{self.file}: this record was not saved, since an earlier record could not be written: the disk had "
+                "no free space"
+            )
 
     async def first(self) -> bytes:
         """Read only the first record, and return its payload. Return b"" if the record is invalid or exceeds 4 KiB.
@@ -357,8 +364,9 @@ class Journal:
     def records_in(self, content: bytes, *, is_closed: bool, known_size: int = 0) -> list[bytes]:
         """Parse `content`, the bytes of a journal file, and return the payloads of its records. This does no I/O.
 
-        A partly written last record is normally ignored. With `is_closed=True`, such a record raises `Corrupt`. Any
-        other damage always raises `Corrupt`.
+        A crash can leave the last record partly written. With `is_closed=False`, that record is ignored. Pass
+        `is_closed=True` if the file must be complete: a partly written record then raises `Corrupt`. Any other damage
+        always raises `Corrupt`.
         """
         found = scan(content, self._origin)
         if found.size < len(content) and (is_closed or holds_record(content[found.size :])):
@@ -374,8 +382,8 @@ class Journal:
         Return the payloads of the valid records, oldest first. Where damaged data was skipped, the result contains a
         `Hole` object as a placeholder.
 
-        Damaged data can be skipped only if a valid record follows it, and that record has not moved within the file.
-        Otherwise `Corrupt` is raised.
+        Damaged data can be skipped only if it is followed by a valid record that is still at the file offset where it
+        was written. Otherwise `Corrupt` is raised.
 
         A partly written last record is normal after a crash. It is removed, without a `Hole` and without an error.
         """

@@ -48,9 +48,10 @@ class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 async def read_setback(actor: Actor, *, of_parent: bool = False) -> Setback | None:
-    """Return a `Setback` if the actor's stored state was restored, was lost or is out of date. Otherwise return None.
+    """Check whether the actor's stored state was restored from a backup, was lost or is out of date.
 
-    You get the same notice after each restart, until you call `clear_setback`.
+    If so, return a `Setback`, a notice that gives the cause. Otherwise return None. You get the same notice after each
+    restart, until you call `clear_setback`.
 
     With `of_parent=True`, return the notice of the actor's parent instead. Use this in a child actor that stores the
     state for its parent.
@@ -61,7 +62,7 @@ async def read_setback(actor: Actor, *, of_parent: bool = False) -> Setback | No
 
 
 async def clear_setback(actor: Actor, *, of_parent: bool = False) -> None:
-    """Remove the notice that `read_setback` returns.
+    """Remove the `Setback` notice, which tells an actor that its stored state may be out of date. See `read_setback`.
 
     Call this function only after you have handled the notice and synced your changes to disk. Otherwise a crash could
     lose those changes while the notice is already gone. The actor would then restart with outdated state, and treat it

@@ -134,8 +134,8 @@ class BindingGuard:
         self.check_volume(message.volume)
         if message.fence < self.binding.fence:
             raise Superseded(
-                f"{self._name} refused an outdated request: the metadata server that sent the request is no longer "
-                "the leader, or has an old state"
+                f"{self._name} refused a request from a metadata server that is no longer the leader, or whose state "
+                "is out of date"
             )
 
     async def accept_leader(self, message: Survey) -> None:

@@ -479,7 +479,8 @@ class SegmentStore:
         for start in range(0, len(written), READ_SIZE):
             if await self._disk.read(merged, start, READ_SIZE) != written[start : start + READ_SIZE]:
                 raise Corrupt(
-                    f"{merged} on {self._actor.ref.name} was read back, and differs from the data that was written"
+                    f"cannot verify the file {merged} on {self._actor.ref.name}: reading it returned different data "
+                    "than was written"
                 )
 
     def _is_needed(self, number: int, entry: SegmentRecord) -> bool:

@@ -149,7 +149,8 @@ class FilesClient:
     def origin(self) -> int | None:
         """A number that identifies the file system, or None if no server has answered this client yet.
 
-        The number changes if the metadata servers start over with a new log, for example after their state was deleted.
+        The number changes if the metadata servers begin a new replicated log, for example after their stored state was
+        deleted.
         """
         origin: int | None = vars(self).get("origin", self._metadata.origin)
         return origin
@@ -222,8 +223,9 @@ class FilesClient:
         """Add bytes to the end of a file, and return the new version's `Stat` once the bytes are on the disks.
 
         The bytes appear in one piece or not at all, even if other clients append at the same time. If the file does not
-        exist, it is created with the permissions `mode`. Like `put`, this method clears the file's `attributes`. The
-        other arguments and the errors are those of `put`.
+        exist, it is created with the permissions `mode`. The other arguments and the errors are those of `put`.
+
+        An append removes the custom metadata that was stored with the file by `put(attributes=...)`.
 
         Raises:
             NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
@@ -285,7 +287,7 @@ class FilesClient:
         """Copy the file `source` to `path` atomically, and return the `Stat` of the copy.
 
         The two files share their stored content, so no data is transferred. The copy gets the original's `mode` and
-        `attributes`, unless you pass other values. Whatever was set with `set_xattrs` is always copied.
+        `attributes`, unless you pass other values. Extended attributes (see `set_xattrs`) are always copied.
 
         `source` is usually a path. To copy the file only if it has not changed since you got its `Stat`, pass
         `Part(source_path, stat.inode)` instead. The other arguments are those of `put`.
@@ -371,7 +373,8 @@ class FilesClient:
                 head = await reader.read(0, 1024)
 
         By default, the version is *pinned*: you can read it until you close the reader, even if somebody replaces or
-        removes the file meanwhile. Without a pin, your reads may then raise `Replaced`. There is no pin if:
+        removes the file meanwhile. If the version is not pinned, reads of a replaced or removed file may raise
+        `Replaced`. The version is not pinned in any of these cases:
 
         - You pass `pin=False`, which saves two writes on the metadata servers.
         - The client's `level` is not `linearizable`.
@@ -518,7 +521,7 @@ class FilesClient:
         Raises:
             AlreadyExists: `path` exists, and `replace` is False.
             IsAFolder: The source or `path` is a folder.
-            TooManyLinks: The file has 10,000 names.
+            TooManyLinks: The file already has 10,000 hard links, which is the limit.
             NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
         """
         await self._metadata.check_format()
@@ -538,7 +541,7 @@ class FilesClient:
             AlreadyExists: `to` exists, and `replace` is False.
             IsAFolder: A file would replace a folder. If a folder would replace a file, you get `NotAFolder`.
             NotEmpty: A folder would replace a folder that has entries.
-            Loop: A folder would move below itself.
+            Loop: A folder would be moved into itself, or into one of its subfolders.
         """
         await self._metadata.change(Rename(path, to, replace), Done)
 
@@ -648,7 +651,8 @@ class FilesClient:
         If `path` is a folder, the result covers the files directly in that folder. The result has these attributes:
 
         - `own` is the number of bytes that are not shared.
-        - `shared` maps the id (inode) of each piece of shared content to the size of that piece.
+        - `shared` is a dict with one entry for each piece of content that is shared. The key is the id (inode) of the
+          piece, and the value is its size in bytes.
         """
         own = 0
         shared: dict[int, int] = {}
@@ -668,7 +672,7 @@ class FilesClient:
         return await self._metadata.query(GetSpace(), Space)
 
     async def health(self) -> Health | None:
-        """Return the state of each file server, and how many chunks lack copies.
+        """Return the state of each file server, and the number of chunks that have too few copies.
 
         The result is None if the leading metadata server runs a version of zactor that is too old for this call.
         """
@@ -690,7 +694,7 @@ class FilesClient:
 
     # --- the session
     def follow(self, metadata: Sequence[Ref[Any]]) -> None:
-        """Tell the client that the metadata server now has different replicas. Running reads and uploads continue.
+        """Give the client the new list of the metadata server's replicas. Reads and uploads in progress continue.
 
         If your actor declares its link to the metadata servers with `follow=True`, it gets the message `LinkChanged`
         when the replicas change. Call this method from the handler of that message.

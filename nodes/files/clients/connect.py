@@ -105,7 +105,8 @@ class Files:
         node: The metadata server, if the topology has several file systems.
         level: The consistency level of metadata reads; see `FilesClient`.
         bound_s: How many seconds out of date the metadata may be at the level `bounded`.
-        may_block: Allow calls from a thread in which an event loop runs, as for `zactor.Client`.
+        may_block: Allow calls from a thread that runs an asyncio event loop, although each call blocks that loop.
+            `zactor.Client` has the same argument.
 
     Raises:
         UserError: The topology is not running, or has no such metadata server. Also raised if the topology has several
@@ -557,7 +558,7 @@ class _Session:
     def __init__(self, client: AsyncClient, node: str | None, level: Level, bound_s: float) -> None:
         # `node` may be of a user's own kind, and may name a single replica, such as `metadata/0`.
         named = node and node.partition("/")[0]
-        hint = f"of kind {KIND}; add one, and file servers"
+        hint = f"of kind {KIND}; add such a node and some file servers to the topology"
         first, *_ = client.replicas("file system", hint, lambda each: each.kind == KIND or each.node == named, named)
         self._client = client
         self._node = node or first.name.partition("/")[0]

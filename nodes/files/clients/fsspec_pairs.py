@@ -64,7 +64,9 @@ def removed_paths_of(argument: Any) -> Paths:
     """Convert the paths to remove or move, like `paths_of`. Refuse "", which fsspec would take for the root."""
     paths = paths_of(argument)
     if "" in ([paths] if isinstance(paths, str) else paths):
-        raise FileNotFoundError(errno.ENOENT, 'an empty path is not allowed; write "/" for all files', "")
+        raise FileNotFoundError(
+            errno.ENOENT, 'an empty path is not allowed; if you mean the root folder with all files, write "/"', ""
+        )
     return paths
 
 

@@ -284,7 +284,7 @@ class MetadataClient:
                 raise
             except Refused:
                 raise NotUpgraded(
-                    f"{need}: the leader of the metadata servers runs an older version of zactor, so upgrade it"
+                    f"{need}: the leader of the metadata servers runs an older version of zactor; upgrade that server"
                 ) from None
             if not obstacle:
                 return

@@ -216,8 +216,8 @@ class TransferPlanner:
         behind = await behind_link(self._targets, pair.target)
         if behind is None:
             raise NotFound(
-                f"the target {pair.target} is a broken link, so {pair.source} is left out; remove the link, and try "
-                "again"
+                f"{pair.source} was skipped, since the target {pair.target} is a broken link; remove the link, and "
+                "try again"
             )
         return await self._targets.place(pair.target, True), behind
 
@@ -228,8 +228,8 @@ class TransferPlanner:
             earlier = self._written_by.get(folder)
             if earlier is not None and earlier.found.kind != "folder":
                 raise NotAFolder(
-                    f"cannot create {pair.target}: {folder} would have to be both a folder and a file, since it is "
-                    f"also the target of the file {earlier.source}; change one of the two targets"
+                    f"cannot create {pair.target}: {folder} must be a folder for that, but the same operation also "
+                    f"writes the file {earlier.source} to that path; change one of the two targets"
                 )
             self._parent_folders.add(folder)
             folder = folder.rpartition("/")[0]

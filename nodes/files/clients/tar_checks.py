@@ -62,7 +62,7 @@ def read_archive(source: Readable) -> Iterator[ArchiveItem]:
     end = reader.position - tarfile.BLOCKSIZE
     if any(piece.count(0) != len(piece) for piece in reader.rest()):
         hint = "a header is damaged, or several archives were concatenated (if so, restore each archive separately)"
-        raise DamagedArchive(f"there is more data after the end mark at byte {end}: {hint}")
+        raise DamagedArchive(f"there is more data after the end-of-archive marker at byte {end}: {hint}")
     is_from_save = f" comment={WRITER}".encode() in reader.global_records
     if is_from_save and reader.position % RECORD_SIZE:
         raise DamagedArchive(

@@ -458,7 +458,9 @@ async def check_unmixed(files: FilesClient, local: Path, path: str) -> None:
     """Raise OSError unless the local file still begins with the content stored at `path`. A log that grew passes."""
     stat, spans = await _stored_checksums(files, path)
     if await asyncio.to_thread(_matching_size, local, spans) != stat.size:
-        text = f"it has changed while it was read, so {path} may mix old and new parts; put it again"
+        text = (
+            f"the local file has changed while it was read, so {path} may mix old and new parts; upload the file again"
+        )
         raise OSError(errno.EBUSY, text, os.fspath(local))
 
 

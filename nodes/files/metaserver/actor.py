@@ -163,8 +163,8 @@ class Metadata(RaftPeer):
                 "too_few_servers",
                 servers=len(self.servers),
                 copies=self.copies,
-                because="there are fewer file servers than copies, so no file can be stored; link more servers, or "
-                "lower `copies`",
+                because="no file can be stored, since the setting `copies` is greater than the number of file servers; "
+                "link more file servers to this node, or lower `copies`",
             )
 
     def status(self) -> str:

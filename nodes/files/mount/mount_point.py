@@ -48,7 +48,7 @@ def require_fuse() -> None:
         command = next((each for name, each in INSTALLERS.items() if shutil.which(name)), INSTALLERS["apt-get"])
         raise UserError(f"zactor fs mount needs FUSE 3, which is not installed; install it with: sudo {command}")
     if not DEVICE.exists():
-        fix = f"sudo modprobe fuse; a container needs --device {DEVICE} --cap-add SYS_ADMIN"
+        fix = f"sudo modprobe fuse (in a container, start the container with --device {DEVICE} --cap-add SYS_ADMIN)"
         raise UserError(f"zactor fs mount needs {DEVICE}, which is missing; run: {fix}")
     if not os.access(DEVICE, os.R_OK | os.W_OK):
         raise UserError(f"zactor fs mount needs {DEVICE}, which this user may not open; ask your administrator")

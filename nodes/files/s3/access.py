@@ -79,7 +79,7 @@ def keys_of(text: str, where: str) -> dict[str, AccessKey]:
         return msgspec.convert(names, dict[Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]+$")], AccessKey])
     except YAMLError as problem:
         line = getattr(getattr(problem, "problem_mark", None), "line", 0) + 1
-        raise UserError(f"{where}:{line}: this is not valid YAML, or a name is used twice; {form}") from None
+        raise UserError(f"{where}:{line}: this is not valid YAML, or the same name appears twice; {form}") from None
     except msgspec.ValidationError as problem:
         raise UserError(f"{where}: {problem}; {form}") from None
 

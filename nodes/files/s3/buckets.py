@@ -84,11 +84,12 @@ async def _check_configuration(request: S3Request) -> None:
         if error.code not in ("MalformedXML", "MaxMessageLengthExceeded"):
             raise
         raise S3Error(
-            "MalformedXML", f"nothing was stored, since this address names a bucket and not an object: {ADDRESS_HINT}"
+            "MalformedXML",
+            f"nothing was stored, since the URL of this request refers to a bucket, not to an object: {ADDRESS_HINT}",
         ) from None
     for name in asked:
         if name in ("Tags", "Location", "Bucket"):
-            raise S3Error("NotImplemented", f"{name} of CreateBucketConfiguration is not supported")
+            raise S3Error("NotImplemented", f"the element {name} of CreateBucketConfiguration is not supported")
         if name != "LocationConstraint":
             raise S3Error("MalformedXML", f"unknown element {name[:50]} in CreateBucketConfiguration")
 
@@ -110,7 +111,10 @@ async def delete_bucket(request: S3Request) -> None:
     try:
         await files.remove(folder_of(bucket))
     except NotEmpty:
-        text = f"the bucket has new objects, or links, which no listing shows: zactor fs tree /{bucket}"
+        text = (
+            "the bucket is not empty: either objects were just added, or it contains links, which no listing shows "
+            f"in S3; to see them, run: zactor fs tree /{bucket}"
+        )
         raise S3Error("BucketNotEmpty", text) from None
     for folder in unfinished:
         await uploads.remove(files, folder)
@@ -209,7 +213,10 @@ def encode_key(request: S3Request, key: str) -> str:
     if request.head.query.get("encoding-type"):
         return quote(key)
     if not can_show(key):
-        text = f"XML cannot show the key {quote(key)}: list with encoding-type=url, or rename it"
+        text = (
+            f"the key {quote(key)} has characters that XML does not allow; list the bucket with encoding-type=url, or "
+            "rename the object"
+        )
         raise S3Error("InvalidArgument", text, ArgumentName="encoding-type")
     return key
 
@@ -261,7 +268,10 @@ def _check_reachable(bucket: str, page: Page) -> None:
     size_max = PATH_SIZE_MAX - len(f"/{bucket}/".encode())
     for each in page.items:
         if len(each.name.encode()) > size_max:
-            text = f"the path of {each.name[:200]}... has more than {PATH_SIZE_MAX} bytes: move it up by zactor fs mv"
+            text = (
+                f"the path of {each.name[:200]}... has more than {PATH_SIZE_MAX} bytes; move it to a shorter path "
+                "with `zactor fs mv`"
+            )
             raise S3Error("KeyTooLongError", text)
 
 

@@ -128,10 +128,14 @@ def _unserved(head: RequestHead, target: str, subresources: str) -> S3Error:
         error.headers["allow"] = "GET, HEAD, PUT, DELETE" if head.bucket else "GET"
         return error
     elif head.method == "PUT" and subresources in ("partNumber", "uploadId"):
-        return S3Error("InvalidArgument", "a part needs partNumber and uploadId", ArgumentName=subresources)
+        return S3Error(
+            "InvalidArgument",
+            "a request to upload a part needs both parameters, partNumber and uploadId",
+            ArgumentName=subresources,
+        )
     elif subresources in _NAMED.split():
         name = f"{head.method.title()}{kind}{subresources.title().replace('-', '')} ({name})"
-    return S3Error("NotImplemented", f"{name} is not supported; `zactor help s3` lists the calls")
+    return S3Error("NotImplemented", f"{name} is not supported; for the supported S3 operations, see `zactor help s3`")
 
 
 def check_headers(head: RequestHead) -> None:
@@ -145,4 +149,6 @@ def check_headers(head: RequestHead) -> None:
         elif _UNSERVED.fullmatch(header) or (header.startswith(CHECKSUM) and header not in _KNOWN_CHECKSUMS):
             raise S3Error("NotImplemented", f"the header {header} is not supported", Header=header)
         elif header.endswith("-expected-bucket-owner") and value != OWNER_ID:
-            raise S3Error("AccessDenied", f"{header} does not match: all buckets are owned by {OWNER_ID}")
+            raise S3Error(
+                "AccessDenied", f"the header {header} has the wrong owner: all buckets are owned by {OWNER_ID}"
+            )

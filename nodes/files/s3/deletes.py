@@ -23,7 +23,9 @@ from .uploads import UPLOADS
 _DELETED = f"{UPLOADS}/.deleted"
 """The name that a conditionally deleted file has between two changes of one log entry."""
 
-_NO_VERSION = S3Error("NoSuchVersion", "buckets have no versions here, so each object has the version null")
+_NO_VERSION = S3Error(
+    "NoSuchVersion", "this gateway does not support versioning, so the only valid version id is 'null'"
+)
 
 
 class _Deletion(NamedTuple):
@@ -103,7 +105,7 @@ async def delete_objects(request: S3Request) -> None:
         if each.tag not in ("Key", "VersionId", "ETag") and each.text:
             raise S3Error("MalformedXML", f"unknown element {each.tag[:50]} in Object")
     if any(len(each.findall("Key")) != 1 for each in named):
-        raise S3Error("MalformedXML", "each Object needs one Key")
+        raise S3Error("MalformedXML", "each <Object> element in the request must have exactly one <Key>")
     present = [each for each in named if each.findtext("VersionId", "") in ("", "null")]
     deletions = [_Deletion(each.findtext("Key", ""), each.findtext("ETag") or None) for each in present]
     errors = dict(zip(present, await _delete(request, deletions), strict=True))

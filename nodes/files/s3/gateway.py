@@ -148,7 +148,7 @@ class S3Gateway:
             error = error_of(problem)
         except Exception:  # a bug in the gateway must end only this request
             log_fields["traceback"] = traceback.format_exc()
-            error = S3Error("InternalError", "the gateway has failed; its log has the cause")
+            error = S3Error("InternalError", "the gateway had an internal error; see its log for the cause")
         if error.code in ("NoSuchBucket", "BucketNotEmpty", "BucketAlreadyExists") and hasattr(request, "head"):
             error.details.setdefault("BucketName", request.head.bucket)
         client, *_ = scope["client"] or ("",)
@@ -207,7 +207,10 @@ class S3Gateway:
         """
         _, host = host_of(head.headers.get("host", "localhost"), self._domains)
         if host not in self._domains and not is_loopback(host):
-            text = "without keys this gateway must be called by 127.0.0.1, localhost, or one of its `domains`"
+            text = (
+                "this gateway has no access keys, so the host in the URL must be 127.0.0.1, localhost, or a name in "
+                "the gateway's setting `domains`"
+            )
             raise S3Error("AccessDenied", text)
         is_page = "origin" in head.headers or head.headers.get("sec-fetch-site") == "cross-site"
         if is_page and not self._origins.allows(head.headers.get("origin", "")):

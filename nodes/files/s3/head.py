@@ -130,7 +130,7 @@ def check_new_bucket(name: str) -> None:
             BucketName=name,
         )
     if found := _RESERVED.search(name):
-        text = f"S3 allows no {found[0]!r} at this place in the name of a new bucket"
+        text = f"invalid name for a new bucket: S3 does not allow {found[0]!r} at this position in the name"
         raise S3Error("InvalidBucketName", text, BucketName=name)
 
 
@@ -140,7 +140,7 @@ def check_new_key(key: str) -> None:
         text = f"a key may have at most {KEY_SIZE_MAX} bytes"
         raise S3Error("KeyTooLongError", text, Size=len(key.encode()), MaxSizeAllowed=KEY_SIZE_MAX)
     if not can_show(key):
-        text = "a listing is XML, and cannot show this key: it has a control character, U+FFFE or U+FFFF"
+        text = "the key has a control character, U+FFFE or U+FFFF; these are not allowed, since bucket listings are XML"
         raise S3Error("InvalidArgument", text, ArgumentName="key")
 
 
@@ -211,7 +211,11 @@ def range_of(text: str, size: int) -> tuple[int, int] | None:
             return None
         begin = max(0, size - length)
     if begin >= size:
-        error = S3Error("InvalidRange", f"{text[:60]} is outside of {size} bytes", RangeRequested=text[:200])
+        error = S3Error(
+            "InvalidRange",
+            f"the requested range {text[:60]} is outside of the object, which has {size} bytes",
+            RangeRequested=text[:200],
+        )
         error.details["ActualObjectSize"] = size
         error.headers["content-range"] = f"bytes */{size}"
         raise error

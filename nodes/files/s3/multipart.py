@@ -215,10 +215,13 @@ def _named_parts(asked: Sequence[Element], stored_parts: Mapping[str, Stat], upl
     parts: list[Stat] = []
     for each in asked:
         if each.find("PartNumber") is None:
-            raise S3Error("MalformedXML", "each Part needs a PartNumber and an ETag")
+            raise S3Error("MalformedXML", "each <Part> element in the request needs a <PartNumber> and an <ETag>")
         name = _part_name(each.findtext("PartNumber", ""))
         if parts and name <= parts[-1].name:
-            text = f"part {int(name)} comes after part {int(parts[-1].name)}"
+            text = (
+                f"the parts must be listed in ascending order, but part {int(name)} comes after part "
+                f"{int(parts[-1].name)}"
+            )
             raise S3Error("InvalidPartOrder", text, UploadId=upload)
         if name not in stored_parts or _etag_in(each) != etag_of(stored_parts[name]).strip('"'):
             text = f"there is no part {int(name)} with this ETag"
@@ -257,7 +260,10 @@ async def _verify_part(
             found |= await objects.compute_checksums(reader, missing)
     for name, value in claimed.items():
         if value != found[name]:
-            text = f"part {int(part.name)} has another {name.removeprefix(CHECKSUM)}"
+            text = (
+                f"the {name.removeprefix(CHECKSUM)} checksum in the request does not match the uploaded part "
+                f"{int(part.name)}"
+            )
             upload = request.head.query["uploadId"]
             raise S3Error("InvalidPart", text, UploadId=upload, PartNumber=int(part.name), ETag=_etag_in(asked))
     return found

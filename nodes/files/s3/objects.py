@@ -166,7 +166,11 @@ async def conditions(request: S3Request) -> dict[str, Any]:
     """
     head = request.head
     if head.headers.get("if-none-match", "*") != "*":
-        raise S3Error("NotImplemented", "a write supports If-None-Match only with the value *", Header="If-None-Match")
+        raise S3Error(
+            "NotImplemented",
+            "in a request that writes an object, the header If-None-Match must have the value '*'",
+            Header="If-None-Match",
+        )
     refuse_conditions(request, "if-unmodified-since")
     found: dict[str, Any] = {"parents": folder_of(head.bucket), "replace": "if-none-match" not in head.headers}
     if "if-match" in head.headers:
@@ -225,13 +229,13 @@ async def store_body(
     """Put the verified body of a request as the file `path`. `also` names further checksums to compute."""
     headers = request.head.headers
     if "content-length" not in headers and "transfer-encoding" not in headers:
-        raise S3Error("MissingContentLength", "a put needs Content-Length, or a chunked body")
+        raise S3Error("MissingContentLength", "a PUT request needs the header Content-Length, or a chunked body")
     payload = Payload(headers, request.chain, also)
     # RFC 9110 14.5: `curl -C` sends only the rest of a file, with this header. That rest must not replace the object.
     if "content-range" in headers and headers["content-range"] != f"bytes 0-{(payload.size or 0) - 1}/{payload.size}":
         raise S3Error(
             "InvalidRequest",
-            "a put replaces the whole object, so it cannot have a Content-Range; to upload in parts, use a "
+            "a PUT request replaces the whole object, so it cannot have a Content-Range; to upload in parts, use a "
             "multipart upload",
         )
     return await store(request, request.content(payload), payload, path, attributes, **options)

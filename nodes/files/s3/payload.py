@@ -148,7 +148,9 @@ class Payload:
         content = piece if self._decoder is None else b"".join(self._decoder.feed(piece))
         self._received += len(content)
         if self.size is not None and self._received > self.size:
-            raise S3Error("IncompleteBody", f"the body has more than the {self.size} bytes that were announced")
+            raise S3Error(
+                "IncompleteBody", f"the body is longer than the {self.size} bytes that the request's headers announced"
+            )
         return content
 
     def add(self, content: bytes) -> None:
@@ -160,7 +162,10 @@ class Payload:
         """Compare the size and all hashes with the announced values. Return the ETag and the checksums, by header."""
         trailers = {} if self._decoder is None else self._decoder.trailers()
         if self.size not in (None, self._received):
-            raise S3Error("IncompleteBody", f"the body has {self._received} bytes, but {self.size} were announced")
+            raise S3Error(
+                "IncompleteBody",
+                f"the body has {self._received} bytes, but the request's headers announced {self.size}",
+            )
         for given, hasher in self._signed_hashers.items():
             if hasher.hexdigest() != given:
                 sums = {"ClientComputedContentSHA256": given, "S3ComputedContentSHA256": hasher.hexdigest()}

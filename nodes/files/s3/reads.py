@@ -124,7 +124,7 @@ def _range_of_part(
     ends = list(itertools.accumulate(sizes, initial=0))
     count = len(sizes)
     if number > count:
-        text = f"the last part of this object is number {count}"
+        text = f"the requested part does not exist: the last part of this object is number {count}"
         raise S3Error("InvalidPartNumber", text, PartNumberRequested=number, ActualPartCount=count)
     if count > 1 or "upload" in dict(stat.attributes):
         headers["x-amz-mp-parts-count"] = str(count)

@@ -58,7 +58,7 @@ class S3Settings(msgspec.Struct, frozen=True):
         from .access import keys_of  # imported late: the other nodes need neither OpenSSL nor YAML
 
         if self.keys is not None:
-            raise UserError("expected `keys` or `key_table`, not both")
+            raise UserError("the settings `keys` and `key_table` cannot be used together; set one of them, not both")
         text = self.key_table.reveal()
         return {} if text == BLANK else keys_of(text, "the table of keys")
 

@@ -282,7 +282,10 @@ class AppServer:
         """Raise `GatewayError` for a token with the right `read`: an app may ask any node, and so change anything."""
         rights = self._admission.rights_of(key)
         if rights is not None and rights.may_read:
-            because = f"the token {rights.name} is read-only, but a request to an app could change a store or files"
+            because = (
+                f"the token {rights.name} is read-only, and read-only tokens cannot call an ASGI app, since the app "
+                "could change data"
+            )
             raise GatewayError(403, "Forbidden", f"{because}; use a token that is not read-only")
 
     def _begin(self, scope: Any, call: _Call) -> None:
@@ -369,5 +372,8 @@ async def _watch_loop() -> None:
         due_s = loop.time() + LOOK_S
         await asyncio.sleep(LOOK_S)
         if (late_s := loop.time() - due_s) > BLOCKED_S:
-            because = "no request was served meanwhile: move calls that block out of `async def`, by asyncio.to_thread"
+            because = (
+                "the app blocked its event loop, so no request was served during that time; in `async def` "
+                "functions, run blocking calls with asyncio.to_thread"
+            )
             sidecar.log("warning", "app_blocked", {"seconds": round(late_s, 1), "because": because})

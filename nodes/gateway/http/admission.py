@@ -85,7 +85,10 @@ class WebAdmission:
             scheme, _, token = headers[b"authorization"].partition(b" ")
             token = token.strip().removeprefix(codecs.BOM_UTF8) if scheme.lower() == b"bearer" else b""
         if not token:
-            hint = "Authorization: Bearer TOKEN; its operator makes one with: zactor key new NAME --token"
+            hint = (
+                "Authorization: Bearer TOKEN; the gateway's operator can create a token with: zactor key new NAME "
+                "--token"
+            )
             raise GatewayError(401, "Unauthorized", f"this gateway needs the header {hint}")
         key = hash_of_token(token)
         self.rights_of(key)
@@ -127,13 +130,16 @@ class WebAdmission:
             # A person follows a link to the gateway. No page can read that answer.
             is_link = method == "GET" and b"origin" not in headers and headers.get(b"sec-fetch-dest") == b"document"
             if not (is_link or self._is_known_page(headers)):
-                text = "without tokens this gateway serves only its own pages, and those of its `origins` (CORS)"
+                text = (
+                    "this gateway has no tokens, so it accepts browser requests only from its own pages, and from "
+                    "the origins in its setting `origins` (CORS)"
+                )
                 raise GatewayError(403, "Forbidden", text + _hint_for_page(headers))
 
     def admit_websocket(self, headers: Headers, token: bytes) -> str:
         """Like `admit`, for a WebSocket. A browser lets any page use a WebSocket, so the origin is always checked."""
         if b"origin" in headers and not self._is_known_page(headers):
-            text = "this gateway opens WebSockets only for its own pages, and for those of its `origins`"
+            text = "this gateway opens WebSockets only for its own pages, and for the origins in its setting `origins`"
             raise GatewayError(403, "Forbidden", text + _hint_for_page(headers))
         return self.admit("GET", headers, token)
 

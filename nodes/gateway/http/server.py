@@ -467,5 +467,8 @@ def _idempotency_key(header: bytes, route: MessageRoute, service: GatewayService
         return (header[1:-1] if is_quoted else header).decode(errors="surrogateescape")
     if route.contract.is_idempotent:
         return None
-    text = f"{route.node} is not durable and {route.name} is not idempotent, so a repeated request would be done again"
+    text = (
+        f"the header Idempotency-Key cannot make a retry safe here, since the node {route.node} is not durable and "
+        f"the message {route.name} is not idempotent"
+    )
     raise GatewayError(400, "BadRequest", f"{text}: leave out Idempotency-Key")

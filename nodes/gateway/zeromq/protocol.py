@@ -67,8 +67,8 @@ def _trace_in(options: dict[str, Any]) -> bytes | None:
 
 def _key_in(options: Any) -> str | None:
     if options.__class__ is not dict or options.keys() - {"idempotency_key", "wait", "traceparent", "tracestate"}:
-        others = 'or {"wait": false} to start a workflow, beside traceparent and tracestate'
-        raise malformed(f'the only option is {{"idempotency_key": TEXT}}, {others}')
+        others = '{"wait": false} (to start a workflow), traceparent and tracestate'
+        raise malformed(f'invalid options: expected a map that has only {{"idempotency_key": TEXT}}, {others}')
     if options.get("wait", True).__class__ is not bool:
         raise malformed("the option wait must be true or false")
     key = options.get("idempotency_key")

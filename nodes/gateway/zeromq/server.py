@@ -122,7 +122,14 @@ class ZeroMQServer:
         # Until the topology has its own key, the router has a random key that no client knows. So nobody gets in.
         secret = (sidecar.server_key() or self._secret or new_secret()) if self._keys else ""
         if self._router is None or secret != self._secret:
-            self._close(GatewayError(401, "Unauthorized", "this gateway needs CURVE and a key from now on"))
+            self._close(
+                GatewayError(
+                    401,
+                    "Unauthorized",
+                    "this gateway now requires authentication; connect again with CURVE (ZeroMQ's encryption) and a "
+                    "client key",
+                )
+            )
             refused = self._on_refused
             router = RouterServer(listener, secret, refused) if secret else PlainRouterServer(listener, refused)
             self._router = router
@@ -340,4 +347,4 @@ class ZeroMQServer:
 
 
 def _overloaded(because: str) -> GatewayError:
-    return GatewayError(503, "Overloaded", f"{because}; this one was not handled")
+    return GatewayError(503, "Overloaded", f"{because}; this request was not handled")
