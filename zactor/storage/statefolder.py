@@ -107,10 +107,7 @@ def parse_note(content: bytes, where: object) -> StateNote | None:
     found_format = about.get("format")
     if isinstance(found_format, int) and found_format > STATE_FORMAT:
         hint = f"use the zactor that wrote it: {about['zactor'] or 'a newer one'}"
-        raise UserError(
-            f"{where}: the state has format {found_format}, but this zactor reads only formats up to "
-            f"{STATE_FORMAT}; {hint}"
-        )
+        raise UserError(f"{where}: the state has format {found_format}, this zactor reads {STATE_FORMAT}; {hint}")
     try:
         return msgspec.convert(about, StateNote)
     except msgspec.ValidationError:
