@@ -276,7 +276,7 @@ REFUSED = {
         "`signed`, but that name is reserved in every message; choose another name"
     ),
     "def f(self) -> list[int]: yield 1": "yields in a plain def; write `async def`",
-    "async def f(self) -> int: yield 1": "yields; write the type of its items",
+    "async def f(self) -> int: yield 1": "its return type must be an async iterator",
     "async def f(self) -> AsyncIterator[int]: yield 1": r"write @method\(interleave=True\)",
     "def f(self, a: int = 1, b: int = field(was='c')) -> int: ...": "`b` has no default.*write `\\*,` before it",
     "def stop(self) -> None: ...": "Actor.stop is zactor's own; choose another name",

@@ -50,7 +50,7 @@ def define(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         (f"class A(Actor):\n @method(Show)\n {SHOW}", "got Show; write @method alone"),
         (f"class A(Actor):\n @on(interleaved=True)\n {SHOW}", "Did you mean 'interleave'?"),
         (f"class A(Actor):\n @on(idempotent=True)\n {SHOW}", "`class` line of the message"),
-        (f"class A(Actor):\n @method(batch=2)\n {SHOW}", "write it at the @on"),
+        (f"class A(Actor):\n @method(batch=2)\n {SHOW}", "write it as an option of @on"),
         ("class A(Actor, durabel=True): ...", "Did you mean 'durable'?"),
         ("class A(Actor, replicas=3): ...", "in the topology"),
         ("class A(Actor, version=2): ...", "beside durable=True"),

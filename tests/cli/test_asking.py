@@ -66,7 +66,7 @@ def test_send_to_a_paused_node_says_that_the_message_may_arrive(alone: Place) ->
     done = alone.command("zactor send greeter Greet name=world --timeout 100ms")
 
     assert done.code == 124
-    assert "the process of greeter did not take the message within 100ms" in done.err
+    assert "the process of greeter did not confirm receipt of the message within 100ms" in done.err
 
 
 @pytest.mark.extra
@@ -111,7 +111,7 @@ def test_a_gateway_serves_the_last_of_two_messages_of_one_name_and_warns() -> No
         handle.__annotations__ = {"message": message, "return": str}
         return on(handle)
 
-    with pytest.warns(UserWarning, match=r"serves orders\.Get as Get, and not users\.Get"):
+    with pytest.warns(UserWarning, match=r"the name Get means orders\.Get, not users\.Get"):
         contract = contract_of(type("Desk", (Actor,), {"user": handler(first), "order": handler(Get)}), layout_of)
 
     assert {name: each.wire for name, each in contract.handled.items()} == {"Get": "orders.Get"}

@@ -53,7 +53,7 @@ def test_whatever_happens_to_a_recording_is_told_in_clear_messages(
         out, err = capsys.readouterr()
         codes.add(code)
         assert code == 0 or "offset" in err or NAME in err, (code, out, err)
-        assert "outputs as recorded" in out or code == 2 or "nothing of register was recorded" in err
+        assert "outputs as recorded" in out or code == 2 or "has no data about register" in err
 
     assert codes >= {0, 1, 4}  # cut between two records; nothing is left of it; an output that differs
 

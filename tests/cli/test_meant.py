@@ -259,7 +259,7 @@ def test_a_command_says_what_it_ignores(line: str, said: str) -> None:
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("down -t a -t b", "-t takes one value, found a and b"),
+        ("down -t a -t b", "-t takes one value, but you gave a and b"),
         ("down --delete-state --topology=", "-t is empty"),
         ("up --take --dry-run", "--dry-run cannot be used beside --take"),
         ("kv delete a b --prefix", "END cannot be used beside --prefix"),

@@ -349,7 +349,7 @@ def test_an_actor_that_was_stopped_and_started_again_in_its_process_is_the_same_
 def test_an_actor_that_was_not_recorded_is_refused(tmp_path: Path) -> None:
     recording = Recorded(tmp_path / "p.rec").add(1).read()
 
-    with pytest.raises(UserError, match="nothing of nobody was recorded"):
+    with pytest.raises(UserError, match="has no data about nobody"):
         Replay(recording, "nobody")
 
 

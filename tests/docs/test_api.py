@@ -184,7 +184,7 @@ def test_a_word_that_is_like_a_title_is_not_taken_for_it(capsys):
     [("timmers", "'timers'"), ("Actor.cal", "'Actor.call'"), ("Workflow.spawn", "Workflow"), ("..", ""), ("(", "")],
 )
 def test_help_says_that_it_lacks_a_word(topic, hint):
-    with pytest.raises(UserError, match=f"there is nothing about .*{hint}"):
+    with pytest.raises(UserError, match=f"the manual has nothing about .*{hint}"):
         found(topic * (1 if hint else 9))
 
 

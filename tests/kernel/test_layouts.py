@@ -44,7 +44,9 @@ def test_a_new_field_has_its_default_and_one_that_is_gone_is_left_out() -> None:
 
 
 def test_a_field_without_a_default_is_missed_by_name() -> None:
-    with pytest.raises(LayoutMismatch, match=r"Count\(minute\) was sent, without total, which Count\(.*\) needs here"):
+    with pytest.raises(
+        LayoutMismatch, match=r"Count\(minute\) was sent without the field total, .* Count\(.*\) requires"
+    ):
         reading(version(minute=int, total=(int, field(was=""))), layout_of(version(minute=int)).text)
 
 
@@ -149,10 +151,10 @@ def test_values_within_values_are_mapped_too(before: Any, after: Any, value: Any
 @pytest.mark.parametrize(
     ("before", "after", "text"),
     [
-        (Money | Place, Coins | None, "which one was sent cannot be known"),
-        (Money, Coins | Place, "which one was sent cannot be known"),
+        (Money | Place, Coins | None, "cannot tell which of the union's types was sent"),
+        (Money, Coins | Place, "cannot tell which of the union's types was sent"),
         (Money, Place, "Money was written as an array"),
-        (version(a=int), version(a=(int, 0), b=int), "was sent, without b"),
+        (version(a=int), version(a=(int, 0), b=int), "was sent without the field b"),
         (Address, msgspec.defstruct("Tagged", [("floor", int)], tag=True), "Address has a tag"),
     ],
 )
@@ -176,7 +178,7 @@ def test_a_key_or_a_former_tuple_whose_names_do_not_match_goes_by_position(tag: 
 
 def test_a_misfit_is_found_deep_within_a_message() -> None:
     old, new = (layout_of(version(value=dict[str, tuple[int, each | None]])) for each in (Floor, Place))
-    assert misfit(old, new).startswith("Floor(floor) was sent, and Place(street) is known here")
+    assert misfit(old, new).startswith("Floor(floor) was sent, but the receiver's class is Place(street)")
 
 
 def test_answers_are_mapped_as_well() -> None:

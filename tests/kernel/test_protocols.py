@@ -57,7 +57,7 @@ def test_versions_that_know_no_common_one_say_so(near: tuple[int, int], far: tup
     ask, _, _ = greeted(near, far)
 
     with pytest.raises(
-        ConnectionLost, match=r"speaks versions \d to \d of zactor's protocol, .*: upgrade the older one"
+        ConnectionLost, match=r"speaks versions \d to \d of zactor's protocol, .*: upgrade zactor in the process"
     ):
         ask()
 

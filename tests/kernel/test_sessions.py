@@ -549,7 +549,7 @@ class Answers:
 @pytest.mark.parametrize(
     ("wrong", "what"),
     [
-        ({"key": "secret"}, "has another secret"),
+        ({"key": "secret"}, "has the wrong secret"),
         ({"run": "older"}, "was for 'back' of topology run 'older'"),
         ({"expected": "front"}, "was for 'front' of topology run 'virtual'"),
     ],
@@ -562,7 +562,7 @@ def test_a_hello_with_something_wrong_is_refused_with_a_text_that_says_what(wron
     assert not client.hello(**wrong)
     virtual.run()
 
-    because = f"this is back of topology run virtual; the HELLO {what}"
+    because = f"the connection reached back of topology run virtual, but the handshake {what}"
     assert (answers.goaways(), client.letters()) == ([(because, False)], [("$goaway", 0, [because, False])])
     assert [to for to, _ in answers.frames] == [client.source()]
     assert back.peers.rejections == {"wrong HELLO": 1}
@@ -580,7 +580,7 @@ def test_a_process_that_the_next_book_does_not_have_either_is_told_so() -> None:
     del virtual.processes["intruder"]
     virtual.publish()
 
-    assert answers.goaways() == [("intruder is not in the address book of back", False)]
+    assert answers.goaways() == [("intruder is not in the list of processes that back knows", False)]
     assert back.peers.rejections == {"not introduced": 1, "unknown process": 1}
     assert "intruder" not in back.peers.links
 

@@ -130,7 +130,9 @@ def test_a_field_that_may_have_another_name_is_refused_with_both_sides_and_the_m
     with pytest.raises(Unhandled) as caught:
         virtual.result(outside.ask(outside.to("bank"), OLD(source=1, target=2)))
 
-    assert "Transfer(source, target) was sent, and Transfer(origin, target) is known here" in str(caught.value)
+    assert "Transfer(source, target) was sent, but the receiver's class is Transfer(origin, target)" in str(
+        caught.value
+    )
     assert 'origin = field(was="source")' in str(caught.value)
     assert back.dead == {"undecodable": 1}
 

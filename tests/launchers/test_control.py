@@ -140,8 +140,8 @@ def test_a_turn_that_does_not_come_in_time_is_late(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "because"),
     [
-        (b"", "the connection ended within the request"),
-        (b'{"type": "nodes"', "the connection ended within the request"),
+        (b"", "the connection ended before the whole request had arrived"),
+        (b'{"type": "nodes"', "the connection ended before the whole request had arrived"),
         (b"\n", "Input data was truncated"),
         (b"[" * 100_000 + b"\n", "Expected `object`"),
         (b"\xff\xfe\n", "JSON is malformed"),
@@ -178,7 +178,7 @@ def test_a_request_has_a_bound(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
             await asked(story, Nodes("stop", ("a" * (1 << 12),), 20.0))
         assert server.refused == 0
 
-        assert (await raw(story, b"x" * (1 << 14)))["because"] == "a request has at most 4KiB"
+        assert (await raw(story, b"x" * (1 << 14)))["because"] == "the request is too large: the limit is 4KiB"
         assert server.refused == 1
 
     controlled(tmp_path, scenario)

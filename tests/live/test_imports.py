@@ -145,7 +145,7 @@ def test_a_node_converts_words_and_answers_also_behind_a_balancer(unimported: Pa
 def test_mistakes_and_refusals_read_as_with_the_classes(unimported: Path) -> None:
     assert ask(unimported, "shop", "Buy", "text=ice", code=1) == "zactor: there is no ice"
     assert "Buy has no field 'txet'. Did you mean 'text'?" in ask(unimported, "shop", "Buy", "txet=a", code=2)
-    assert "Shop handles no 'By'. Did you mean 'Buy'?" in ask(unimported, "shop", "By", code=2)
+    assert "Shop handles no message named 'By'. Did you mean 'Buy'?" in ask(unimported, "shop", "By", code=2)
 
 
 def test_a_durable_node_takes_what_was_sent_and_asked(unimported: Path) -> None:

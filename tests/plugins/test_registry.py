@@ -481,7 +481,7 @@ def test_a_kind_is_found_by_its_module(orders: Path) -> None:
         ("orders.order:LIMIT", "is not a subclass of Actor"),
         ("orders.order.Order", r"with a colon: orders\.order:Order"),
         *(
-            (kind, "names no class; expected the form")
+            (kind, "is not a valid reference to a class; expected the form")
             for kind in ("orders:", ":Order", "a b:C", "orders..x:C", "a:b:C")
         ),
     ],

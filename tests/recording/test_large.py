@@ -226,7 +226,7 @@ def test_what_two_processes_would_refuse_passes_within_one_with_a_warning(
         assert len(run.ask("writer", message)) == message.answer_size
 
     (warning,) = [fields for _, _, event, fields in run.virtual.logs if event == "value_cannot_travel"]
-    assert "at most 8388608 travel to another process" in warning["because"]
+    assert "to another process; the limit is 8388608 bytes" in warning["because"]
 
 
 @pytest.mark.parametrize("wrap", [bytes, lambda content: Blob(content=content)])

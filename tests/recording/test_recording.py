@@ -130,7 +130,7 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
     sink.on_segment = lambda: sink.append(encode(((HEAD, FORMAT + 1, "p", 1, {}, "99.0"),)))
     sink.append(encode(((DROPPED, 1),)))
 
-    said = f"has format {FORMAT + 1}, this zactor reads {FORMAT}; use the version that wrote it: 99.0"
+    said = f"has format {FORMAT + 1}, but this zactor reads format {FORMAT}; use the version that wrote it: 99.0"
     with pytest.raises(UserError, match=said):
         read(tmp_path / "p.rec")
 
@@ -138,7 +138,7 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
 def test_an_older_format_is_refused(tmp_path: Path) -> None:
     (tmp_path / "p.rec").write_bytes(b"zactrec\x01" + bytes(8) + SEGMENT.to_bytes(8, "little") + b"\x95" * SEGMENT)
 
-    with pytest.raises(UserError, match=f"has format 1, this zactor reads {FORMAT}"):
+    with pytest.raises(UserError, match=f"has format 1, but this zactor reads format {FORMAT}"):
         read(tmp_path / "p.rec")
 
 

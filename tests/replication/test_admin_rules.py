@@ -84,7 +84,7 @@ def test_a_repair_that_does_not_end_says_what_the_peer_lacks(status, words, pati
     assert not repair.task.done()
     repair.caller.run(0.5)
 
-    with pytest.raises(Unavailable, match=f"^b has given its log up, and {lack}"):
+    with pytest.raises(Unavailable, match=f"^the repair is not finished: b has discarded its log, and {lack}"):
         repair.task.result()
 
 

@@ -158,7 +158,7 @@ def test_resign_is_refused_without_another_proposer(stage: Simulated) -> None:
 
     said, took_s, held_s = command(peers, "resign", f"{leader} {away}")
 
-    assert said == f"failed: {leader} goes on leading, since no other proposer answers: start one of {away}"
+    assert said == f"failed: {leader} remains the leader, since no other proposer answers: start one of {away}"
     assert (took_s < AWAY_S + 0.5, held_s) == (True, 0.0)
 
 

@@ -330,7 +330,7 @@ def test_what_never_settles_is_a_violation() -> None:
     result = stage.run(stage.topology(settles="['./stage.py:never']"))
 
     assert (result.verdict, result.rule) == ("violation", "./stage.py:never")
-    assert result.because == "the invariant is still violated 20 s after the last client had gone: it is never so"
+    assert result.because == "the invariant is still violated 20 s after the last client stopped: it is never so"
 
 
 def test_an_end_beyond_what_the_policy_allows_is_spared() -> None:

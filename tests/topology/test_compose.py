@@ -114,7 +114,7 @@ def test_what_is_wrong_is_shown_in_the_file_where_it_stands(folder: Path) -> Non
         "t.yaml:2:19: nodes.c.kind: there is no kind 'hello.greter'. Did you mean 'hello.greeter'?",
         "base.yaml:3:52: nodes.a.settings.salutatoin: Greeter has no setting 'salutatoin'. Did you mean 'salutation'?",
         "base.yaml:5:7: vars: expected a mapping, found 5",
-        "base.yaml:6:1: name: the key 'name' is in line 1 already",
+        "base.yaml:6:1: name: duplicate key 'name': it first appears in line 1",
     ]
 
 

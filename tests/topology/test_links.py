@@ -132,11 +132,11 @@ def test_a_link_to_any_number_may_be_empty_or_left_out(folder: Path) -> None:
         ("{greeter: []}", "t.yaml:8:22: nodes.caller.links.greeter: this link takes exactly one actor, found 0"),
         (
             "{greeter: one, leaver: [polite, polite]}",
-            "t.yaml:8:35: nodes.caller.links.leaver: polite: named more than once",
+            "t.yaml:8:35: nodes.caller.links.leaver: this link names polite more than once",
         ),
         (
             "{greeter: one, others: [many, many/0]}",
-            "t.yaml:8:35: nodes.caller.links.others: many/0: named more than once",
+            "t.yaml:8:35: nodes.caller.links.others: this link names many/0 more than once",
         ),
         (
             "{greeter: one, leaver: one}",

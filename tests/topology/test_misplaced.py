@@ -57,7 +57,9 @@ def test_a_kind_sees_the_settings_of_the_nodes_that_it_is_linked_to(folder: Path
 
 
 def test_nothing_is_asked_of_a_kind_while_settings_or_links_do_not_fit(folder: Path) -> None:
-    assert wrong(folder, "soft, soft") == ["t.yaml:7:22: nodes.choir.links.singers: soft: named more than once"]
+    assert wrong(folder, "soft, soft") == [
+        "t.yaml:7:22: nodes.choir.links.singers: this link names soft more than once"
+    ]
 
 
 def test_a_kind_that_fails_at_it_is_named_with_its_line(folder: Path) -> None:

@@ -125,7 +125,7 @@ def test_a_link_that_two_nodes_fit_names_both_at_its_line() -> None:
         ("class Shop(Actor):\n    city: str\n", "till.py", "give it a default, or add: --set shop.city=VALUE"),
         ("class ToDB(Actor): pass\nclass ToDb(Actor): pass\n", "till.py", "till.py:14:1: nodes.to_db: ToDB and ToDb"),
         ("class Zähler(Actor): pass\n", "till.py", "till.py:13:1: nodes"),
-        ("del Counter\n", "till.py", "till.py defines no actor class, and imported classes are not started"),
+        ("del Counter\n", "till.py", "till.py defines no actor class (imported classes do not count)"),
         ("", "till.py:Countr", "till.py defines no actor class 'Countr'. Did you mean 'Counter'?"),
         ("", "til.py", "there is no file"),
         ("1 / 0\n", "till.py", "till.py:13: ZeroDivisionError"),

@@ -137,14 +137,14 @@ def test_a_byte_order_mark_moves_nothing() -> None:
 
 # --- what is not allowed
 def test_a_key_that_comes_twice_is_an_error_that_names_the_first() -> None:
-    assert refusal("a: {b: 1, c: 2}\nd: 3\na: 4") == "t.yaml:3:1: a: the key 'a' is in line 1 already"
+    assert refusal("a: {b: 1, c: 2}\nd: 3\na: 4") == "t.yaml:3:1: a: duplicate key 'a': it first appears in line 1"
 
 
 def test_several_errors_that_leave_the_tree_whole_are_found_at_once() -> None:
     assert refusal("a: !!str 5\nb: {c: 1, c: 2}\n<<: {d: 3}\n").splitlines() == [
-        "t.yaml:1:4: a: tags are not allowed here, found 'tag:yaml.org,2002:str'",
-        "t.yaml:2:11: b.c: the key 'c' is in line 2 already",
-        "t.yaml:3:1: <<: merge keys are not part of YAML 1.2; write the keys out",
+        "t.yaml:1:4: a: YAML tags are not allowed in a topology, found 'tag:yaml.org,2002:str'",
+        "t.yaml:2:11: b.c: duplicate key 'c': it first appears in line 2",
+        "t.yaml:3:1: <<: YAML 1.2 does not support merge keys (<<); write each key explicitly",
     ]
 
 
@@ -160,13 +160,13 @@ def test_several_errors_that_leave_the_tree_whole_are_found_at_once() -> None:
         ('a: "\\UFFFFFFFF"', "this is not YAML: "),
         ("", "t.yaml:1:1: the file is empty"),
         ("# only a comment\n", "the file is empty"),
-        ("a: 1\n---\nb: 2", "t.yaml:2:1: a topology is one document; a second one begins here"),
-        ("%YAML 1.1\n---\na: no", "a topology is YAML 1.2; leave the %YAML line out"),
+        ("a: 1\n---\nb: 2", "t.yaml:2:1: a topology must be a single YAML document, but a second document begins here"),
+        ("%YAML 1.1\n---\na: no", "a topology must use YAML 1.2; remove the %YAML line"),
         ("? [a, b]\n: c", "t.yaml:1:3: a key must be text, found a list"),
         ("a: &x b\n*x : c", "t.yaml:2:1: a key must be text, found an alias"),
-        ("a: *x", "t.yaml:1:4: a: there is no finished anchor 'x' before this alias"),
-        ("a: &x [*x]", "t.yaml:1:8: a[0]: there is no finished anchor 'x' before this alias"),
-        ("a: !python/object:os.system {}", "t.yaml:1:4: a: tags are not allowed here"),
+        ("a: *x", "t.yaml:1:4: a: the YAML anchor 'x' must be fully defined before this alias uses it"),
+        ("a: &x [*x]", "t.yaml:1:8: a[0]: the YAML anchor 'x' must be fully defined before this alias uses it"),
+        ("a: !python/object:os.system {}", "t.yaml:1:4: a: YAML tags are not allowed in a topology"),
     ],
 )
 def test_what_is_not_allowed_is_refused_with_its_place(text: str, says: str) -> None:

@@ -55,7 +55,7 @@ def test_no_rows_go_to_a_stranger_and_no_snapshot_comes_from_one_or_from_a_forme
     for message in (SnapshotChunk(term=1, **chunk), node.a.parts.roster.stamped(SnapshotChunk(term=0, **chunk))):
         with pytest.raises(Failure, match="does not lead"):
             run(node.b.snapshot_chunk(message, envelope))
-    with pytest.raises(Failure, match="do not belong to the same replica group"):
+    with pytest.raises(Failure, match="belong to different replica groups"):
         run(node.b.fetch_rows(FetchRows(first=b"a", last=b"z", index=0), envelope))
     put({"b.placement.intake": Mock(take_turn=lambda *_: False), "b.now_ns": Mock(side_effect=[0, 0, 1 << 40])})
     with pytest.raises(Failure, match="another shard"):

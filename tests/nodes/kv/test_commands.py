@@ -115,7 +115,10 @@ def test_range_and_delete_take_the_same_keys_over_many_pages(
         ),
         (
             "load --for 1ms --reads 0.9 --swaps 0.2",
-            "--reads 0.9 and --swaps 0.2 add up to more than 1, but they are fractions of all requests",
+            (
+                "--reads 0.9 and --swaps 0.2 add up to more than 1; each is a fraction of all requests, "
+                "so their sum must be at most 1"
+            ),
         ),
     ],
 )

@@ -149,8 +149,14 @@ class Reporter(Actor):
         ({}, {"ballot": 2, "asked": 9}, "ab", NOT_REPLACED, 2),
         ({}, {}, "ab", "no leader answers; see: zactor paxos status", 0),
         ({}, {}, "c", "no leader answers; see: zactor paxos status", 0),
-        ({}, {"ballot": 2}, "bcd", "b goes on leading, since no other proposer answers: start one of c, d", 0),
-        ({}, {"ballot": 2}, "b", "b goes on leading, since no other proposer answers: the group has none", 0),
+        ({}, {"ballot": 2}, "bcd", "b remains the leader, since no other proposer answers: start one of c, d", 0),
+        (
+            {},
+            {"ballot": 2},
+            "b",
+            "b remains the leader, since no other proposer answers: the group has no other proposer",
+            0,
+        ),
     ],
 )
 def test_the_leader_of_the_highest_ballot_is_asked_to_resign_until_another_leads(

@@ -51,7 +51,7 @@ def paying(self, *cents, function=charge, **named):
 
 
 def test_a_refusal_says_what_the_history_did_what_the_code_does_and_the_ways_on():
-    keep = [r"if these runs .* self.step\(new_arguments\(charge\)", UPGRADE]
+    keep = [r"to let these runs .* self.step\(new_arguments\(charge\)", UPGRADE]
     for new, did, does, advice in [
         (lambda self: self.sleep(1), "did `charge`", "waits for `sleep` LINE", []),
         (lambda self: {}[1], "did `sleep`", "raises KeyError: 1 LINE", []),
