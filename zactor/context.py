@@ -137,8 +137,8 @@ class Later(Generic[A]):
     def fail(self, error: Failure) -> None:
         """Answer with an error, such as a `Refused`. The asker gets it as an exception.
 
-        If the message was sent with `tell`, nobody is waiting for the error. In that case, zactor only logs the error
-        if it is a `Refused`. For any other error, zactor reports the message as lost (a dead letter).
+        If the message was sent with `tell`, nobody is waiting for the error. zactor then writes a `Refused` to the
+        log, and does nothing else. For any other error, zactor reports the message as lost (a dead letter).
 
         Raises:
             ReplyDropped: This `Later` was answered before.

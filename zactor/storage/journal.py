@@ -282,8 +282,8 @@ class Journal:
         cancellation.
 
         Raises:
-            DiskFull: There is no space for the record, and the journal is unchanged. Later calls of `save` that are
-                already in progress raise this error too.
+            DiskFull: There is no space for the record, and the journal is unchanged. Other calls of `save` that are
+                waiting behind this call raise this error too.
             TooLarge: The payload has 16 MiB or more.
             TypeError: The payload is not `bytes`.
             ValueError: The payload is empty.

@@ -178,9 +178,9 @@ class Attempt:
         send it `start_of(...)`, `GetStatus` or `CancelRun`.
 
         In a simulation, or in a test with virtual time, a step can wait for an answer only if zactor gives it a thread.
-        To find such steps, zactor searches for the name `ask` in the step's function, and in the functions and classes
-        that this function refers to by name. So call `ask` from one of these places. The threads do not affect
-        determinism: the same seed gives the same result.
+        zactor does that if it finds the name `ask` in the step's function, or in a function or class that the step's
+        function names. So call `ask` from one of these places. The threads do not affect determinism: the same seed
+        gives the same result.
 
         Raises:
             Failure: As `Actor.ask` does.
