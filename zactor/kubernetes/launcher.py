@@ -136,7 +136,11 @@ class Switchboard:
         (self._home / PODS).mkdir(mode=0o700)
         address = addresses.join(given.address, HANDS_PORT)
         self._exchange = TunnelExchange(
-            address, given.keys.key, self._greet, self._part, lambda who: warn(f"{who} used the wrong key")
+            address,
+            given.keys.key,
+            self._greet,
+            self._part,
+            lambda who: warn(f"refused a connection from {who}, which did not use this topology's key"),
         )
 
     def _greet(self, tunnel: Tunnel, content: bytes) -> bytes:

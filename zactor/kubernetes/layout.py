@@ -65,8 +65,8 @@ def name_of(*parts: str) -> str:
     name = "-".join(parts).replace("_", "-").replace("/", "-").rstrip("-")
     if not name[:1].isalpha() or len(name) > NAME_LENGTH_MAX:
         raise UserError(
-            f"{name}: a name in Kubernetes must begin with a letter, and may have at most {NAME_LENGTH_MAX} "
-            "characters; rename the topology or the node"
+            f"cannot use the generated name '{name}': a name in Kubernetes must begin with a letter, and may have at "
+            f"most {NAME_LENGTH_MAX} characters; rename the topology or the node"
         )
     return name
 

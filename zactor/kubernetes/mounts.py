@@ -162,8 +162,9 @@ def _layers(
             found = [{each: process.environment[each] for each in names} for process in own] or [{}]
             if any(each != found[0] for each in found):
                 raise UserError(
-                    f"cannot export to Kubernetes: nodes.{name}.env_file gives the node's replicas different values; "
-                    "set env_file for each process instead"
+                    f"cannot export to Kubernetes: nodes.{name}.env_file gives the node's replicas different values, "
+                    "but the export supports only one set of values per node. Set env_file under `processes` instead, "
+                    "for each process"
                 )
             yield (group, name), entries, found[0]
 

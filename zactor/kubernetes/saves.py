@@ -70,7 +70,10 @@ def add_cron_job(
     service = launcher["metadata"]["name"]
     name = f"{service.removesuffix(LAUNCHER)}save"
     if len(name) > NAME_LENGTH_MAX:
-        raise UserError(f"{name} is too long: the name of a CronJob may have at most {NAME_LENGTH_MAX} characters")
+        raise UserError(
+            f"the name of the backup CronJob, '{name}', is too long: Kubernetes allows at most {NAME_LENGTH_MAX} "
+            "characters"
+        )
     pod = launcher["spec"]["template"]["spec"]
     (own,) = pod["containers"]
     own["env"].append({"name": TARGET, "value": schedule.url.replace("$", "$$")})

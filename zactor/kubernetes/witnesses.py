@@ -147,8 +147,8 @@ class WitnessedPods(Hosts):
         if not self._has_heard(witnesses):
             silent = ", ".join(pod for pod in witnesses if pod not in self._has_run)
             self._warn(
-                f"cannot check whether {process} has lost its volume, because {silent} did not answer; "
-                "the process starts anyway"
+                f"cannot check whether the process {process} has lost its volume, because the pods that would know "
+                f"({silent}) did not answer. The process starts anyway"
             )
         self._checked.add(process)
         return await super().known(process)

@@ -155,8 +155,8 @@ def check_moves(running: Topology, wanted: Topology, keeping: Collection[str]) -
     if moves:
         raise UserError(
             "a node cannot be moved to another host or folder, since its state would stay behind: "
-            f"{', '.join(moves.values())}; leave the node where it is, or bring {running.name} down and move the "
-            "node's state folder first"
+            f"{', '.join(moves.values())}. Leave the node where it is, or first stop the topology {running.name} and "
+            "move the node's state folder yourself"
         )
 
 

@@ -123,7 +123,8 @@ class Changing:
         asked = [name for name in sharded(held, self._run.topology) if node_name(name) not in helped]
         for name, because in (await self._asking.step_aside(asked, only_asks=True)).failed.items():
             raise UserError(
-                f"nothing was changed: {name} has to be restarted for this change, but cannot safely be stopped now\n  "
+                f"nothing was changed: the node {name} has to be restarted for this change, but cannot safely be "
+                "stopped now\n  "
                 f"{because.partition(': ')[2]}"
             )
 

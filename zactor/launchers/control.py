@@ -250,7 +250,9 @@ class Control:
 
     async def _reply(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> ControlDone | Refusal:
         if len(self._tasks) > CONNECTIONS_MAX:
-            return self._refuse(f"the launcher is busy: there are {CONNECTIONS_MAX} requests already; try again")
+            return self._refuse(
+                f"the launcher is busy: it has reached its limit of {CONNECTIONS_MAX} concurrent requests; try again"
+            )
         try:
             async with asyncio.timeout(REQUEST_S):
                 request = _decode_request(await reader.readuntil())
@@ -261,7 +263,7 @@ class Control:
         except (asyncio.IncompleteReadError, ConnectionError):
             return self._refuse("the connection ended before the whole request had arrived")
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as problem:
-            return self._refuse(f"this is not a valid request: {problem}")
+            return self._refuse(f"the launcher received an invalid request: {problem}")
         if isinstance(request, DownRequest):
             self._on_down()
             return ControlDone(RequestOutcome())
@@ -426,7 +428,10 @@ def ask_launcher(
         request = msgspec.structs.replace(request, timeout_s=REQUEST_TIMEOUT_S_MAX)
     line = encode_line(request)
     if len(line) > REQUEST_SIZE_MAX:
-        raise UserError(f"this topology is too large to be changed while it runs; bring {home.name} down and up")
+        raise UserError(
+            f"this topology is too large to be changed while it runs; stop {home.name} with `zactor down`, and start "
+            "it again with `zactor up`"
+        )
     with _connected(home) as connection:
         _check_awake(connection, home)
         connection.settimeout(GRACE_S + getattr(request, "timeout_s", 0.0))

@@ -64,9 +64,13 @@ def _connected(home: AgentHome) -> socket.socket:
         except OSError as problem:
             connection.close()
             if time.monotonic() > deadline_s:
-                raise UserError(f"the agent in {home.folder} does not accept connections: {problem}") from None
+                raise UserError(
+                    f"zactor's agent on the host (folder {home.folder}) does not accept connections: {problem}"
+                ) from None
         if agent is not None and (code := agent.poll()):
-            raise UserError(f"the agent in {home.folder} cannot start: {_last_words(home, code)}")
+            raise UserError(
+                f"zactor's agent on the host (folder {home.folder}) cannot start: {_last_words(home, code)}"
+            )
         if agent is None and home.running() is None:
             home.make()
             with open(home.folder / OUTPUT, "ab") as output:

@@ -86,9 +86,9 @@ class Launcher:
         if topology.hosts and not is_inline(topology):
             if home.is_rehearsal:
                 raise UserError(
-                    f"cannot start on the hosts of {home.name}: this state comes from a rehearsal (a test restore with "
-                    "`restore --rehearsal`), which must not use the real hosts; start the rehearsal from its topology "
-                    "file, which runs all nodes on this computer"
+                    f"cannot start the topology {home.name} on its hosts: its state comes from a rehearsal (a test "
+                    "restore with `restore --rehearsal`), and a rehearsal must not use the real hosts. Start the "
+                    "rehearsal from its topology file instead. All nodes then run on this computer"
                 )
             engine = self._hosts = Hosts(topology, home.folder.parent, self._on_hosts, self._warn)
         self._custodian = StateCustodian(home)

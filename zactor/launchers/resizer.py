@@ -87,7 +87,9 @@ class Resizer:
                 how = "refuses to remove" if verdict.word == "no" else "has not confirmed that it can remove"
                 force = up + "".join(f" --discard-state {name}" for name in going)
                 hint = f"to discard their state anyway, even if data is lost: {force}"
-                raise UserError(f"nothing was changed: {node} {how} {listing(going)}\n  {verdict.text}\n  {hint}")
+                raise UserError(
+                    f"nothing was changed: the node {node} {how} {listing(going)}\n  {verdict.text}\n  {hint}"
+                )
 
     async def let_go(self, resizes: Mapping[str, Resize]) -> RequestOutcome:
         """Have kinds remove or drain the leaving actors. After any failure, all leaving actors count as failed."""
@@ -125,7 +127,10 @@ class Resizer:
             verdict = await self.poll(name.partition("/")[0], StepAside(only_asks=only_asks), name)
             if verdict.word in ("no", "wait"):
                 command = command_name()
-                hint = f"or accept a pause: {command} stop {name}, and then {command} start {name} or {command} up"
+                hint = (
+                    f"or accept a pause in service by running `{command} stop {name}` and then `{command} start "
+                    f"{name}` (or `{command} up`)"
+                )
                 because = f"it runs as before: {verdict.text.removeprefix(f'{name}: ')}, {hint}"
                 return RequestOutcome(failed={name: because}, late=verdict.word == "wait")
         return RequestOutcome()

@@ -392,9 +392,9 @@ class Run(Processes):
             again = [name for name in ran if name not in self._held_back and name not in stopped.failed]
             await self._start(again, _deadline_s(timeout_s))
             idle = ", ".join(name for name in ran if name in self._held_back)
-            rest = f"{idle} stay stopped" if idle else "the nodes run as before"
+            rest = f"these nodes stay stopped: {idle}" if idle else "the nodes run as before"
             raise UserError(
-                f"{problem}\n  no state is lost, and {rest}; fix the problem above, and call `up` again"
+                f"{problem}\n  no state is lost, and {rest}. Fix the problem above, and run `zactor up` again"
             ) from None
         self._held_back.clear()
 

@@ -144,7 +144,7 @@ async def _serve(pipes: Pipes, host: NodeProcess, folder: str, loop: NodeLoop) -
     stopped = loop.create_task(pipes.stopped())
 
     def on_broken(error: BaseException) -> None:
-        host.fail(f"zactor itself failed: {error!r}")
+        host.fail(f"zactor itself failed with an internal error: {error!r}")
         signal.alarm(GRACE_S)
 
     loop.add_failure_handler(on_broken)

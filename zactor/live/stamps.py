@@ -114,15 +114,15 @@ def trouble_text(cause: str, where: object, found: int, expected: int) -> str:
         return f"is missing in {where}"
     if found >= expected:
         return f"in {where} was replaced by a copy while it was in use"
-    dated = f" of {moment(found)}" if found else ""
-    return f"in {where} is an older copy{dated}; it last ran {moment(expected)}"
+    dated = f" from {moment(found)}" if found else ""
+    return f"in {where} is an older copy{dated}, but the node last ran at {moment(expected)}"
 
 
 def hint_text(names: Sequence[str], cause: str, up: str = "zactor up") -> str:
     """Return the advice to the user for nodes whose state is `lost` or `older`, with the commands to run."""
     adopt, discard = (up + "".join(f" --{do}-state {name}" for name in names) for do in ("adopt", "discard"))
-    copy = f"; or go on with this copy: {adopt}" if cause == "older" else ""
-    return f"put the folder back, or restore a save{copy}; or start empty: {discard}"
+    copy = f" To continue with this copy, run `{adopt}`." if cause == "older" else ""
+    return f"put the right folder back, or restore a backup.{copy} To start with an empty state, run: {discard}"
 
 
 class Stamps:
@@ -187,13 +187,15 @@ class Stamps:
             return ""
         if not expected.repairs:
             text = trouble_text(cause, path, found, expected.stamp)
-            raise StateMissing(f"the state of {name} {text}; {expected.hint.format(name) or hint_text([name], cause)}")
+            raise StateMissing(
+                f"the state of the node {name} {text}; {expected.hint.format(name) or hint_text([name], cause)}"
+            )
         return cause
 
     def _check_listed(self, name: str, expected: Expected) -> None:
         if not durable_states().is_listed(self._state, expected.folder, name):
             where = self._state / expected.folder
-            raise StateMissing(f"the state of {name} is missing in {where}; {hint_text([name], 'lost')}")
+            raise StateMissing(f"the state of the node {name} is missing in {where}; {hint_text([name], 'lost')}")
 
     def hold(self, folder: str, setback: str = "") -> None:
         """Stamp a state folder at its first use, report the stamp, and watch the folder until `release`.

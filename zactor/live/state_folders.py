@@ -95,7 +95,9 @@ def check_sharding(state: Path, instance: Instance) -> None:
         return
     for stored in _stored_kinds(state, instance):
         if because := misfit(instance.node, stored, instance):
-            raise UserError(f"{because}; or discard the stored state: zactor up --discard-state {instance.node}")
+            raise UserError(
+                f"{because}. To discard the stored state instead, run: zactor up --discard-state {instance.node}"
+            )
 
 
 def _stored_kinds(state: Path, instance: Instance) -> Iterator[str]:

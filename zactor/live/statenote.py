@@ -38,7 +38,10 @@ def check_note(folder: Path, node: str, kind: str, cluster: str) -> None:
     if note is not None and not ((note.node, note.cluster) == (node, cluster) and is_same_kind(note.kind, kind)):
         owner = f"{note.node} ({note.kind})" + (" of another topology" if note.cluster != cluster else "")
         hint = "move it away" + ("" if kind == DURABLE else f", or remove it with: zactor up --discard-state {node}")
-        raise UserError(f"{folder / STATE_NOTE}: the state belongs to {owner}; {hint}")
+        raise UserError(
+            f"cannot use a state folder: according to {folder / STATE_NOTE}, the state belongs to the node {owner}; "
+            f"{hint}"
+        )
 
 
 MOVING = "@moving"

@@ -60,7 +60,7 @@ def run_setup(assignment: Assignment) -> None:
         return
     function = registry.load(name, Path(folder))
     if not callable(function) or inspect.iscoroutinefunction(function):
-        raise UserError(f"setup: {name} must be a plain function (not `async def`) without parameters")
+        raise UserError(f"the setup function {name} must be a plain function (not `async def`) without parameters")
     try:
         function()
     except (Exception, SystemExit) as error:
@@ -145,10 +145,10 @@ def _exporter(topology: str, name: str) -> Any:
     if name == "otlp_proto_http":
         require_libraries(f"{topology} asks for spans, and so", "otel")
     command = f"{installer(sys.executable)} opentelemetry-exporter-{name.replace('_', '-')}"
-    known = f"{EXPORTERS} may name {', '.join(sorted(installed.names))}"
+    known = f"The installed choices for {EXPORTERS} are {', '.join(sorted(installed.names))}"
     raise UserError(
-        f"no exporter {name!r} for spans is installed; {known}"
-        + ("" if " " in name else f"; to install it, run: {command}")
+        f"no exporter {name!r} for spans is installed. {known}"
+        + ("" if " " in name else f". To install the missing exporter, run: {command}")
     )
 
 

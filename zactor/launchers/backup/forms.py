@@ -117,12 +117,12 @@ def check_kinds(head: SaveHead, state: Path, wanted: Topology) -> None:
         is_same = is_same_kind(stored_name(was), stored_name(instance.kind))
         if is_same or (instance.sharding and _may_take(instance, was)):
             continue
-        text = f"{name} is of the kind {instance.kind} in {wanted.file}, and was {was} when it was saved"
+        text = f"the node {name} has `kind: {instance.kind}` in {wanted.file}, but had `kind: {was}` when it was saved"
         if name in homes:
             try:
                 stored = durable_states().stored_class(state, name)
             except Corrupt as problem:
-                raise UserError(f"{problem}: the backup is damaged") from None
+                raise UserError(f"the backup is damaged. Reading it failed with: {problem}") from None
             if stored is not None:
                 stored_class, version = stored
                 if not _can_take(instance, stored_class, version):

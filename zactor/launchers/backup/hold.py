@@ -82,7 +82,10 @@ def check_not_held(home: Home, run: str, running: Topology, names: Collection[st
     if not held or not is_held(home):
         return
     if msgspec.json.decode((home.run_folder(run) / "book.json").read_bytes(), type=_BookHold).is_on_hold:
-        raise Refused(f"nothing was changed: {', '.join(held)} cannot start, since {ON_HOLD}")
+        raise Refused(
+            f"nothing was changed: cannot start {', '.join(held)} while the topology is on hold (paused so that you "
+            "can inspect its state). See `zactor hold list`"
+        )
 
 
 def stays_stopped(instance: Instance) -> bool:

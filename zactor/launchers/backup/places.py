@@ -331,8 +331,12 @@ def check_packages(url: str) -> None:
         except ImportError as problem:
             if package := _PACKAGES.get(protocol):
                 install = f"{installer(sys.executable)} {package}"
-                raise UserError(f"{masked(url)} needs {package}, which cannot be imported: {install}") from None
-            raise UserError(f"{masked(url)} needs a package that cannot be imported: {problem}") from None
+                raise UserError(
+                    f"{masked(url)} needs the package {package}, which cannot be imported. Install it with: {install}"
+                ) from None
+            raise UserError(
+                f"{masked(url)} needs a package that cannot be imported. The fsspec library reports: {problem}"
+            ) from None
         except ValueError:
             if f"{protocol}://" in url:
                 raise UserError(

@@ -135,11 +135,16 @@ def unpack(source: IO[bytes], name: str, folder: Path) -> Path:
 
 def _unpack_member(member: tarfile.TarInfo, pieces: Iterator[bytes], name: str, folder: Path) -> None:
     if leads_outside(member.name):
-        raise UserError(f"{name} is refused: its path {member.name!r} points outside the backup")
+        raise UserError(
+            f"cannot use the archive {name}: it contains the path {member.name!r}, which points outside the backup"
+        )
     if member.isdir():
         return
     if not member.isfile() or member.issparse():
-        raise UserError(f"{name} is refused: {member.name!r} is not a regular file (links are not allowed in a backup)")
+        raise UserError(
+            f"cannot use the archive {name}: its entry {member.name!r} is not a regular file (links are not allowed in "
+            "a backup)"
+        )
     try:
         write_new(folder / member.name, pieces)
     except (FileExistsError, NotADirectoryError, IsADirectoryError):

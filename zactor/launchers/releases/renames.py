@@ -60,7 +60,7 @@ def renamed_again(
                 free.remove(holder)
                 nodes[name] = replace(node, was=holder)
             elif holder:
-                warn(f"{name} starts empty: its state was moved to {holder} when the node was renamed")
+                warn(f"the node {name} starts empty: an earlier rename moved its state to the node {holder}")
     return replace(topology, nodes=nodes)
 
 

@@ -66,8 +66,8 @@ class RunningCode:
             self._store.end_consents(inline)
         except OSError as problem:
             self._warn(
-                "an earlier `--drop-field` allowed zactor to delete a stored field, and zactor could not cancel this "
-                f"permission. A later start may delete that field again: {problem}"
+                "could not revoke the permission that an earlier `--drop-field` gave to delete a stored field "
+                f"({problem}). A later start may therefore delete that field again without asking"
             )
 
     def _without_failures(self, topology: Topology) -> Topology | None:

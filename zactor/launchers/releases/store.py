@@ -309,7 +309,10 @@ class ReleaseStore:
         while not lock.acquire():  # each try waits for a moment
             other = lock.read().decode(errors="replace").strip() or "another command"
             if time.monotonic() > deadline_s:
-                raise Late(f"nothing was changed: {other} is still changing {self._home.name}; try again")
+                raise Late(
+                    f"nothing was changed: {other} is still changing {self._home.name}; try again when that command "
+                    "has finished"
+                )
             if not has_said:
                 self._warn(f"waiting for {other}, which is changing {self._home.name}")
                 has_said = True

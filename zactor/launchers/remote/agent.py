@@ -413,7 +413,7 @@ def _check_fixed(fixed: Mapping[str, str]) -> None:
         if not os.path.isfile(name) or checksum(Path(name).read_bytes()) != wanted:
             found = "a different version of" if os.path.isfile(name) else "no"
             raise UserError(
-                "the process cannot start, because it needs the same file on its host as on the launcher's computer, "
-                f"but the host has {found} {name}; use a path relative to the topology file, so that zactor copies the "
+                f"the process cannot start, because its host has {found} {name}. The host needs the same file at this "
+                "path as the launcher's computer. Use a path relative to the topology file, so that zactor copies the "
                 "file to the host"
             )

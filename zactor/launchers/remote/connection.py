@@ -188,7 +188,8 @@ class Stream:
             return _decode_welcome(line)
         except msgspec.MsgspecError:
             raise UserError(
-                f"the host's reply did not come from zactor's agent: {line[:200].decode(errors='replace')!r}"
+                "expected a reply from zactor's agent on the host, but received other output: "
+                f"{line[:200].decode(errors='replace')!r}"
             ) from None
 
     async def _skip_shell(self) -> None:
@@ -462,7 +463,9 @@ class AgentConnection:
                             self._stream = None
             except (Garbled, msgspec.MsgspecError) as problem:
                 self._must_renew = True
-                self._note(f"its session was garbled, and begins again: {problem}")
+                self._note(
+                    f"the session with the host's agent was garbled, so zactor starts a new one. Cause: {problem}"
+                )
             except UserError as problem:
                 pause_s = tries.failed(problem) if isinstance(problem, NoAnswer) else None
                 # A busy sshd may turn away the first login. That does not make the host away.

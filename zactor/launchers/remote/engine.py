@@ -129,7 +129,10 @@ def check_apart(found: HostSurvey) -> None:
     for name, met in found.met.items():
         other = first.setdefault(met.hand, name)
         if other != name:
-            hint = "give each host a folder of its own, or set `ssh` for a host that is another computer"
+            hint = (
+                "give each host a folder of its own, or, if they are meant to be different computers, set `ssh` for "
+                "each remote host"
+            )
             raise UserError(f"hosts {other} and {name} share one folder on the same computer; {hint}")
 
 
@@ -151,12 +154,16 @@ def check_unswapped(topology: Topology, found: HostSurvey, with_state: Collectio
             host = topology.hosts[name]
             file = f"{host.folder or '~/.zactor'}/{topology.name}/{HOST_FILE}"
             raise UserError(
-                f"host {name}: {_swapped(host, met.host)}; if that computer really is host {name}, remove {file} there"
+                f"host {name}: {_swapped(host, met.host)}. If the computer at that address really is host {name}, "
+                f"remove the file {file} on it"
             )
 
 
 def _swapped(host: Host, owner: str) -> str:
-    return f"{host.address} leads to host {owner} now; write the new addresses into the topology file, and run `up`"
+    return (
+        f"the address {host.address} now belongs to host {owner}. Write the new addresses into the topology file, and "
+        "run `zactor up`"
+    )
 
 
 class HostLost(Exception):
@@ -490,7 +497,7 @@ class Hosts(Engine):
                 f"host {host} has zactor {met.zactor}, which does not support `listen`; install a later version there"
             )
         if assignment.is_on_hold and not met.can_hold:
-            lacks = "cannot hold its nodes"
+            lacks = "cannot keep nodes paused while the topology is on hold (see `zactor hold`)"
             raise UserError(f"host {host} has zactor {met.zactor}, which {lacks}; install {VERSION} there")
         placed = replace(
             assignment,
@@ -510,7 +517,10 @@ class Hosts(Engine):
         try:
             sources, _, place = self._sources_for(name, instances, code)
         except UserError as problem:
-            self._warn(f"cannot send other code to {name}, so it keeps its current code: {problem}")
+            self._warn(
+                f"the process {name} keeps its current code, because the new code cannot be sent to it. Cause: "
+                f"{problem}"
+            )
             return
         self.say(connection, _with_sources(AgentCommand(name, command=Command(code=place)), sources, connection))
 
@@ -554,7 +564,7 @@ class Hosts(Engine):
             if port is None:
                 raise OSError(
                     f"host {host} has no more ports: each process needs two, so the range {ports[0]}..{ports[1]} is "
-                    f"enough for only {len(taken)} processes"
+                    f"enough for only {len(taken)} processes. Widen the host's `ports` range"
                 )
             self._ports[process] = port
         return self._ports[process]

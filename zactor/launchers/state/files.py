@@ -160,7 +160,10 @@ class StateFiles:
             case StateJob(do="receive", note=StateNote() as note) if files is not None:
                 return StateJobResult(written=self.receive(note, files))
             case _:
-                raise UserError(f"unknown or incomplete operation on state files: {job.do}")
+                raise UserError(
+                    f"cannot run the operation '{job.do}' on state files: this zactor does not know the operation, or "
+                    "the request lacks an argument"
+                )
         return StateJobResult()
 
     def survey(self) -> StateSurvey:
@@ -206,7 +209,7 @@ class StateFiles:
         """Turn the state of a durable actor into its first copy. After an interruption, all steps are done again."""
         if name not in homes_in(self._state):
             if not has_content(self._state / note.node):
-                raise UserError(f"the state of {name} is missing in {self._state / DURABLE}")
+                raise UserError(f"the state of the node {name} is missing in {self._state / DURABLE}")
             return
         part = self._state / ARRIVING
         _remove(part)
@@ -235,7 +238,7 @@ class StateFiles:
             homes = homes_in(self._state)
             for name in job.names:
                 if name not in homes:
-                    raise UserError(f"the state of {name} is missing in {self._state / DURABLE}")
+                    raise UserError(f"the state of the node {name} is missing in {self._state / DURABLE}")
             content = durable_states().export(self._state, job.names)
             yield DURABLE, (content[at : at + PIECE_SIZE] for at in range(0, len(content), PIECE_SIZE))
             return

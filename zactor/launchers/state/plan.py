@@ -374,7 +374,7 @@ class _Planner:
         if not names:
             return
         formers = [self._old(name) for name in names]
-        lines = [f"the state of {self._old(name)} {self._troubles[name].text}" for name in names]
+        lines = [f"the state of the node {self._old(name)} {self._troubles[name].text}" for name in names]
         more = [f"and so on, for {len(names)} nodes"] if len(names) > NAMES_MAX else []
         hint = hint_text(self._shortest(formers), cause, self._wish.up)
         self._problems.append("\n  ".join([*lines[:NAMES_MAX], *more, hint]))

@@ -38,7 +38,8 @@ class KeyPair(NamedTuple):
         """Return the pair for a secret key. Raises `UserError` for an invalid key, without showing the key."""
         if not zmq.has("curve"):
             raise UserError(
-                "libzmq was built without CURVE here, so it cannot encrypt: `zactor doctor` says how to fix it"
+                "cannot encrypt connections: the libzmq on this computer was built without CURVE. Run `zactor doctor` "
+                "to see how to fix this"
             )
         try:
             return cls(zmq.curve_public(secret.encode("ascii")), secret.encode("ascii"))

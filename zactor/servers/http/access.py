@@ -113,7 +113,9 @@ def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
             context.load_cert_chain(chain, key, password="")
     except OSError as problem:
         hint = "expected a certificate and its private key in PEM, without a password"
-        raise UserError(f"{certificate}, {private_key}: {problem.strerror}; {hint}") from None
+        raise UserError(
+            f"cannot load the certificate {certificate} with the key {private_key} ({problem.strerror}); {hint}"
+        ) from None
     return context
 
 

@@ -462,7 +462,7 @@ class HttpConnection(HttpToolsProtocol):
         if self._head_bytes() > HEAD_BYTES_MAX:
             raise long_head(self.url)
         if len(self.pipeline) >= PIPELINE_MAX:
-            raise busy(f"at most {PIPELINE_MAX} requests may wait on one connection")
+            raise busy(f"this connection has reached the limit of {PIPELINE_MAX} pipelined requests")
         check_head(version, self.headers)
         if self.url[:1] != b"/" and self.parser.get_method() != b"CONNECT":
             self.url, self.headers = in_origin_form(self.url, self.headers)
