@@ -51,8 +51,8 @@ def _by_routes(kind: type[Actor], messages: dict[str, type[Message[Any]]]) -> di
         if name != route and message.wire.startswith("zactor."):  # a user's message has that name
             continue
         if route in routes:
-            choice = f"at a gateway, the name {route} means {message.wire}, not {routes[route].wire}"
-            warn_user(f"{kind.__name__} has two messages with the same name: {choice}; rename one class")
+            choice = f"A gateway will use {message.wire} for that name, and not {routes[route].wire}"
+            warn_user(f"{kind.__name__} handles two message classes named {route}. {choice}. Rename one of them")
         routes[route] = message
     return routes
 

@@ -115,7 +115,7 @@ class RecordedInputs(deque[Any]):
         if wait is None:
             name = format_id(number) if number >> 42 else str(number)
             raise Differs(
-                f"the result of {name}",
+                f"the result of the request or call {name}",
                 "the actor receives the result of this request or call",
                 "the actor is not waiting for that result",
             )
@@ -130,15 +130,16 @@ def check_given(name: str, kind: type[Actor], given: dict[str, Any]) -> None:
     about = describe(kind)
     needed = {key for key, setting in about.settings.items() if setting.default is msgspec.UNSET}
     needed |= {key for key, link in about.links.items() if not (link.many or link.optional)}
-    fix = f"replay {name} with the recorded code"
-    if gone := ", ".join(sorted(given.keys() - about.settings.keys() - about.links.keys())):
+    fix = f"Replay {name} with the code that made the recording"
+    if gone := ", ".join(map(repr, sorted(given.keys() - about.settings.keys() - about.links.keys()))):
         raise UserError(
-            f"the class has changed since the recording: {kind.__name__} has no setting or link {gone} any more; {fix}"
+            f"the class {kind.__name__} has changed since the recording: it has no setting or link {gone} any more. "
+            f"{fix}"
         )
-    if missing := ", ".join(sorted(needed - given.keys())):
+    if missing := ", ".join(map(repr, sorted(needed - given.keys()))):
         raise UserError(
-            f"the class has a new setting or link since the recording was made: {kind.__name__} needs {missing}, "
-            f"which the recording does not have; {fix}"
+            f"the class {kind.__name__} has changed since the recording: it now needs the setting or link {missing}, "
+            f"which the recording does not have. {fix}"
         )
 
 

@@ -155,7 +155,7 @@ class _ActorView:
     def __getattr__(self, name: str) -> Any:
         snapshot = value_at(self.__snapshot, (name,))
         if type(snapshot) is HandleMark and snapshot.because:
-            raise ValueError(f"changes of {name} cannot be tracked: {snapshot.because}")
+            raise ValueError(f"changes of the attribute {name} cannot be tracked, since {snapshot.because}")
         if snapshot is not MISSING:
             return vars(self).setdefault(name, self.__restorer.restored(snapshot))
         member: Any = inspect.getattr_static(self.__kind, name, MISSING)

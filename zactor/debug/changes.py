@@ -256,9 +256,7 @@ class ChangeFinder:
         kind = type(live)
         if kind in (list, dict, set, Table):
             if len(live) > self._values_left:
-                raise _NotFollowed(
-                    f"the attribute is too large to track: it has more than {VALUES_MAX:,} values in total"
-                )
+                raise _NotFollowed(f"the attribute holds more values in total than the limit of {VALUES_MAX:,}")
             self._values_left -= len(live)
             if kind is Table:
                 return _as_object(live, {ITEMS: dict(fields_of(live)[ITEMS])})

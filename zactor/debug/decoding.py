@@ -63,11 +63,11 @@ class InputDecoder:
             mark = MARK + fed.mark if fed.mark else mark  # a letter has the mark of its sender's version
             # A shipped message that has grown by a field with a default names the marks that it had before.
             if mark and mark not in (own.mark, *getattr(handler.message, "_former_mark", "").split()):
-                recorded = f"{fed.wire} {format_id(fed.id)} as {Layout(mark, text)}"
+                recorded = f"{fed.wire} {format_id(fed.id)}, defined as {Layout(mark, text)}"
                 raise Differs(
                     "an input",
                     recorded,
-                    f"{own} in the present code, so the message's class has changed; replay with the recorded code",
+                    f"the message's class has changed, and is now {own}; replay with the code that made the recording",
                 )
             return read_for(handler, fed.body, blobs)
         except Exception as problem:
@@ -95,8 +95,8 @@ class InputDecoder:
             if wait.id not in self._story.replies:
                 raise Differs(
                     f"the answer to {format_id(wait.id)}",
-                    "an answer",
-                    "the answer is missing, since its content was not recorded",
+                    "an answer arrived, but its content was not recorded",
+                    "the actor cannot be given that answer",
                 )
             letter, mark, blobs = self._story.replies[wait.id]
             body = bytes(letter.body)
@@ -122,7 +122,7 @@ class InputDecoder:
         try:
             return thaw(value)
         except NotRecordable as problem:
-            self.unkept = self.unkept or f"the result of a call cannot be made again: {problem}"
+            self.unkept = self.unkept or f"the recorded result of a call cannot be restored ({problem})"
             raise Differs(
                 "an input", "the result of a call", "that result cannot be rebuilt from the recording"
             ) from None

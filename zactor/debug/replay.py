@@ -100,13 +100,13 @@ class Replay(IdleTap):
             about = {}
         if not story.seen:
             raise NothingRecorded(f"{recording.name}: this recording has no data about {name}")
-        self._unread = "" if story.given or story.start else "the actor's start"
+        self._unread = "" if story.given or story.start else "the record of how the actor was started"
         """The part without which no turn can run, or "". It is set only for a damaged recording; others are refused."""
         if story.overwritten or (self._unread and not story.damaged):
-            hint = "give its class a `checkpoint` method that returns plain values, or set `record: full`"
+            hint = "give the actor's class a `checkpoint` method that returns plain values, or set `record: full`"
             raise UserError(
                 f"{recording.name}: cannot replay {name}: the start of its recording was overwritten, and there is no "
-                f"checkpoint to start from; {hint}"
+                f"checkpoint to start from. To be able to replay future runs, {hint}"
             )
         self._stop_at = stop_at
         """The id of the message at whose handler the replay stops. With 0, a debugger stops at the first message."""
@@ -170,8 +170,8 @@ class Replay(IdleTap):
         if isinstance(given, LostValue):
             name = self._story.name
             raise UserError(
-                f"cannot replay {name} alone: it was spawned with a value that cannot be recorded ({given.because}); "
-                "replay its parent instead"
+                f"cannot replay the child actor {name} alone; replay its parent instead. The child was spawned with "
+                f"a value that is missing from the recording ({given.because})"
             )
         try:
             values: dict[str, Any] = thaw(given)
@@ -406,7 +406,7 @@ class Replay(IdleTap):
         if cell.mailbox:
             self._surroundings.end_if_cut()
             left = len(cell.mailbox)
-            text = f"{len(turn.mail)} messages handled in this turn"
+            text = f"{len(turn.mail)} messages handled in this batch"
             raise Differs(
                 "the number of handled messages",
                 text,
@@ -423,14 +423,13 @@ class Replay(IdleTap):
             values = list(own._replace(wire=wire, body=body))
         for value in values:
             if isinstance(value, LostValue):
+                lost = "the result of a request or call" if what == "settle" else f"the value of a {what}"
                 if self._has_reached_damage():
-                    raise self._damaged_input(f"a {what} is missing from the recording: {value.because}")
+                    raise self._damaged_input(f"{lost} is missing from the recording ({value.because})")
                 if cell.durable is not None and cell.state == "starting":
                     limits = "`record: ring` keeps 1 MiB, and `record: full` 8 MiB"
                     self._decoder.unkept = f"its state was not kept, since it is {value.because}; {limits}"
-                self._decoder.unkept = (
-                    self._decoder.unkept or f"the value of a {what} could not be recorded: {value.because}"
-                )
+                self._decoder.unkept = self._decoder.unkept or f"{lost} could not be recorded ({value.because})"
                 # A replay can go on without the result of a call: a stand-in raises only if the handler uses it.
                 if what != "settle" or named(ResultRow, values).how != "value":
                     raise Differs("an input", what, "the value of that input is missing from the recording")
@@ -482,7 +481,7 @@ class Replay(IdleTap):
             if self._has_reached_damage():
                 raise self._damaged_input("a message is missing from the recording")
             self._decoder.unkept = (
-                self._decoder.unkept or f"a message is missing from the recording: {fed.body.because}"
+                self._decoder.unkept or f"the content of a message could not be recorded ({fed.body.because})"
             )
             raise Differs("an input", "a message", "the content of that message is missing from the recording")
         return self._decoder.message(self._cell, fed)

@@ -36,7 +36,8 @@ class RequestMessages:
             root = traces.root_of(number)
         if not root:
             raise UserError(
-                f"--trace {self._id}: there is no such message in {folder.name}; `logs --json` and `trace` show ids"
+                f"--trace {self._id}: there is no such message in the run {folder.name}. To find the id of a message, "
+                "use `zactor logs --json` or `zactor trace`"
             )
         self.root = format_id(root)
         self._causes: set[str] = set()

@@ -140,9 +140,10 @@ class RunFolder:
             rows = messages.find(parse_id(message))
             if not rows:
                 hint = (
-                    "neither its sender nor its receiver was recorded, or it was overwritten; `record: full` keeps all"
+                    "Either its sender and its receiver were not recorded, or newer messages have overwritten it. "
+                    "Set `record: full` to keep all messages"
                 )
-                raise UserError(f"there is no message {message} in {self.folder.name}: {hint}")
+                raise UserError(f"there is no message {message} in the run {self.folder.name}. {hint}")
             return rows
         kinds = {each: messages.names[each] for each in np.unique(messages.kind).tolist()}
         wanted = [each for each, kind in kinds.items() if message in (wire_of(kind), short_name(kind))]

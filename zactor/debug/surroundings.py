@@ -63,9 +63,7 @@ class RecordedSurroundings:
         entries = self._answers.get(tag)
         if not entries:
             self.end_if_cut()
-            raise Differs(
-                f"a call by the actor: {tag}", "the actor makes no such call here", "the actor makes this call"
-            )
+            raise Differs(f"the actor's `{tag}` call", "the actor makes no such call here", "the actor makes this call")
         return entries.popleft()
 
     def end_if_cut(self) -> None:

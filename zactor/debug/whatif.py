@@ -184,15 +184,17 @@ class WhatIf(Replay):
     def _feed(self, turn: Turn, inputs: list[TurnInput]) -> None:
         cell = self._cell
         if self.changed and cell.actor is None:  # a failure that the recorded run did not have
-            raise Differs("the next input", "the actor handles it", "the actor has failed")
+            raise Differs(
+                "the next input", "the actor handles this input", "the actor has already failed, so it cannot handle it"
+            )
         super()._feed(turn, inputs)
 
     def _result_of(self, wait: Wait, row: ResultRow) -> tuple[Any, BaseException | None]:
         if wait.id in self._comparison.unanswerable:
             raise Differs(
                 f"the answer to {format_id(wait.id)}",
-                "the actor sent a different request",
-                "the recording has no answer to this request",
+                "an answer to the request as it was originally sent",
+                "the actor sends a different request, to which the recording has no answer",
             )
         return super()._result_of(wait, row)
 

@@ -69,7 +69,10 @@ def call_method(name: str, method: Callable[[Any], object], value: object) -> No
     except roles.BUGS as error:
         raise UserError(f"the invariant {name} failed: {roles.described(error)}") from error
     if result is not None and isinstance(result, Coroutine | Generator | AsyncGenerator):
-        raise UserError(f"a method of the invariant {name} returned {roles.discard(result)}; expected None")
+        raise UserError(
+            f"a method of the invariant {name} returned {roles.discard(result)}. "
+            "The method must do its work without `async` or `yield`, and return None"
+        )
 
 
 def invariant_named(name: str, base: Path | None) -> Invariant:

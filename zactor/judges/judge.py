@@ -147,7 +147,7 @@ def _verdict_of(judge: Any, name: str, operations: Sequence[Operation]) -> Verdi
     if verdict is None and roles.may_return_none(judge):
         return Verdict("ok", f"{name} found nothing wrong with {len(operations)} operations")
     if not isinstance(verdict, Verdict):
-        hint = "; if None means ok, annotate it with `-> Verdict | None`" if verdict is None else ""
+        hint = ". If None means ok, annotate the judge with `-> Verdict | None`" if verdict is None else ""
         raise UserError(f"the judge {name} returned {roles.discard(verdict)}; expected a Verdict{hint}")
     if verdict.word not in get_args(Word):
         expected = ", ".join(map(repr, get_args(Word)))
@@ -184,12 +184,16 @@ def _checked_model(found: Any, name: str) -> Model:
     model: Model = roles.made(found, f"the model {name!r}")
     missing = [part for part in ("reads", "writes", "initial", "step", "partition") if not hasattr(model, part)]
     if missing:
-        raise UserError(f"{name!r} is not a model: it has no {' and no '.join(missing)} (see zactor/judges/models.py)")
+        raise UserError(
+            f"{name!r} is not a model, because it lacks these attributes or methods: {', '.join(missing)} "
+            "(see zactor/judges/models.py)"
+        )
     for method in ("step", "partition", "states", "shown"):
         roles.check_plain(getattr(model, method, None), f"`{method}` of the model {name!r}")
     for part in ("reads", "writes"):
         if not isinstance(functions := getattr(model, part), AbstractSet):
             raise UserError(
-                f"`{part}` of the model {name!r} is {roles.discard(functions)}; expected a set of names of operations"
+                f"the attribute `{part}` of the model {name!r} is {roles.discard(functions)}; "
+                "expected a set of operation names"
             )
     return model

@@ -89,7 +89,8 @@ def judge_order(
             known = ", ".join(sorted(model.reads | model.writes))
             found = f"operation {operation.id} is '{operation.call}'"
             raise UserError(
-                f"{type(model).__name__} supports only {known}, but {found}; is this the right model for the history?"
+                f"the model {type(model).__name__} supports only the operations {known}, but {found}. "
+                "Is this the right model for the history?"
             )
     _check_results(model, operations)
     steps_max = steps_max or max(STEPS_MAX, STEPS_EACH * len(operations))

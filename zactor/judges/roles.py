@@ -59,11 +59,11 @@ def check_plain(function: Any, what: str) -> None:
     for each in (function, _body_of(function)):
         if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
             raise UserError(
-                f"{what} is async, but zactor calls it without `await`: {_place(each)}write `def` instead of `async "
-                "def`"
+                f"{_place(each)}{what} is async, but zactor calls it without `await`; "
+                "write `def` instead of `async def`"
             )
         if inspect.isgeneratorfunction(each):
-            raise UserError(f"{what} is a generator, so its body would never run: {_place(each)}remove `yield`")
+            raise UserError(f"{_place(each)}{what} is a generator, so its body would never run; remove `yield`")
 
 
 def declared_role(function: Any, name: str) -> Role | None:

@@ -468,7 +468,7 @@ def blame(error: Exception, call: Call, state: Any = _NOTHING) -> UserError:
         return error
     when = "" if state is _NOTHING else f" in state {state!r}"
     what = f"{registry.place_of(error)}{type(error).__name__}: {error}"
-    return UserError(f"the model failed at '{call}'{when}: {what}; is this the right model for the history?")
+    return UserError(f"the model failed at '{call}'{when}: {what}. Is this the right model for the history?")
 
 
 class Turns(NamedTuple):

@@ -46,7 +46,8 @@ def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str])
         if operation.call.function not in _READS | _WRITES:
             known = ", ".join(sorted(_READS | _WRITES))
             raise UserError(
-                f"the session checker supports only {known}, but operation {operation.id} is '{operation.call}'"
+                f"the session checker supports only the operations {known}, "
+                f"but operation {operation.id} is '{operation.call}'"
             )
         if operation.call.function in ("write", "put") and not operation.call.arguments:
             raise UserError(

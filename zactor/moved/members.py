@@ -158,7 +158,7 @@ class _FormerProperty:
         if holder is None:
             return self
         if self._name not in vars(holder):
-            raise AttributeError(f"{type(holder).__name__} has no {self._name} until it has started")
+            raise AttributeError(f"{type(holder).__name__} has no attribute `{self._name}` until the actor has started")
         return vars(holder)[self._name]
 
     def store(self, holder: object, value: object) -> None:

@@ -76,4 +76,4 @@ if __name__ == "__main__":
         try:
             print(*(build(name=name) for name in NAMES), sep="\n")
         except OSError as problem:
-            sys.exit(f"the C code was not compiled, and Python does its work: {problem}")
+            sys.exit(f"the C code was not compiled, so zactor will use slower Python code instead. Cause: {problem}")

@@ -470,7 +470,9 @@ def _read(path: Path, content: bytes, starts: list[_Start], *, head_only: bool) 
         if head_only and reader.has_head():
             break
     if not recording.records:
-        raise UserError(f"{path}: nothing in it can be read: {'; '.join(recording.damage) or 'it is empty'}")
+        raise UserError(
+            f"{path}: nothing in this recording can be read ({'; '.join(recording.damage) or 'it is empty'})"
+        )
     found = recording.head[HEAD_FORMAT]
     if found != FORMAT and not any(place.first == 0 for place in recording.doubtful):
         raise _other_format(path, found, version_of(recording.head))

@@ -54,9 +54,9 @@ def find_class(module: str, name: str) -> Any:
         for part in name.partition("[")[0].split("."):  # pydantic names a generic model `Page[Item]`
             found = getattr(found, part)
     except (ImportError, AttributeError, KeyError):
-        raise NotRecordable(f"there is no {name} in {module} any more") from None
+        raise NotRecordable(f"there is no class {name} in the module {module} any more") from None
     if not isinstance(found, type):
-        raise NotRecordable(f"{name} in {module} is not a class")
+        raise NotRecordable(f"the name {name} in the module {module} no longer refers to a class")
     return found
 
 
@@ -96,7 +96,7 @@ def error_of(kind: Any, values: list[Any], text: str, attributes: dict[str, Any]
     try:  # the text depends on a value that was not recorded
         return _made(type(kind.__name__, (kind,), {"__str__": lambda _self: text}), values, attributes)
     except Exception as problem:
-        raise NotRecordable(f"a {kind.__name__} cannot be rebuilt from the recording: {problem}") from None
+        raise NotRecordable(f"the exception {kind.__name__} cannot be rebuilt from the recording: {problem}") from None
 
 
 def _made(kind: Any, values: list[Any], attributes: dict[str, Any]) -> BaseException:

@@ -145,8 +145,8 @@ class SimOperator:
     def _check_patience(self, begun_ns: int, text: str) -> None:
         if self.sim.now_ns > begun_ns + SHAKEN_NS + self._patience_ns:
             raise Stuck(
-                "the simulated operator is still waiting, although no fault was injected for "
-                f"{self._patience_ns // SECOND_NS} s: {text}"
+                "the simulated operator (a script that administers the system during the run) is stuck, although no "
+                f"fault was injected for {self._patience_ns // SECOND_NS} s. It is waiting because of this: {text}"
             )
         if self.sim.now_ns > begun_ns + SHAKEN_NS:
             self.nemesis.calm()

@@ -180,8 +180,8 @@ def as_drawn(topology: Topology, replicas: Mapping[str, int], sharding: Mapping[
 def trial_of(topology: Topology) -> Trial:
     """Return the `sim` part of a topology. Raises `UserError` if it has none."""
     if topology.sim is None and topology.file.endswith(".py"):
-        hint = "give it exactly one subclass of zactor.Workload, whose `run` calls your actors: zactor help simulation"
-        raise UserError(f"{topology.file}: there is nothing to run: {hint}")
+        hint = "Define exactly one subclass of zactor.Workload in this file, with a `run` method that calls your actors"
+        raise UserError(f"{topology.file}: there is nothing to run. {hint}. See `zactor help simulation`")
     if topology.sim is None:
         raise UserError(
             f"{topology.file}: there is nothing to run: add sim: {{workload: KIND, judges: [NAME]}} to the file"
@@ -204,7 +204,9 @@ def check(topology: Topology) -> None:
     try:
         model_named(model_of(topology), Path(topology.folder))
     except UserError as problem:
-        raise UserError(f"{topology.file}: sim.workload: {trial.workload}: model: {problem}") from None
+        raise UserError(
+            f"{topology.file}: sim.workload: cannot use the `model` of {trial.workload}: {problem}"
+        ) from None
     try:
         invariants = invariants_of(topology, trial.judges)
         for name in trial.judges:

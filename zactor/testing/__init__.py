@@ -100,7 +100,7 @@ def pytest_configure(config: pytest.Config) -> None:
     try:
         unasked.is_strict = config.getini("zactor_strict")
     except (TypeError, ValueError) as problem:
-        raise pytest.UsageError(f"zactor_strict: expected true or false: {problem}") from None
+        raise pytest.UsageError(f"the option zactor_strict must be true or false ({problem})") from None
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

@@ -244,10 +244,12 @@ class Simulated(Stage):
         self._did(fault, news[0])
         if news[0] != "done":
             text = (
-                "the fault cannot be injected now. Possible causes: the target is not running, the target would exceed "
-                "its restart limit, or the target has nothing that this fault could affect"
+                "Possible causes: the target is not running, the target would exceed its restart limit, "
+                "or the target has nothing that this fault could affect"
             )
-            raise ValueError(f"{kind} {', '.join(fault.nodes)}: nothing was done: {text}")
+            raise ValueError(
+                f"cannot inject the fault `{kind}` into {', '.join(fault.nodes)} now, so nothing was done. {text}"
+            )
 
     def trouble(self, seconds: TimeSpan, *kinds: str) -> None:
         """Schedule random faults for the next `seconds` of virtual time, and return immediately.
@@ -527,7 +529,8 @@ class Simulated(Stage):
         processes = {process for name in names for process in self._processes_meant(name)}
         if len(processes) == 1 and "*" not in names:
             raise ValueError(
-                f"cannot hold a {selection}, since sender and receiver share a process: give each actor its own process"
+                f"cannot hold back a {selection}, since sender and receiver share a process. "
+                "Only messages between processes can be held back, so give each actor its own process"
             )
         return selection
 
@@ -603,7 +606,7 @@ class Simulated(Stage):
         if (about.aim == "between") != bool(others):
             hint = "pass the nodes on the other side as others=(...)" if not others else "leave out `others`"
             raise ValueError(
-                f"the fault {kind} applies {'between nodes' if not others else 'to individual nodes'}: {hint}"
+                f"the fault `{kind}` applies {'between nodes' if not others else 'to individual nodes'}: {hint}"
             )
         for_ns = FOR_EVER_NS if for_s is None else to_ns(for_s)
         return Fault(

@@ -102,7 +102,9 @@ def load(topology: Topology, *, inline: bool = False, overrides: Sequence[str] =
 def load_class(kind: type[Actor], *, inline: bool = False, overrides: Sequence[str] = ()) -> model.Topology:
     """Return the topology of one class, as for `counter.py:Counter`. A class without a file needs `inline`."""
     if not issubclass(kind, Actor):
-        raise UserError(f"{kind.__name__} is not a subclass of Actor; launch an actor class, a file or a Topology")
+        raise UserError(
+            f"{kind.__name__} is not a subclass of Actor; pass launch() an actor class, a file or a Topology"
+        )
     name = _kind(kind, Path.cwd(), inline=inline)
     if registry.names_class(name):
         return load_file(Path(name), inline=inline, overrides=overrides)

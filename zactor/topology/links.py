@@ -99,7 +99,7 @@ class Links:
                 if role in about.settings:
                     hint = " It is a setting: write it under settings."
                 elif role in about.topics:
-                    hint = f" It is a topic: give each receiver `subscribe: {node.name}.{role}`."
+                    hint = f" That name is a topic of the class: add `subscribe: {node.name}.{role}` to each receiver."
                 self._complain(node, role, f"{node.kind} has no link {word(role)}.", hint, of_key=True)
             elif self._check_targets(node, link):
                 self._check_count(node, link)

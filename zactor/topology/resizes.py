@@ -91,10 +91,10 @@ def resizes(before: Topology, after: Topology, leaving: Collection[str] = ()) ->
         going = tuple(each for each in olds[former] if renames.get(each, each) not in news[name])
         coming = tuple(each for each in news[name] if each not in kept)
         if going and name != former:
-            hint = "apply each change with a separate `up`"
+            hint = "Apply each change with a separate `zactor up`"
             raise UserError(
-                f"nothing was changed: cannot rename {former} to {name} and remove {', '.join(going)} "
-                f"at the same time; {hint}"
+                f"cannot rename the node {former} to {name} and remove its instances {', '.join(going)} "
+                f"at the same time, so nothing was changed. {hint}"
             )
         if going or coming:
             found[name] = Resize(going, coming)
