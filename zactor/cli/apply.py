@@ -59,7 +59,7 @@ def preview(topology: Topology, home: Home, lock: LockFile, timeout_s: float, co
         going = (name for resize in resizes(home.read_run(lock.run), topology).values() for name in resize.going)
         renamed = (former for former, _ in predecessors(topology) if former in stopped)
         if at_risk := [*going, *renamed]:
-            raise too_old(home, f"keeping the state of {listing(at_risk)}")
+            raise too_old(home, f"this change, which could lose the state of {listing(at_risk)}")
     return plan
 
 
@@ -67,7 +67,8 @@ def too_old(home: Home, purpose: str) -> UserError:
     """Return the error for a launcher that lacks a feature."""
     hint = f"bring it down first: {command_name()} down -t {home.name}"
     return UserError(
-        f"nothing was changed: {home.name} was started by a version of zactor that is too old for {purpose}; {hint}"
+        f"nothing was changed: the topology {home.name} was started by a version of zactor that is too old for "
+        f"{purpose}; {hint}"
     )
 
 

@@ -131,7 +131,10 @@ class NodeAsker:
         else:
             await self._taken(self._left_s())
         if stopped is not None and not self._is_routed:
-            raise ActorStopped(f"{self._node} is stopped ({stopped}), so the message was not delivered (a dead letter)")
+            raise ActorStopped(
+                f"the node {self._node} is stopped (reason: {stopped}), so the message was not delivered (a dead "
+                "letter)"
+            )
 
     async def _taken(self, timeout_s: float) -> None:
         try:
@@ -186,7 +189,7 @@ class NodeAsker:
             for task in tasks:
                 task.cancel()
         if because:
-            raise AskTimeout(f"nothing was sent to {self._node}: {because}")
+            raise AskTimeout(f"nothing was sent to the node {self._node} ({because})")
         self._began_s = time.monotonic()
 
     def _left_s(self) -> float:

@@ -191,7 +191,10 @@ def loaded(given: GivenTopology, *, inline: bool = False, limit_s: float | None 
 
     With `inline` there is no limit by default, since a debugger may halt in an import.
     """
-    cause = "the import of a kind's file does not end; move slow or endless work from its top level into on_start"
+    cause = (
+        "a file with actor classes is still being imported. Move slow or endless work from the file's top level into "
+        "the actor's `on_start`"
+    )
     with time_limit(LOAD_S_MAX if limit_s is None and not inline else limit_s, cause):
         return with_notices_said(given.load(inline=inline))
 
@@ -204,7 +207,7 @@ def given_file(file: Path, overrides: Sequence[str] = (), http_port: int | None 
     if file == DEFAULT_FILE and not file.exists():
         raise UserError(f"there is no {DEFAULT_FILE} in this folder; name a topology file")
     if file.parts[:1] == ("configs",) and not Path("configs").exists():
-        fix = f"write zactor's examples into it with: {command_name()} new configs --examples"
+        fix = f"to create that folder with zactor's examples, run: {command_name()} new configs --examples"
         raise UserError(f"{file}: there is no `configs` folder here; {fix}")
     present = present_path(file)
     if present != file:

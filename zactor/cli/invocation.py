@@ -204,7 +204,7 @@ class Invocation(NamedTuple):
     def _idle(self, rule: IdleFlags) -> list[str]:
         idle = " and ".join(self._present(rule.flags))
         if rule.beside:
-            reason = "".join(f"beside {each}" for each in self._present(rule.beside, has_value=True)[:1])
+            reason = "".join(f"together with {each}" for each in self._present(rule.beside, has_value=True)[:1])
         else:
             needed = rule.without.replace("=", " ") if rule.without.startswith("-") else rule.without.upper()
             reason = "" if self._present(rule.without) else f"without {needed}"

@@ -98,7 +98,7 @@ def group_of(instances: Sequence[Instance], kinds: Collection[str], node: str | 
     if not nodes:
         raise UserError(f"the topology has no node of kind {' or '.join(kinds)}")
     if not groups:
-        hint = did_you_mean(str(node), [*nodes, *peers]) or f" There are {', '.join(peers)}."
+        hint = did_you_mean(str(node), [*nodes, *peers]) or f" The peers are {', '.join(peers)}."
         raise UserError(
             f"{node} is neither the name of a peer (a member of a Raft or Paxos group) nor the path of a peer's log "
             f"folder.{hint}"
@@ -272,7 +272,7 @@ async def _list_of_group(
                 raise UserError("its log folder is not on this computer")
             log = log_in_folder(home.state / name, algorithm.stored_reader, algorithm.name)
         except UserError as problem:
-            say(f"{name} is left out: {because}, and {problem}")
+            say(f"the log of the peer {name} is not shown: {because}, and {problem}")
             return None
         if client is not None and is_shown:
             say(f"{name} is read from its folder: {because}")

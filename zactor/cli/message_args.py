@@ -118,7 +118,9 @@ def words_for(message: MessageDescription, fields: Sequence[str], body: str | No
     for word in fields:
         name, equals, text = word.partition("=")
         if not equals or not name:
-            raise UserError(f"{word!r} is not of the form FIELD=VALUE; {message.name} has {message.listed()}")
+            raise UserError(
+                f"{word!r} is not of the form FIELD=VALUE. The message {message.name} has {message.listed()}"
+            )
         if any(each.field == name for each in found):
             say(f"{name} is given more than once, so only its last value counts")
         if name in known:

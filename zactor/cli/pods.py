@@ -19,7 +19,10 @@ _TARGET = re.compile(r"(?:([a-z0-9][a-z0-9-]*)/)?([a-z0-9][a-z0-9_-]*)")
 
 ELSEWHERE = {
     "down": "Kubernetes would start it again; stop it with: kubectl delete -f DIR",
-    "restore": "pods always use their volumes; use `kv restore`, `fs restore`, or snapshots of the volumes",
+    "restore": (
+        "the state is on the volumes of the pods, which this command cannot replace. Use `zactor kv restore`, "
+        "`zactor fs restore`, or snapshots of the volumes"
+    ),
 }
 """Commands that cannot work in a cluster, and what to do instead."""
 
@@ -42,8 +45,8 @@ def run_there(target: str, words: list[str]) -> NoReturn:
     if pod is None:
         others = ", ".join(running) or "none"
         raise NotRunning(
-            f"{target} has no running launcher (the pod that manages the topology); running topologies: {others}; see: "
-            f"{' '.join(kubectl.words)} get pods"
+            f"{target} has no running launcher (the pod that manages the topology). Topologies running in this "
+            f"namespace: {others}. To check the pods, run: {' '.join(kubectl.words)} get pods"
         )
     terminal = ["--tty"] if sys.stdin.isatty() and sys.stdout.isatty() else []
     # With `--stdin`, kubectl reads all input, even the input of a shell loop around this command.

@@ -113,7 +113,10 @@ class ChangeReport:
         stretch = f"from {self._texts.time(watch.first)} to {self._texts.time(watch.last)}"
         seen = f"{counted(watch.count, 'input')} of {self._node} {stretch}"
         if wanted.message and not watch.reported:
-            raise UserError(f"message {format_id(wanted.message)} is not among the {seen}")
+            raise UserError(
+                f"message {format_id(wanted.message)} is not among the replayed inputs of {self._node}. The replay "
+                f"covered {counted(watch.count, 'input')}, {stretch}"
+            )
         if code == OK and watch.found is None and (unknown := watch.unknown_path()):
             raise UserError(f"{self._node} never had the attribute {unknown}")
         if self._condition is not None and watch.found is None:

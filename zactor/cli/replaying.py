@@ -119,8 +119,8 @@ def show_what_if(
 
 def not_fed(node: str, message: str, fed: list[str], count: int) -> UserError:
     """Return the error for a message that is in no recording. `fed` lists the latest of `count` recorded messages."""
-    last = f"the last of its {count} are {', '.join(fed[-FED_SHOWN:])}" if fed else "it got no message"
-    return UserError(f"{node} did not get a message {message}; {last}")
+    last = f"It got {count} in all, ending with {', '.join(fed[-FED_SHOWN:])}" if fed else "It got no messages at all"
+    return UserError(f"according to the recordings, {node} did not get a message {message}. {last}")
 
 
 def recordings_with(where: Path, node: str, *, is_group: bool = False) -> Iterator[Recording]:

@@ -64,7 +64,11 @@ class RunTimes:
         first_ns = 0 if since is None else self._moment_ns(since)
         last_ns = sys.maxsize if until is None else self._moment_ns(until, may_come=follows) + _rest_ns(until)
         if first_ns > last_ns:
-            counts = "" if self.origin_ns is None else "; in a simulation, a duration counts from the start"
+            counts = (
+                ""
+                if self.origin_ns is None
+                else ". In a simulation, a duration means time after the start, not time ago"
+            )
             raise UserError(f"--since {since} is later than --until {until}{counts}")
         span = TimeSpan(*(min(max(each, 0), sys.maxsize) for each in (first_ns, last_ns)))
         if span.last_ns < (began_ns := self._began_ns()):

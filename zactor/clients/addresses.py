@@ -32,8 +32,8 @@ def is_routed(book: Book, address: str) -> bool:
     if address[len(node)] == "#":
         return node in book.sharded and bool(parse_address(address))
     if instances_of(node, list(book.nodes)):
-        hint = f"write {node} without a key, or add keyed=True to its class"
-        raise UserError(f"{node} is not keyed, so there is no entity {address[:80]!r}: {hint}")
+        hint = f"Write {node} without a key, or add keyed=True to its class to get one actor per key"
+        raise UserError(f"the node {node} is not keyed, so there is no entity {address[:80]!r}. {hint}")
     return False
 
 

@@ -597,7 +597,7 @@ class AsyncClient(AsyncRunCalls):
         check_keyed(self.book, node)
         for name, text in (("prefix", prefix), ("after", after)):
             if not isinstance(text, str):
-                raise UserError(f"`{name}` must be a string, not a {type(text).__name__}: write str({name})")
+                raise UserError(f"`{name}` must be a string, not {type(text).__name__}: write str({name})")
         return self._platform("A list of keys").key_batches(node, prefix, after, timeout_s)
 
     def sleep(self, seconds: TimeSpan) -> Awaitable[None]:

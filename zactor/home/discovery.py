@@ -74,7 +74,7 @@ def find_running(
         raise _not_running(topology, everything)
     if len(found) > 1:
         names = "".join(f"\n  {home.name}  {lock.file}" for home, lock in found)
-        raise UserError(f"several topologies are running; say which with {hint}:{names}")
+        raise UserError(f"several topologies are running; choose one with {hint}:{names}")
     home, lock = found[0]
     if needs_files:
         require_files(home, lock)

@@ -62,12 +62,12 @@ class KeyHome(Home):
         try:
             self._key = msgspec.json.decode(decode_text(path.read_bytes(), path), type=KeyFile)
         except msgspec.MsgspecError as problem:
-            raise UserError(f"{path}: this is not a key file: {problem}") from None
+            raise UserError(f"{path} is not a zactor key file ({problem})") from None
         if not self._key.addresses:
             raise UserError(
-                f"{path}: zactor's clients cannot connect with this key file, because the topology "
-                f"{self._key.topology} has no hosts (no `hosts` section in its file); the key works only with plain "
-                "ZeroMQ sockets"
+                f"{path}: zactor's clients cannot connect with this key file. They connect to a topology's hosts, and "
+                f"the topology {self._key.topology} has no hosts (no `hosts` section in its file). The key works only "
+                "with plain ZeroMQ sockets"
             )
         self.name = self._key.topology
         self._book: Book | None = None
@@ -79,8 +79,8 @@ class KeyHome(Home):
 
     def _needs_folder(self) -> UserError:
         return UserError(
-            f"{self._path}: a key file only lets a client ask, tell and watch nodes; this operation needs the "
-            "topology's own folder, so run it without the key file, on the computer where `zactor up` was called"
+            f"{self._path}: a key file only lets a client ask, tell and watch nodes. This operation needs the "
+            "topology's own folder. Run it without the key file, on the computer where `zactor up` was called"
         )
 
     def running(self) -> LockFile:

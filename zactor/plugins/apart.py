@@ -251,9 +251,9 @@ def _in_a_child(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
             os.close(handle)
     if not line.endswith(b"\n"):
         how = f"was killed by signal {-code}" if code < 0 else f"ended with exit {code}"
-        said = f"; it printed:\n{last_words.decode(errors='replace').strip()}" if last_words.strip() else ""
+        said = f". The process printed:\n{last_words.decode(errors='replace').strip()}" if last_words.strip() else ""
         raise UserError(
-            f"cannot load the actor classes: the process that imported them {how}; to find the cause, import their "
+            f"cannot load the actor classes: the process that imported them {how}. To find the cause, import their "
             f"files in Python yourself{said}"
         )
     return msgspec.json.decode(line, type=_Outcome)

@@ -510,7 +510,7 @@ def _in_file(reference: str, base: Path | None, what: str, wanted: Callable[[Any
     if found is None:
         own = present_module(module.__name__)
         here = [word for word, value in vars(module).items() if wanted(value) and value.__module__ == own]
-        listed = f" It has: {', '.join(sorted(here)) or f'no {what}'}."
+        listed = f" It has: {', '.join(sorted(here))}." if here else f" The file defines no {what}."
         if re.search(rf"^\s+class {re.escape(name)}\b".encode(), kept_code.read_bytes(path), re.MULTILINE):
             listed += f" Define {name} at the top level, outside of functions and of `if __name__ == ...`."
         raise UserError(f"there is no {name!r} in {path}.{did_you_mean(name, here) or listed}")
@@ -578,7 +578,7 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
     if names[0] not in free:
         other = f"there is already a module {top!r} ({holders[names[0]]})"
         if not free:
-            raise UserError(f"{path}: cannot import this file, because {other}: rename the file")
+            raise UserError(f"{path}: cannot import this file, because {other}; rename the file")
         what += f" by itself, and {other}: rename the folder {top!r}, or fix this error"
     return _guarded(what, root, lambda: _execute(free, path))
 

@@ -34,8 +34,9 @@ def check_losses(head: SaveHead, saved: StateSurvey, wanted: Topology, home: Hom
     if is_foreign and kept:
         consent = shlex.join(word for name in kept for word in ("--discard-state", name))
         raise UserError(
-            f"nothing was restored: the backup has no state of {listing(kept)}, so restoring it would delete their "
-            f"current state; name a backup of this topology, or discard that state with: {consent}"
+            f"nothing was restored: the backup has no state for these nodes: {listing(kept)}. A restore would "
+            "therefore delete their current state. Name a backup of this topology, or discard that state with: "
+            f"{consent}"
         )
     if lost:
         say(f"the backup has no state of {', '.join(lost)}, whose present state is removed")

@@ -69,9 +69,9 @@ def all_purges(
     except UserError as problem:
         if of_later_save is None:
             raise UserError(
-                f"nothing was restored: {problem}; {_FROM_A_SAVE}. That backup lists the data that was purged "
-                "(permanently erased), which must not be restored. If you are restoring the newest backup, name the "
-                "same backup again"
+                f"nothing was restored: {problem}. zactor needs this list so that it does not restore data that was "
+                f"purged (permanently erased). Backups contain the list too, so {_FROM_A_SAVE}, even if that is the "
+                "backup you are restoring"
             ) from None
         say(f"the purges since the backup in --purges are not known: {problem}")
         lists = {}

@@ -78,8 +78,8 @@ def diagram(
     if not rows:
         times = f"from {whole.clock(whole.first_ns)} to {whole.clock(whole.last_ns)}"
         raise UserError(
-            f"cannot draw a diagram, because no message matches; {whole.folder.name} has {len(messages):,} messages, "
-            f"{times}, between the nodes {', '.join(whole.nodes)}"
+            f"cannot draw a diagram, because no message matches. The run {whole.folder.name} has {len(messages):,} "
+            f"messages, {times}, between the nodes {', '.join(whole.nodes)}"
         )
     if len(rows) > MESSAGES_MAX:
         say(f"only the {which} {MESSAGES_MAX} messages are drawn; choose with --since, --until or -n")

@@ -312,15 +312,21 @@ def _keys(made: Manifests, kubectl: Kubectl | None, kept: Path) -> Keys:
     try:
         applied = [] if kubectl is None else kubectl.get("secret", made.name(KEYS))
     except Declined as problem:
-        hint = "ask for the role `edit` there, or name another --namespace, or " if problem.is_forbidden else ""
-        raise UserError(f"{problem}; {hint}export without contacting the cluster: --offline") from None
+        hint = (
+            "Either ask for the role `edit` in that namespace, or name another --namespace. "
+            if problem.is_forbidden
+            else ""
+        )
+        raise UserError(f"{problem}. {hint}To export without contacting the cluster, add --offline") from None
     if applied or kept.exists():
         try:
             secret: Object = applied[0] if applied else YAML(typ="safe").load(kept)
             return msgspec.convert({key: base64.b64decode(each).decode() for key, each in secret["data"].items()}, Keys)
         except (YAMLError, LookupError, TypeError, ValueError, AttributeError, msgspec.ValidationError):
             place = f"the Secret {made.name(KEYS)}" if applied else kept
-            raise UserError(f"{place} does not contain valid zactor keys; remove it to get new keys") from None
+            raise UserError(
+                f"{place} does not contain valid zactor keys; delete it and export again to generate new keys"
+            ) from None
     return Keys(new_secret(), secrets.token_hex(16), run_id_after(""))
 
 

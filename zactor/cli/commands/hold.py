@@ -135,6 +135,6 @@ def release(timeout: StopTimeoutOption = None, flags: TopologyFlags = ONLY) -> N
 def _check_held(home: Home) -> None:
     if not is_held(home):
         raise UserError(
-            f"{home.name} is not on hold; this command is only for a topology that was started paused, with: "
+            f"the topology {home.name} is not on hold (paused). This command works only after a start with: "
             f"{command_name()} up --hold"
         )

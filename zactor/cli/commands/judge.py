@@ -70,7 +70,10 @@ def judge(
         recorded = _read(file)
     name = model or recorded.model
     if recorded.damage is not None and not holds_for_prefixes(level):
-        raise UserError(f"{recorded.damage}; the consistency check for {level!r} needs a complete history")
+        raise UserError(
+            f"{recorded.damage}. The history cannot be read past this point, and the consistency check for {level!r} "
+            "needs a complete history"
+        )
     with quietly():
         found = model_named(name, Path.cwd()) if name else None
     try:

@@ -100,17 +100,21 @@ def new(
     nodes = place.topology.nodes.values()
     balancers = [name for each in nodes if each.only_drains and each.listen for name in each.instances()]
     if rights.may_work and not any(map(rights.concern, balancers)):
-        there = f"write --node {node_name(balancers[0])}" if balancers else f"{place.home.name} has none"
+        there = (
+            f"Add one with --node {node_name(balancers[0])}"
+            if balancers
+            else f"The topology {place.home.name} has none"
+        )
         raise UserError(
-            "the permission `work` lets an external program connect to a load balancer as a worker, but this key "
-            f"covers no balancer with the setting `listen`; {there}"
+            "the permission `work` lets an external program connect to a load balancer as a worker. The key's nodes "
+            f"must therefore include a balancer that has the setting `listen`. {there}"
         )
     if not place.topology.hosts and not balancers and all(each.kind != "gateway.zeromq" for each in nodes):
-        hint = "for clients of an HTTP gateway, make a token with --token"
-        lacks = "no hosts, no gateway.zeromq, and no balancer with `listen`"
+        hint = "For clients of an HTTP gateway, make a token with --token"
+        lacks = "a `hosts` section, a gateway.zeromq node, or a balancer with `listen`"
         raise UserError(
-            f"clients of {place.home.name} need no key: a key file lets a client connect from outside over ZeroMQ, but "
-            f"this topology accepts no such connections. It has {lacks}; {hint}"
+            f"clients of {place.home.name} need no key: a key file lets a client connect from outside over ZeroMQ, "
+            f"but this topology accepts no such connections. To accept them, it would need {lacks}. {hint}"
         )
     at = client_keys.addresses_of(place.topology, place.book) if place.topology.hosts else ()
     if place.topology.hosts and not at:
@@ -288,10 +292,10 @@ class _KeyStore(NamedTuple):
         if stored and wanted not in stored:
             if any(each.granted for each in stored):
                 ask_launcher(self.home, RevokeRequest(wanted.name))
-            hint = "run `down` and then `up` to start a new launcher"
+            hint = "To start a new launcher, run `zactor down` and then `zactor up`"
             raise UserError(
                 f"cannot create the key: the launcher (the supervising process) of {self.home.name} runs a version of "
-                f"zactor that is too old for the permission {wanted.granted[-1]}; {hint}"
+                f"zactor that is too old for the permission {wanted.granted[-1]}. {hint}"
             )
 
 

@@ -134,8 +134,14 @@ def refuse_entities(words: list[str], verb: str) -> None:
     """Raise `UserError` for the address of an entity where a command takes nodes."""
     for word in words:
         if (node := node_of(word)) != word:
-            hint = f"name {node}, or one of its processes; `zactor why {one_line(word)}` shows where the entity runs"
-            raise UserError(f"{verb} works only on nodes, because an entity has no process of its own: {hint}")
+            hint = (
+                f"Name the node {node}, or one of its processes. To see where the entity runs: zactor why "
+                f"{one_line(word)}"
+            )
+            raise UserError(
+                f"{verb} works only on nodes, and {one_line(word)} is an entity (the actor for one key); an entity "
+                f"has no process of its own. {hint}"
+            )
 
 
 def _check_and_ask(
@@ -286,17 +292,17 @@ def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
         )
     if is_inline(topology):
         raise UserError(
-            f"{topology.name} runs inline, in one process, so restarting a node does not reload its code; load new "
-            f"code with: {how_to_load(topology)}"
+            f"the topology {topology.name} runs inline, in one process, so restarting a node does not reload its "
+            f"code. To load new code, stop the topology and start it again: {how_to_load(topology)}"
         )
     for process in topology.processes:
         state = survey.unknown.get(process.name)
         names = " ".join(survey.running_in(process, topology))
         if names and state in SILENT:
-            hint = f"try again, or first run: {command_name()} restart {names}"
+            hint = f"Try again. If the process hangs, restart it first: {command_name()} restart {names}"
             raise Refused(
-                f"nothing was changed: {process.name} does not answer, so zactor cannot tell which version of the code "
-                f"it runs; {hint}"
+                f"nothing was changed: the process {process.name} does not answer, so zactor cannot tell which "
+                f"version of the code it runs. {hint}"
             )
         if names and state == "away":
             say(f"the host of {process.name} does not answer, so old code may still run there; call this again later")

@@ -104,9 +104,9 @@ def _write_topology(source: Path, name: str, http_port: int | None) -> None:
     written = Path(name if name.endswith((".yaml", ".yml")) else f"{name}.yaml")
     if written.parent != Path() and written.parent.resolve() != file.parent.resolve():
         raise UserError(
-            f"{name}: the topology must be in the same folder as {file}. State is stored next to the file that you "
-            "run, so in another folder the actors would not find their existing state; give a file name without a "
-            "folder"
+            f"{name}: the topology file must be in the same folder as {file}, so give a file name without a folder. "
+            "zactor stores state next to the file that you run. From another folder, the actors would not find their "
+            "existing state"
         )
     path = file.with_name(written.name)
     if path.exists():

@@ -135,8 +135,8 @@ def replay(
         raise UserError("--set needs a message to change: give its id or its type with --from MESSAGE")
     if (attributes or message is not None) and not changes:
         raise UserError(
-            f"{attributes[0] if attributes else '--message'} can only be used to filter the list of changes to the "
-            "actor's attributes; to get that list, add --changes"
+            f"the argument `{attributes[0] if attributes else '--message'}` is a filter for the list of changes to "
+            "the actor's attributes, but you did not ask for that list; add --changes"
         )
     if from_ is not None and (changes or stop_when is not None):
         raise UserError(

@@ -214,7 +214,7 @@ def recordings_of(run: Path) -> list[Path]:
     """Return the paths of a run's recordings. Raises `UserError` if there are none."""
     paths = list(run.glob("*.rec"))
     if not paths:
-        raise UserError(f"{run.name} has no recordings: all its nodes had `record: off`, or the disk was full")
+        raise UserError(f"the run {run.name} has no recordings: all its nodes had `record: off`, or the disk was full")
     return paths
 
 
@@ -238,13 +238,17 @@ def _one_of(home: Home, run: str) -> str:
         raise NotRunning(f"{home.name} has not run yet, or its runs were removed")
     fitting = known[-1:] if run == "latest" else [each for each in known if run and each.startswith(run)]
     if len(fitting) != 1:
-        many = "several runs begin" if fitting else "no run begins"
-        raise UserError(f"{home.name}: {many} with {run!r}; the runs are {', '.join(known)}")
+        many = "several runs whose ids begin" if fitting else "no run whose id begins"
+        raise UserError(f"the topology {home.name} has {many} with {run!r}; the runs are {', '.join(known)}")
     return fitting[0]
 
 
 def _named_folder(path: Path) -> Path:
     if not (any(path.glob("*.jsonl")) or any(path.glob("*.rec"))):
-        hint = f"; make one with: {command_name()} sim {path}" if path.suffix == ".json" else ""
+        hint = (
+            f". To create a run folder from a saved failure, simulate it: {command_name()} sim {path}"
+            if path.suffix == ".json"
+            else ""
+        )
         raise UserError(f"{path} is not the folder of a run: it has no logs and no recordings{hint}")
     return path

@@ -185,7 +185,10 @@ def up(
             "restart processes when files change"
         )
     if watch and is_piped:
-        raise UserError("--watch cannot reread the topology or a secret from standard input; name files instead of -")
+        raise UserError(
+            "--watch cannot reread standard input when it reloads. Give the topology and each --set value as a file, "
+            "not as `-` or `@-`"
+        )
     dropped = tuple(drop_field or ())
     starting.check_flags(
         code=code, watch=watch, back=back, accepted=accepted, inline=inline, take=take, dropped=dropped
@@ -304,8 +307,8 @@ def _begin_hold(topology: Topology, home: Home, lock: LockFile | None, *, is_dry
         raise UserError(f"--hold works only at startup, but {topology.name} is running already; bring it down first")
     if not can_be_held(topology):
         raise UserError(
-            f"nothing would run: --hold starts only durable nodes and zactor's own services, but {topology.name} has "
-            "no such nodes; leave out --hold"
+            "nothing would run: --hold starts only durable nodes and zactor's own services, and the topology "
+            f"{topology.name} has neither; leave out --hold"
         )
     if lock is None and not is_dry:
         note_hold(home, is_on=True)
@@ -330,9 +333,12 @@ def down(
             raise
         home_found = home_of_file(path, folder)
         if (other := home_found.running()) is not None:
-            same = f"{shown(Path(other.file))} is running with the same name and state folder as {path}"
+            same = (
+                f"the running topology was started from {shown(Path(other.file))}, not from {path}, but both have the "
+                "same name and state folder"
+            )
             raise UserError(
-                f"nothing was done: {same}; to delete the state of the running topology, name it with -t"
+                f"nothing was done: {same}. To delete the state of the running topology, name it with -t"
             ) from None
         confirm_removal(home_found, yes=yes)
         _delete_state(home_found)
@@ -434,7 +440,8 @@ def _stopped(home: Home, lock: LockFile, patience_s: float) -> bool:
     except Unreachable as problem:  # the launcher may be stopping already, or hang
         if lock.is_program and home.running() is not None:
             raise Unreachable(
-                f"{problem}; the topology runs inside the program with pid {lock.pid}: stop that program"
+                f"{problem}. The topology runs inside the program with pid {lock.pid}: stop that program to end the "
+                "topology"
             ) from None
     if not _wait_until_released(home, deadline_s):
         return False

@@ -121,8 +121,11 @@ def _trace_entity(traces: Traces, address: str, as_json: bool) -> None:
     """Show the last requests to an entity. A workflow's run has a request for its start, and for each signal."""
     requests = traces.requests_of(address)
     if not requests:
-        hint = "the entity got no message, or its messages were overwritten; `record: full` keeps all messages"
-        raise UserError(f"the recordings of this run have no message to or from {word(address)}: {hint}")
+        hint = (
+            "Either the entity got no message, or newer messages have overwritten its messages. To keep every "
+            "message, set `record: full` in the topology file"
+        )
+        raise UserError(f"the recordings of this run have no message to or from {word(address)}. {hint}")
     if len(requests) > REQUESTS_MAX:
         _, first = requests[0]
         first_id = format_id(first)
@@ -135,8 +138,11 @@ def _trace_by_id(traces: Traces, trace_id: str, as_json: bool) -> None:
     """Show the requests that belong to a W3C trace. A program may make many within one span."""
     roots = [root for root in traces.roots_in_trace(trace_id) if traces.root_of(root) is not None]
     if not roots:
-        hint = "the trace did not reach this run, or its messages were overwritten; `record: full` keeps all messages"
-        raise UserError(f"the recordings of this run have no message of the trace {trace_id}: {hint}")
+        hint = (
+            "Either the trace did not reach this run, or newer messages have overwritten its messages. To keep every "
+            "message, set `record: full` in the topology file"
+        )
+        raise UserError(f"the recordings of this run have no message of the trace {trace_id}. {hint}")
     if len(roots) > REQUESTS_MAX:
         next_id = format_id(roots[REQUESTS_MAX])
         say(f"these are the first {REQUESTS_MAX} of {len(roots):,} requests; see the next with: trace {next_id}")
@@ -191,8 +197,11 @@ def _number(traces: Traces, message: str, conditions: list[WhereCondition]) -> i
     known = traces.contents.names()
     if short_name(message) in known:
         having = f" with {' and '.join(map(str, conditions))}" if conditions else ""
-        hint = "it was not sent, or it was overwritten; `record: full` keeps all messages"
-        raise UserError(f"there is no {message}{having} in the recordings of this run: {hint}")
+        hint = (
+            "Either none was sent, or newer messages have overwritten it. To keep every message, set `record: full` "
+            "in the topology file"
+        )
+        raise UserError(f"there is no {message} message{having} in the recordings of this run. {hint}")
     hint = did_you_mean(message, known) or f" Its nodes handle {', '.join(known)}."
     raise UserError(f"there is no message of type {message!r} in the recordings of this run.{hint}")
 

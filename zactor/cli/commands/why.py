@@ -110,8 +110,13 @@ async def _shard_of(home: Home, address: str) -> tuple[ShardSummary | None, list
     """
     async with connect_to(home) as client:
         if client.book.sharded.get(address):
-            hint = f"name an entity, {address}:KEY, or a process; `{command_name()} ps {address}` shows the shards"
-            raise UserError(f"{address} is keyed (it has one actor per key), so its name alone is not enough: {hint}")
+            hint = (
+                f"Name one of its actors as {address}:KEY, or name one of its processes, which `{command_name()} ps "
+                f"{address}` shows"
+            )
+            raise UserError(
+                f"the node {address} is keyed (it has one actor per key), so its name alone is not enough. {hint}"
+            )
         with contextlib.suppress(Failure):
             if is_routed(client.book, address):
                 shard = await SHARD_REPORTS.get(f"the node {node_of(address)}").summary(client, address)

@@ -184,9 +184,10 @@ class Deploy:
     def _check_answers(self, process: Process, state: str | None) -> None:
         """Refuse to deploy over a process that hangs, whose state cannot be checked. A return may have to end that."""
         if state in SILENT and self.wanted.present is not None:
-            hint = f"try again, or first run: {command_name()} kill {process.instances[0].name}"
+            hint = f"Try again. If the process hangs, end it first: {command_name()} kill {process.instances[0].name}"
             raise UserError(
-                f"{process.name} does not answer, so zactor cannot tell which version of the code it runs; {hint}"
+                f"the process {process.name} does not answer, so zactor cannot tell which version of the code it "
+                f"runs. {hint}"
             )
 
     def _show(self, plan: ChangePlan) -> None:

@@ -45,8 +45,8 @@ def with_advice_on_consent(refusal: str, home: Home | None) -> str:
 def misplaced_drop(store: ReleaseStore) -> UserError:
     """Return the error for a `--drop-field` that is part of no return."""
     flag = "--back" if release_before(store.releases()) else "--accepted"
-    hint = f"add {flag}; to drop a field in new code, write an `upgrade`"
-    return UserError(f"nothing was changed: --drop-field is only for a rollback to earlier code: {hint}")
+    hint = f"For a rollback, add {flag}. To drop a field in new code, migrate the stored data with an `upgrade`"
+    return UserError(f"nothing was changed: --drop-field is only for a rollback to earlier code. {hint}")
 
 
 def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[str]) -> bool:
@@ -87,14 +87,14 @@ def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None
         if node.was != name and node.was in nodes:
             if node.was in known and not is_named(topology, node.was, (*consent.adopt, *consent.discard)):
                 text = (
-                    f"a later release has given the state of {name} to {node.was}, but the release to restore has "
-                    "both nodes"
+                    f"a later release moved the state of the node {name} to the node {node.was}, but the release that "
+                    "you are rolling back to has both nodes"
                 )
                 hint = (
-                    f"restore an earlier backup, or leave the state where it is: {command_name()} up --back "
-                    f"--adopt-state {node.was}"
+                    f"Either restore a backup from before that move, or let {node.was} keep the state: "
+                    f"{command_name()} up --back --adopt-state {node.was}"
                 )
-                raise Refused(f"nothing was changed: {text}; {hint}")
+                raise Refused(f"nothing was changed: {text}. {hint}")
             node = nodes[name] = replace(node, was="")
         if node.has_durable_state and known and known.isdisjoint((name, node.was)):
             say(f"{name} has no state any more, and starts empty")
@@ -164,7 +164,7 @@ def check_return(
     losses = {field: f"{field} is stored in {', '.join(places)}" for field, places in sorted(verdict.losses.items())}
     unasked = {field for field in losses for place in verdict.losses[field] if (field, _node_in(place)) not in consents}
     if lost := sorted(unasked.difference(dropped)):
-        problems += [f"{losses[field]}, and the earlier code has no such field" for field in lost]
+        problems += [f"the field {losses[field]}, but the earlier code has no such field" for field in lost]
         flags = shlex.join(word for field in (*dropped, *lost) for word in ("--drop-field", field))
         problems.append(f"to discard these values: {up} {flags}")
     if problems:

@@ -132,7 +132,7 @@ def of_files(
     checksum = checksum_of_file(topology)
     present = present_code(topology)
     if present.changed_ns > began_ns - QUIET_NS:  # the classes that were imported may not be those of the kept files
-        with kept_code.viewing(present.code), time_limit(limit_s, "the import of a kind's file does not end"):
+        with kept_code.viewing(present.code), time_limit(limit_s, "a file with actor classes is still being imported"):
             topology = given.load()
     codes = {} if present.code is None else {present.id: present.code}
     return WantedRelease(with_code(topology, present.id), codes, present, file_checksum=checksum)
@@ -155,8 +155,8 @@ def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> Wanted
             if (code := store.code_of(process)) is not None:
                 codes[code.id] = code
         except DamagedCode as problem:
-            hint = f"load the current files with: {command_name()} up --code"
-            raise Refused(f"nothing was changed: {problem}; {hint}") from None
+            hint = f"To deploy your current files instead, run: {command_name()} up --code"
+            raise Refused(f"nothing was changed: {problem}. {hint}") from None
     running = None if (lock := home.running()) is None else home.topology_of(lock)
     if restores is not None:
         if not codes and restores.lacks_code:
@@ -180,8 +180,8 @@ def _check_only_secrets(kept: Topology, overrides: Sequence[str]) -> None:
         left_out = kept.nodes[node].written_secrets if node in kept.nodes else ()
         if dot and setting.partition(".")[0] not in {steps[0] for steps in left_out or ()}:
             text = (
-                f"--back uses the stored settings, so --set can only give a secret that was not stored; {target} is "
-                "not such a secret"
+                "--back restores the settings that were stored with the earlier release. You can use --set only to "
+                f"supply a secret whose value was not stored, and {target} is not such a secret"
             )
             raise UserError(f"nothing was changed: {text}")
 
@@ -197,8 +197,10 @@ def _release_before(home: Home, store: ReleaseStore) -> Release:
     number = release_before(releases)
     found = next((each for each in releases if each.number == number), None)
     if found is None:
-        what = f"release {number} is no longer kept" if number else f"{home.name} has no release before this one"
-        raise Refused(f"nothing was changed: {what}; see: {command_name()} runs --releases")
+        what = f"release {number} is no longer stored" if number else f"{home.name} has no release before this one"
+        raise Refused(
+            f"nothing was changed: {what}. To list the stored releases, run: {command_name()} runs --releases"
+        )
     return found
 
 
