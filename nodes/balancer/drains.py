@@ -68,8 +68,10 @@ class Drains:
         try:
             self.all = msgspec.json.decode(await self._actor.disk.read(FILE), type=_Stored).drains
         except (msgspec.MsgspecError, UnicodeDecodeError) as problem:
-            fix = f"start without drains: zactor up --discard-state {self._actor.ref.name}"
-            raise Refused(f"the balancer's file {FILE} is damaged: {problem}; {fix}") from None
+            raise Refused(
+                f"the balancer's file {FILE}, which lists the drained workers, is damaged ({problem}). To discard the "
+                f"list, so that these workers get requests again, run: zactor up --discard-state {self._actor.ref.name}"
+            ) from None
         for name, drain in list(self.all.items()):
             if drain.is_outside and not has_routing_id(name):
                 because = "it has no routing id, so it comes back under a new name; drain it again"

@@ -219,7 +219,7 @@ class Catalog:
     def why_not_described(self, actor: str) -> str:
         """Return why the contract of a node, or of a node behind it, is not known."""
         refusals = (self._refusals.get(node) for node in self._reached(node_name(actor)) if node not in self._contracts)
-        return next(filter(None, refusals), f"{actor} has not yet described its messages")
+        return next(filter(None, refusals), f"the gateway has not yet received the message schemas of {actor}")
 
     def left_out(self, actor: str, message: str) -> str:
         """Return why no gateway can serve a message of a node, or "" if no such reason is known."""

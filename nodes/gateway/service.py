@@ -122,10 +122,10 @@ class GatewayService:
             raise forbidden(rights, "watch", node)
         if not self.catalog.serves_feed(node):
             hint = (
-                f"the node must be durable, and you must add NODE.{FEED} to `expose` in the gateway's settings. "
-                "If the node has replicas, name one in the URL, as in NODE/0"
+                f"A feed is served only if its node is durable and the gateway's setting `expose` lists NODE.{FEED}, "
+                "where NODE is the node's name. If the node has replicas, name one in the URL, as in NODE/0"
             )
-            raise GatewayError(404, "NotFound", f"this gateway serves no feed of {node[:100]}: {hint}")
+            raise GatewayError(404, "NotFound", f"this gateway serves no feed of the node {node[:100]}. {hint}")
         _check_address(node, address, "a feed", is_keyed=self.client.book.sharded.get(node, False))
 
     def _not_found(self, node: str, name: str, right: Right, rights: Rights | None) -> GatewayError:
@@ -138,7 +138,7 @@ class GatewayService:
         served = [(each, message) for each, message in table if rights is None or rights.concern(each)]
         replicas = [each for each, message in served if message == name and each.startswith(f"{node}/")]
         if is_named and (because := catalog.left_out(node, name)):
-            hint = f" It is left out, since {because}."
+            hint = f" This message is not exposed, since {because}."
         elif replicas:
             hint = f" Name one of its replicas, such as {replicas[0]}."
         else:
@@ -198,8 +198,7 @@ class GatewayService:
             raise too_large() from None
         except (ActorStopped, AskTimeout, ConnectionLost):
             raise unavailable(
-                f"the gateway needs {route.kind_at} to validate the fields of this request, but no process of "
-                f"{route.kind_at} has answered"
+                f"the gateway asked the node {route.kind_at} to validate the fields of this request, but got no answer"
             ) from None
         if result.message is None:
             raise invalid(route.name, result.path, result.because)
@@ -341,7 +340,7 @@ def _check_address(node: str, address: str, subject: str, *, is_keyed: bool) -> 
         raise GatewayError(
             400,
             "BadRequest",
-            f"{node} is keyed, so {subject} needs a key: write {node}:KEY to select one of the node's actors",
+            f"the node {node} has one actor for each key, so {subject} needs a key: write {node}:KEY",
         )
     try:
         check_key(node, address[len(node) + 1 :])

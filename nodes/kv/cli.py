@@ -192,7 +192,7 @@ def delete(
     """Delete a key or a range of keys. The exit code is 1 if no key was deleted."""
     where = _range_of(key, end, prefix)
     if not yes and (meant := cli_text.open_range(*where)):
-        raise UserError(f"{meant}; add --yes to confirm")
+        raise UserError(f"{meant}; add --yes to delete them")
 
     async def work(kv: KvClient) -> int:
         count = 0
@@ -637,7 +637,7 @@ def load_(
 # --- for all commands
 def _level(read: str) -> Level:
     if read not in get_args(Level):
-        raise UserError(f"--read takes {', '.join(get_args(Level))}, not {read!r}")
+        raise UserError(f"--read must be one of {', '.join(get_args(Level))}; found {read!r}")
     return cast("Level", read)
 
 

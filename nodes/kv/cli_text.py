@@ -64,9 +64,13 @@ def parse_condition(written: str) -> op.Condition:
         )
     key, target, relation, expected = words
     if target not in get_args(op.Target):
-        raise UserError(f"{target!r} in {written!r} is not one of {', '.join(get_args(op.Target))}")
+        raise UserError(
+            f"unknown field {target!r} in the condition {written!r}; the fields are {', '.join(get_args(op.Target))}"
+        )
     if relation not in get_args(op.Relation):
-        raise UserError(f"{relation!r} in {written!r} is not one of {' '.join(get_args(op.Relation))}")
+        raise UserError(
+            f"unknown operator {relation!r} in the condition {written!r}; use one of {' '.join(get_args(op.Relation))}"
+        )
     is_number = expected.isascii() and expected.isdigit()
     if target != "value" and not is_number:
         raise UserError(f"{expected!r} in {written!r} must be a number, since it is compared with the key's {target}")

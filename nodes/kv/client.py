@@ -428,7 +428,7 @@ class HeldLease:
                     self._is_over = True
                     raise LeaseLost(
                         f"lease {self.id} could not be kept alive, since no renewal succeeded within its time to live "
-                        f"of {self.ttl_s} s: {error}"
+                        f"of {self.ttl_s} s. The last attempt failed: {error}"
                     ) from error
 
     async def ended(self) -> None:

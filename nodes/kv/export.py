@@ -108,7 +108,7 @@ def _checked(head: FirstLine, name: str) -> FirstLine:
             f"{name}:1: the file has format {head.zactor_kv}, but this version reads only format {FORMAT}; {hint}"
         )
     if not 0 <= head.revision <= FLOOR_MAX:
-        raise UserError(f"{name}:1: revision: expected 0 to {FLOOR_MAX}, found {head.revision}")
+        raise UserError(f"{name}:1: the revision must be between 0 and {FLOOR_MAX}, but is {head.revision}")
     return head
 
 

@@ -41,7 +41,7 @@ class Fenced(Actor):
             try:
                 await self.disk.replace(HIGHEST, message.token.to_bytes(8, "big"))
             except DiskFull as error:
-                raise Refused(f"{self.ref.name} cannot store the fencing token: {error}") from error
+                raise Refused(f"the node {self.ref.name} cannot store the fencing token: {error}") from error
             self._highest = message.token
         self.value = message.value
         return True

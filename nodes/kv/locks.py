@@ -205,7 +205,7 @@ class Lock:
         if own is None or own.created != created:
             self._token = 0
             cause = f"the lease {self.lease.id} ended" if own is None else "its key got another revision"
-            raise LeaseLost(f"{cause} while this client waited for the lock {self.name!r}")
+            raise LeaseLost(f"cannot acquire the lock {self.name!r}: {cause} while this client waited for the lock")
         return own
 
     async def change_value(self, value: bytes) -> None:

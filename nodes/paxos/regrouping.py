@@ -186,7 +186,7 @@ class Reconfiguring:
         if actor.core.quorums != quorums or regrouping.is_news(planned.kept_out):
             because = actor.core.reconfigure(quorums, planned.kept_out)
             if because:
-                raise Refused(f"the acceptors cannot be changed now: {because}")
+                raise Refused(f"the acceptors cannot be changed now: the leader reports that {because}")
             self._parts.core_driver.go_on()
         while not self._are_there(quorums) or regrouping.awaited:
             if actor.now_ns() > until_ns:
@@ -212,8 +212,8 @@ class Reconfiguring:
                 return
             if actor.now_ns() > until_ns:
                 raise Unavailable(
-                    f"the acceptors were changed, but {', '.join(late)} has not saved that change yet; keep the old "
-                    "acceptors running until the change is saved"
+                    f"the acceptors were changed, but the change is not yet stored on {', '.join(late)}. Keep the old "
+                    "acceptors running until the change is stored there"
                 )
             await actor.sleep(LOOK_S)
         raise actor.not_leader()  # the client asks the next leader, which knows the progress of the replicas

@@ -91,7 +91,7 @@ class PaxosSnapshots:
         try:
             head, parts = await storage.check_taken()
         except Corrupt as error:
-            raise Refused(f"the received snapshot cannot be used: {error}") from error
+            raise Refused(f"the received snapshot cannot be used, because {error}") from error
         if head.index <= self._slots.chosen:
             await storage.give_up_snapshot()  # all its slots are here already
             return

@@ -148,7 +148,7 @@ class PaxosStorage(LogFiles[PaxosHead]):
             promised = max(promised, Ballot(promised_number + 1, ""))
         missing = [slot for slot in range(head.index + 1, chosen + 1) if slot not in accepted]
         if missing:
-            cause = f": {SNAPSHOT}{self.snapshot_number} may be an older one" if self.snapshot_number else ""
+            cause = f" ({SNAPSHOT}{self.snapshot_number} may be an old copy)" if self.snapshot_number else ""
             raise UnusableLog(
                 f"this peer's log is incomplete: the value of slot {missing[0]} was chosen, but is missing from the "
                 f"journals{cause}"

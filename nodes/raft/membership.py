@@ -222,8 +222,8 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         planned = self._actor.regrouping.plan(going=going, coming=coming)
         if planned is None:
             raise Refused(
-                f"{NOT_NOW}: the leader is asking its peers for the list of removed members, which it needs before "
-                "any change; try again shortly"
+                f"{NOT_NOW}: the leader must first learn from its peers which members were removed earlier. "
+                "Try again shortly"
             )
         return planned
 

@@ -96,7 +96,7 @@ class RaftSnapshots:
         try:
             head, parts = await storage.check_taken()
         except Corrupt as error:
-            raise Refused(f"the received snapshot cannot be used: {error}") from error
+            raise Refused(f"the received snapshot cannot be used, because {error}") from error
         if head.index <= raft.commit_index or raft.log.term(head.index) == head.term:
             await storage.give_up_snapshot()  # the log has all of the snapshot's entries
             raft.install(head.members, head.index, head.term)

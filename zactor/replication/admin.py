@@ -74,7 +74,9 @@ class GroupAdmin(Generic[S]):
         except Refused:
             return  # the peer runs, and has no group yet
         except Failure as error:
-            raise Unavailable(f"{peer.name} does not answer, so nothing was done; start it first: {error}") from error
+            raise Unavailable(
+                f"{peer.name} does not answer, so nothing was done. Start that peer and try again. Cause: {error}"
+            ) from error
 
     async def stand_alone(self, survivor: Ref[Any]) -> Survived:
         """Let a peer go on without the others, which are gone for good. Raises `Refused`."""

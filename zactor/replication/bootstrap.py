@@ -425,20 +425,26 @@ class Founding(Generic[A, R]):
         me = self.here
         cannot = f"{actor.ref.name} cannot go on alone"
         if not actor.has_group or self._is_recovering:
-            raise Refused(f"{cannot}: it {'is being recovered' if self._is_recovering else self.lack}")
+            raise Refused(
+                f"{cannot} as a group of one: it {'is being recovered' if self._is_recovering else self.lack}"
+            )
         if actor.sessions.guard.halt is not None:
-            raise Refused(f"{cannot}: {self._parts.machine_health.trouble}")
+            raise Refused(f"{cannot} as a group of one: {self._parts.machine_health.trouble}")
         if me.leads and not actor.is_outdated:
-            raise Refused(f"{cannot}: it is the leader, so its group needs no recovery")
+            raise Refused(f"{cannot} as a group of one: it is the leader, so its group needs no recovery")
         for name, peer in heard.items():
             if peer is not None and is_related(me, peer) and peer.lineage >= me.lineage and not peer.has_empty_log:
                 if peer.progress > me.progress:
                     raise Refused(
-                        f"{cannot}: {name} also has a copy of the log, which is newer; recover {name} instead"
+                        f"{cannot} as a group of one: {name} also has a copy of the log, which is newer. "
+                        f"Recover {name} instead"
                     )
-                raise Refused(f"{cannot}: {name} also has a copy of the log; to recover without that copy, stop {name}")
+                raise Refused(
+                    f"{cannot} as a group of one: {name} also has a copy of the log. To recover without that copy, "
+                    f"stop {name}"
+                )
         if self._parts.group_health.hears_leader and not me.leads:
-            raise Refused(f"{cannot}: {actor.not_leader()}")
+            raise Refused(f"{cannot} as a group of one: {actor.not_leader()}")
 
     # --- without a log
     async def seek(self) -> None:

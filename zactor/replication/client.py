@@ -837,8 +837,8 @@ class Mark:
         while self._is_asking and self._is_open:
             if not budget.left_s:
                 raise Unavailable(
-                    "the change was not sent, because no leader answers. After a call of `watch`, this client sends no "
-                    "changes until a leader has confirmed the start of the watch"
+                    "the change was not sent, because no leader answers. This client has called `watch`, and delays "
+                    "its changes until a leader confirms the start of the watch, so that the watch cannot miss them"
                 )
             await self._client._door.sleep(TURN_S)
         if not self._is_open:

@@ -125,7 +125,7 @@ class CoreTimer:
         awake_ns = min(now_ns - self._ticked_ns, self._member.heartbeat)
         self._ticked_ns = now_ns
         if core.leadership is not None and not was_late and pace.should_hand_over(now_ns, awake_ns):
-            self._leave_to_faster_disks(f"its disk is {pace.trouble(now_ns) or 'slow'}, and others are not")
+            self._leave_to_faster_disks(f"its disk is {pace.trouble(now_ns) or 'slow'}, but other peers' disks are not")
         if self._may_tick(core):
             if core.leadership is None and now_ns >= core.deadline_ns:
                 pace.on_election(now_ns)

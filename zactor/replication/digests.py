@@ -228,10 +228,13 @@ class Digests:
             self._member.log.error("snapshot_incomplete", because=self.snapshot_doubt)
         else:
             self.comparison.give_up()
-            because = "the digest differs after a restore: `snapshot` leaves something out, or `digest` is unstable"
+            because = (
+                "The state machine's digest changed when it was restored from a snapshot. Either its method `snapshot` "
+                "omits some state, or its method `digest` is not deterministic"
+            )
             self._member.log.warning(
                 "snapshot_unchecked",
-                because=f"this peer no longer compares its state with the other peers, because {because}",
+                because=f"this peer no longer compares its state with the other peers. {because}",
             )
 
     def _gives_again(self, read: ByteSum, *, roughly: bool) -> bool:

@@ -50,8 +50,8 @@ PART_SIZE_MAX = RECORD_SIZE_MAX - (1 << 16)
 AHEAD = 256 << 10
 """Zeros that are written ahead of small saves: a sync then takes three fifths of the time."""
 
-MEND = "remove this folder, and the peer comes back as a learner that is sent everything"
-MEND_ALONE = "put back a whole backup of the folder, or bring back a save with `zactor restore`"
+MEND = "remove this folder and restart the peer, which then rejoins as a learner and gets all data from the leader"
+MEND_ALONE = "put back a whole copy of the folder, or restore a backup with `zactor restore`"
 
 
 class UnusableLog(Corrupt):
@@ -260,8 +260,8 @@ class LogFiles(Generic[H]):
     def _check_origin(self, file: str, written_format: int, machine: str) -> None:
         if written_format not in (self.format, self.format + 1):
             raise Corrupt(
-                f"{file} has format {written_format}, but this zactor uses format {self.format + 1}: "
-                f"start {self._journal.wrote}"
+                f"{file} has format {written_format}, but this zactor uses format {self.format + 1}. "
+                f"Run this peer with {self._journal.wrote}"
             )
         self.has_origin = written_format != self.format
         if machine != self._machine:

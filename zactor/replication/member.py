@@ -573,7 +573,10 @@ class ServingMember(Member[C]):
         away = {node, *(parts.roster.nodes - self.regrouping.alive(2))}
         if not self.can_commit_without(away):
             because = f"without {', '.join(sorted(away))} there is no quorum"
-            raise Refused(f"{node} cannot be repaired now: {because}; start or add peers first")
+            raise Refused(
+                f"{node} cannot be repaired now: a peer does not vote during its repair, and {because}. "
+                "Start or add peers first"
+            )
         if node == self.own_name:
             self.let_another_lead()
             raise Unavailable(f"{node} cannot be repaired while it is the leader, and no other peer has taken over yet")

@@ -107,7 +107,9 @@ def errors_in(report: str) -> str:
         else:
             frame_margin = None
             errors[-1].append(line[margin:])
-    return ("; after ".join(" ".join(each) for each in reversed(errors) if each) or "it gave no reason") + place
+    return (
+        ". The error before that was ".join(" ".join(each) for each in reversed(errors) if each) or "it gave no reason"
+    ) + place
 
 
 @contextlib.asynccontextmanager

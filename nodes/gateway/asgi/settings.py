@@ -56,12 +56,12 @@ def interface_of(application: Any) -> Literal["asgi3", "asgi2", "factory"]:
     if _takes(application, 1):
         return "asgi2"
     hint = (
-        "for a WSGI app, such as one of Flask, use WsgiToAsgi(app) from asgiref.wsgi; Django has its ASGI app in "
-        "asgi.py"
+        "If you have a WSGI app, such as a Flask app, wrap it with WsgiToAsgi(app) from asgiref.wsgi. "
+        "A Django project has its ASGI app in asgi.py"
     )
     raise UserError(
         "expected an ASGI app (a callable that takes scope, receive and send), or a function that returns such "
-        f"an app; {hint}"
+        f"an app. {hint}"
     )
 
 

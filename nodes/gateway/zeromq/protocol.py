@@ -67,8 +67,10 @@ def _trace_in(options: dict[str, Any]) -> bytes | None:
 
 def _key_in(options: Any) -> str | None:
     if options.__class__ is not dict or options.keys() - {"idempotency_key", "wait", "traceparent", "tracestate"}:
-        others = '{"wait": false} (to start a workflow), traceparent and tracestate'
-        raise malformed(f'invalid options: expected a map that has only {{"idempotency_key": TEXT}}, {others}')
+        raise malformed(
+            'invalid options: expected a map. The allowed keys are "idempotency_key" (a string), "wait" (false starts '
+            'a workflow without waiting for its result), "traceparent" and "tracestate"'
+        )
     if options.get("wait", True).__class__ is not bool:
         raise malformed("the option wait must be true or false")
     key = options.get("idempotency_key")

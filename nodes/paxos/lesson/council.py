@@ -45,7 +45,7 @@ class Council:
         try:
             self.quorums = _decode(content) if content else None
         except (*UNDECODABLE, UserError) as error:
-            raise Corrupt(f"{FILE}: the stored quorum settings cannot be read: {error}") from error
+            raise Corrupt(f"cannot read the quorum settings in the file `{FILE}`: {error}") from error
 
     async def _save(self, quorums: Quorums) -> None:
         await self._actor.disk.replace(FILE, encode(quorums))
