@@ -245,9 +245,14 @@ def snapshot(
 ) -> None:
     """Take a read-only snapshot of a folder, in /.snapshots/NAME. Without arguments, list the snapshots."""
     if remove is not None and path is not None:
-        raise UserError("--remove takes only the name of a snapshot: zactor fs snapshot --remove NAME")
+        raise UserError(
+            "--remove cannot be used with a path. To remove a snapshot, run `zactor fs snapshot --remove NAME`"
+        )
     if path is not None and name is None:
-        raise UserError(f"a snapshot needs a name: zactor fs snapshot {path} NAME; give no arguments to list snapshots")
+        raise UserError(
+            f"a snapshot needs a name. Run `zactor fs snapshot {path} NAME` to take one, or `zactor fs "
+            "snapshot` to list the snapshots"
+        )
 
     async def work(files: FilesClient) -> None:
         if remove is not None:
@@ -489,8 +494,11 @@ async def _why_stranded(files: FilesClient, health: Health | None, server: str) 
     async for problem in files.problems():
         if server in problem.chunk.servers and not problem.up:
             servers = " and ".join(problem.chunk.servers)
-            fix = f"run `zactor start {server}`, or remove the files that `zactor fs fsck` lists"
-            return f"the last copies of {problem.path} are on {servers}, which cannot serve them now; first {fix}"
+            fix = (
+                f"run `zactor start {server}`. If that is not possible, remove the affected files, which `zactor "
+                "fs fsck` lists"
+            )
+            return f"the last copies of {problem.path} are on {servers}, and cannot be read there now. First {fix}"
     return ""
 
 

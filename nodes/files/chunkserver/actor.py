@@ -321,9 +321,9 @@ class FileServer(Actor):
         size = self._store.location(message.chunk).size
         if message.offset % BLOCK_SIZE or message.offset > size or not 0 < message.size <= READ_SIZE:
             raise BadFrame(
-                f"cannot read {message.size} bytes at offset {message.offset} of a chunk: the offset or the size is "
-                "invalid. The offset must be a multiple of the block size, and lie within the chunk. The size must "
-                "be between 1 and the maximum read size"
+                f"cannot read {message.size} bytes at offset {message.offset} of a chunk. The offset must lie "
+                "within the chunk, and be a multiple of the block size (`BLOCK_SIZE`). The size must be at least "
+                "1, and at most `READ_SIZE`"
             )
         return await self._store.read(message.chunk, message.offset, message.size)
 

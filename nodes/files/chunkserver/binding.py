@@ -83,9 +83,10 @@ class BindingGuard:
         if chunk_count:
             raise Corrupt(
                 f"the file server {self._name} cannot start: its files {' and '.join(VOLUME_FILES)} are lost or "
-                f"damaged. They record which zactor file system owns the {chunk_count} chunks in its state folder. "
-                "Restore either file from a backup of that folder. Or move the folder away, and keep it: the server "
-                "then starts empty, and chunks that also exist on other file servers are copied from there"
+                f"damaged. These two files in its state folder record which file system its {chunk_count} chunks "
+                "belong to. Restore one of the two from a backup. Without a backup, move the state folder to a "
+                "safe place. The server then starts empty, and copies back the chunks that other file servers "
+                "also have"
             )
         return Binding(0, 0, "")
 
@@ -134,8 +135,8 @@ class BindingGuard:
         self.check_volume(message.volume)
         if message.fence < self.binding.fence:
             raise Superseded(
-                f"{self._name} refused a request from a metadata server that is no longer the leader, or whose state "
-                "is out of date"
+                f"the file server {self._name} refused a request from an outdated metadata server. That metadata "
+                "server is no longer the leader, or its state is out of date"
             )
 
     async def accept_leader(self, message: Survey) -> None:

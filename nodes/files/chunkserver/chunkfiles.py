@@ -74,7 +74,9 @@ async def read_surely(disk: Disk, file: str, offset: int = 0, size: int = -1) ->
             return content
         content = again
     # No reading may be trusted, since the caller may write the result back over the real bytes.
-    raise Corrupt(f"each read of {file} returns different bytes; restart the node")
+    raise Corrupt(
+        f"cannot read the file {file} reliably: the disk returns different bytes each time. Restart this file server"
+    )
 
 
 class ChunkFiles:

@@ -284,7 +284,7 @@ class MetadataClient:
                 raise
             except Refused:
                 raise NotUpgraded(
-                    f"{need}: the leader of the metadata servers runs an older version of zactor; upgrade that server"
+                    f"{need}. The current leader of the metadata servers runs an older version, so upgrade that server"
                 ) from None
             if not obstacle:
                 return
@@ -309,8 +309,8 @@ class MetadataClient:
         await self.keep_alive()
         if self.session != session:
             raise LeaseExpired(
-                "the session was lost: this client did not contact the metadata server for too long, or the session "
-                "was closed"
+                "the session was lost: either this client did not contact the metadata server for too long, or "
+                "its session with that server was closed"
             )
 
     async def close(self) -> None:

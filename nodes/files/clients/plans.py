@@ -228,8 +228,8 @@ class TransferPlanner:
             earlier = self._written_by.get(folder)
             if earlier is not None and earlier.found.kind != "folder":
                 raise NotAFolder(
-                    f"cannot create {pair.target}: {folder} must be a folder for that, but the same operation also "
-                    f"writes the file {earlier.source} to that path; change one of the two targets"
+                    f"cannot create {pair.target}, since {folder} would have to be both a folder and a file. The same "
+                    f"operation writes the file {earlier.source} to that path. Change one of the two targets"
                 )
             self._parent_folders.add(folder)
             folder = folder.rpartition("/")[0]
@@ -281,8 +281,8 @@ class TransferPlanner:
             raise AlreadyExists(f"{text}; give {step.source} another target")
         if step.found.kind != "folder" and step.target in self._parent_folders:
             raise IsAFolder(
-                f"{step.source} cannot be written to {step.target}: that path must be a folder, since the same "
-                "operation puts other files inside it"
+                f"cannot write the file {step.source} to {step.target}. The same operation puts other files "
+                "inside that path, so it must be a folder"
             )
         if self._verb != "copy" and read_by != NEVER and not self._merges(step.found):
             raise BadPath(

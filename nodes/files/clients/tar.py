@@ -332,7 +332,10 @@ class _ArchiveRestorer:
         text = f"this is not a tar archive, or it is incomplete: {problem}"
         if not self._report.files:
             return text
-        return f"{text}; files stored so far: {self._report.files}. Restore a complete archive over them"
+        return (
+            f"{text}. Files stored so far: {self._report.files}. To get all files, run the restore again with "
+            "a complete archive"
+        )
 
     async def _restore_member(self, info: tarfile.TarInfo, items: AsyncGenerator[ArchiveItem, None]) -> None:
         """Store one member, or note why it is left out. In both cases consume the member's content from `items`."""
@@ -357,7 +360,7 @@ class _ArchiveRestorer:
         """Return the real path in the file system for a member's name. Raises `Refused` if it leaves the folder."""
         parts = [part for part in name.split("/") if part not in ("", ".")]
         if ".." in parts:
-            raise Refused("was skipped, since its path leads out of the folder")
+            raise Refused("was skipped, since its path contains '..', and so may lead outside of the target folder")
         path = self._path
         for part in parts[:-1]:
             path = f"{path}/{part}"
@@ -368,10 +371,10 @@ class _ArchiveRestorer:
         if path != self._path and path not in self._folders:
             path = (await StoredSide(self._files).place(path, True)).rstrip("/")
             if not f"{path}/".startswith(f"{self._path}/"):
-                fix = "remove the link, or restore these files directly into the folder that it points to"
+                fix = "Remove the link, or restore this file directly into the folder that the link points to"
                 raise Refused(
-                    "was skipped, since its path leads through a link that points outside of the target folder, "
-                    f"to {path or '/'}; {fix}"
+                    f"was skipped, since its path leads through a link to {path or '/'}, which is outside of the "
+                    f"target folder. {fix}"
                 )
         return "/".join([path, *parts[-1:]])
 
@@ -461,7 +464,7 @@ class _ArchiveRestorer:
         await self._await_puts()
         source = await self._path_of(info.linkname)
         if source in self._unstored:  # an older file may still have that name
-            raise Refused(f"was skipped, since it is a hard link to {info.linkname}, which was not stored")
+            raise Refused(f"was skipped, since it is a hard link to {info.linkname}, which could not be restored")
         found = await self._files.stat(source, follow=False)
         if self._makes_hard_links or is_saved_member(info):
             try:

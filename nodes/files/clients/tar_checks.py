@@ -61,12 +61,12 @@ def read_archive(source: Readable) -> Iterator[ArchiveItem]:
             yield piece if left or check.is_right else DamagedContent("is damaged in the archive, and is left out")
     end = reader.position - tarfile.BLOCKSIZE
     if any(piece.count(0) != len(piece) for piece in reader.rest()):
-        hint = "a header is damaged, or several archives were concatenated (if so, restore each archive separately)"
-        raise DamagedArchive(f"there is more data after the end-of-archive marker at byte {end}: {hint}")
+        hint = "Either a header is damaged, or several archives were concatenated and must be restored one by one"
+        raise DamagedArchive(f"there is more data after the end-of-archive marker at byte {end}. {hint}")
     is_from_save = f" comment={WRITER}".encode() in reader.global_records
     if is_from_save and reader.position % RECORD_SIZE:
         raise DamagedArchive(
-            f"the end-of-archive marker is incomplete: the archive stops after {reader.position} bytes"
+            f"the archive stops after {reader.position} bytes, in the middle of its end-of-archive marker"
         )
 
 

@@ -173,7 +173,9 @@ async def put_planned(
             if step.found.kind == "file":
                 await pool.start(step.target, step.found.size, partial(_put_step, files, step, pool, resume=resume))
             elif step.found.kind == "other":
-                pool.note_failure(step.target, OSError(f"{step.source} is neither a file nor a folder nor a link"))
+                pool.note_failure(
+                    step.target, OSError(f"the source {step.source} is not a regular file, a folder or a link")
+                )
             else:
                 await pool.run_now(step.target, _make_folder_or_link(files, step))
         return await pool.finish()

@@ -223,7 +223,10 @@ class RequestsById:
     def _prepare_store(self, change: op.StoreFile, time_ns: int) -> tuple[ResolvedPath, Facts]:
         """Check where a `StoreFile` goes, and return that name and the facts of the new version."""
         if change.is_append and (change.written is None or change.place is not None):
-            raise BadCommit("invalid request to append: it must name an existing file, and the uploaded data to add")
+            raise BadCommit(
+                "invalid request to append: it must refer to an existing file, and to the uploaded data that is "
+                "to be appended"
+            )
         if change.place is not None:
             resolved = self._free_place(change.place)
             if not ROOT < change.id < self._superblock.next_inode or change.id in self._tables.keys_by_id:
@@ -255,7 +258,10 @@ class RequestsById:
     def answer(self, query: op.IdQuestion, index: int) -> op.Answer:
         """Answer a query from the state at the log's `index`. Raises `Refused`."""
         if not self._superblock.era:
-            raise NotUpgraded("all metadata servers must run 0.5 or later, but some are older or have not answered")
+            raise NotUpgraded(
+                "this request needs zactor 0.5 or later on all metadata servers, but some run an older version "
+                "or have not answered"
+            )
         self._check_era(query.era)
         match query:
             case op.GetEntry():
@@ -351,7 +357,10 @@ def _check_links(query: op.GetEntry | op.GetWay | op.GetEntries, stats: Iterable
     """Refuse a mount that would show a single name for a file with several. tar and rsync would believe that."""
     for stat in () if query.knows_links else stats:
         if stat is not None and stat.links > 1:
-            raise NotUpgraded(f"{stat.name} has hard links; upgrade this mount to zactor 0.6 or later to use it")
+            raise NotUpgraded(
+                f"the file {stat.name} has hard links, which this mount's version of zactor does not support; "
+                "upgrade this mount to zactor 0.6 or later"
+            )
 
 
 def _given(**values: int | None) -> dict[str, int]:

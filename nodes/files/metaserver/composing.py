@@ -84,7 +84,10 @@ class FileComposer:
             check_expected(wanted, inode)
             parts[inode] = _Part(resolved, file)
         if len(parts) != len(change.parts):
-            raise BadCommit("the same file is listed twice in `parts`; to repeat a file, make a copy of it first")
+            raise BadCommit(
+                "the same file is listed twice in `parts`. To use its content twice, copy the file, and list the "
+                "copy as the second part"
+            )
         has_composed = any(part.file.chunks == COMPOSED for part in parts.values())
         if len(parts) > 1 and has_composed and not self._must_share(parts):
             raise BadCommit("a file that was made by `compose` cannot be used as a part; make a copy of it first")
@@ -117,7 +120,10 @@ class FileComposer:
             for each in self._inodes.ranges(inode, part.file):
                 ranges.add(each.size, each.chunk, each.offset)
             if len(ranges) > RANGES_MAX or ranges.size > FILE_SIZE_MAX:
-                raise FileTooLarge(f"the combined file would exceed {RANGES_MAX} byte ranges or {FILE_SIZE_MAX} bytes")
+                raise FileTooLarge(
+                    f"the combined file would be too fragmented or too large. A file can have at most {RANGES_MAX} "
+                    f"separately stored ranges, and at most {FILE_SIZE_MAX} bytes"
+                )
         return ranges
 
     # --- the two ways

@@ -144,11 +144,17 @@ class FolderSnapshots:
         if name in self.by_name:
             raise AlreadyExists(f"the snapshot {name} already exists; choose another name, or remove that snapshot")
         if not self.by_name and self._tables.find(ROOT, FOLDER_NAME) is not None:
-            raise AlreadyExists(f"snapshots are kept in {op.SNAPSHOTS}, but that path is in use; rename or remove it")
+            raise AlreadyExists(
+                f"snapshots are stored in {op.SNAPSHOTS}, but an ordinary file or folder already has that name; "
+                "rename or remove it"
+            )
         if len(self.by_name) >= SNAPSHOTS_MAX:
             raise TooMany(f"there are {SNAPSHOTS_MAX} snapshots, which is the limit; remove some")
         if len(self._unfinished) >= UNFINISHED_MAX:
-            raise TooMany(f"{UNFINISHED_MAX} snapshots are being taken, which is the limit; wait for them")
+            raise TooMany(
+                f"{UNFINISHED_MAX} snapshots are already in progress, which is the limit; try again when one has "
+                "finished"
+            )
 
     def remove(self, name: str, time_ns: int) -> None:
         """Take a snapshot's name away, and let the next steps free its tree."""

@@ -94,19 +94,23 @@ async def _restore(disk: Disk, snapshots: list[int], journals: list[int], sessio
     else:
         if damaged:
             raise Corrupt(
-                f"all snapshots are damaged: {'; '.join(damaged)}; restore this folder from an undamaged backup"
+                f"all snapshots are damaged: {'; '.join(damaged)}. Restore the metadata server's state folder "
+                "from an undamaged backup"
             )
     expected = base or 1
     for number in [number for number in journals if number >= base]:
         if number != expected:
-            raise Corrupt(f"{JOURNAL}{expected} is missing; restore this folder from an undamaged backup")
+            raise Corrupt(
+                f"the file {JOURNAL}{expected} is missing. Restore the metadata server's state folder from an "
+                "undamaged backup"
+            )
         expected += 1
         for payload in (await Journal(disk, f"{JOURNAL}{number}").recover())[1:]:
             batch = _decode_batch(payload)
             if batch.index != index + 1:
                 raise Corrupt(
-                    f"changes are missing from the journal {JOURNAL}{number}: change {batch.index} comes directly "
-                    f"after change {index}; restore this folder from an undamaged backup"
+                    f"changes are missing from the file {JOURNAL}{number}: change {batch.index} comes directly after "
+                    f"change {index}. Restore the metadata server's state folder from an undamaged backup"
                 )
             sessions.apply(batch.index, batch.time_ns, batch.records)
             index += batch.count

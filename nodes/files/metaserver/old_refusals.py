@@ -4,7 +4,7 @@ OLD_REFUSALS = {
     "the file system was restored or replaced after this file was looked up; open the file again": (
         "the file system was restored or replaced since the file was found; open it again"
     ),
-    "invalid request to append: it must name an existing file, and the uploaded data to add": (
+    "invalid request to append: it must refer to an existing file, and to the uploaded data that is to be appended": (
         "an append needs a put, and a file that exists"
     ),
     "cannot create a file with the id {}: the id is already in use, or was not reserved at the metadata server "
@@ -14,14 +14,14 @@ OLD_REFUSALS = {
     "{} already exists": "there is a {} already",
     "the attributes are too large: {} bytes, but the limit is {}": "attributes of {} bytes; a file has at most {}",
     "{} has version {}, but version {} was expected": "{} is version {}; {} was expected",
-    "the same file is listed twice in `parts`; to repeat a file, make a copy of it first": (
-        "a file is named twice among the parts; copy it first"
-    ),
+    "the same file is listed twice in `parts`. To use its content twice, copy the file, and list the "
+    "copy as the second part": ("a file is named twice among the parts; copy it first"),
     "a file that was made by `compose` cannot be used as a part; make a copy of it first": (
         "a part is composed itself; copy it first"
     ),
     "the combined file would have {} chunks, but the limit is {}": "the parts have {} chunks; a file has at most {}",
-    "the combined file would exceed {} byte ranges or {} bytes": "the parts have more than {} ranges, or {} bytes",
+    "the combined file would be too fragmented or too large. A file can have at most {} separately "
+    "stored ranges, and at most {} bytes": "the parts have more than {} ranges, or {} bytes",
     "{} is not a folder; only folders have snapshots, so copy the file instead": (
         "{} is not a folder; a snapshot is of a folder, and a copy keeps a file"
     ),
@@ -31,7 +31,7 @@ OLD_REFUSALS = {
     "the snapshot {} already exists; choose another name, or remove that snapshot": (
         "there is a snapshot {} already; choose another name, or remove that snapshot"
     ),
-    "snapshots are kept in {}, but that path is in use; rename or remove it": (
+    "snapshots are stored in {}, but an ordinary file or folder already has that name; rename or remove it": (
         "snapshots need the name {}, which is taken; rename or remove it first"
     ),
     "version {} of the file no longer exists": "version {} of a file is gone",
@@ -53,8 +53,8 @@ OLD_REFUSALS = {
     "the file is too large: the limit is {} chunks of {} bytes": "a file has at most {} chunks of {} bytes",
     "cannot assign new file servers to chunk {} of inode {}: the chunk {}, but the request expects it to be at "
     "version {}": "chunk {} of inode {} {}, not at {}",
-    "cannot assign new file servers to a chunk: the request's field `keep` names a server that is not assigned "
-    "to the chunk. The chunk's servers are {}": "the chain is {}; keep some of these",
+    "cannot assign new file servers to a chunk: the request asks to keep a server that is not "
+    "assigned to the chunk. The field `keep` may list only {}": "the chain is {}; keep some of these",
     "cannot finish the upload: chunk {} has {} bytes; expected {} (the last chunk may be smaller, but not empty)": (
         "chunk {} has {} bytes; all but the last have {}, none has 0"
     ),
@@ -67,10 +67,12 @@ OLD_REFUSALS = {
     "cannot move a chunk to {}; list at least one server, without duplicates": (
         "a chunk cannot be on {}; name one server or more, each once"
     ),
-    "{} is using the data folder with id {}, which belongs to {}; give each server its original folder": (
+    "the file server {} was started with the wrong data folder. That folder (id {}) belongs to {}. "
+    "Give each server its original folder": (
         "{} has the store {}, which is that of {}; give each server the folder that it had"
     ),
-    "{} is using the data folder with id {} instead of {}; give the server its original folder, or an empty one": (
+    "the file server {} was started with the wrong data folder. That folder has the id {} instead of "
+    "{}; give the server its original folder, or an empty one": (
         "{} has the store {}, and had {} before; give it the folder that it had, or an empty one"
     ),
     "there is no file server {}, or it has never connected": "no file server {} ever reported",
@@ -78,12 +80,14 @@ OLD_REFUSALS = {
         "the file has gone, or no longer has these parts"
     ),
     "{} would have {} bytes, but the limit is {}": "{} would have {} bytes; a file has at most {}",
-    "the file was modified while its chunks were being merged": "the file has been written since the join began",
+    "cannot merge the chunks of a file: the file was modified during the merge": (
+        "the file has been written since the join began"
+    ),
     "the file was removed or replaced": "the file has gone, or was replaced",
     "cannot modify the file in place: the request must not set `is_append` (the request has kept_size={} and "
     "size={}; the file has {} bytes)": "a file of {1} bytes cannot keep {0} of {2}, or be an append",
-    "cannot modify the file in place: the request asks to preserve the first {} bytes, but the file is shorter "
-    "than that before or after the change (before: {} bytes, after: {} bytes)": (
+    "cannot modify the file in place: the request asks to preserve the first {} bytes. That number "
+    "must not exceed the file's old size ({} bytes) or its new size ({} bytes)": (
         "a file of {2} bytes cannot keep {0} of {1}, or be an append"
     ),
     "cannot modify the file in place: the range at offset {} overlaps the previous range, or ends past the file "
@@ -96,14 +100,14 @@ OLD_REFUSALS = {
     "invalid chunk size {}: it must be a multiple of {} up to {}": (
         "a chunk size of {}; it must be a multiple of {} up to {}"
     ),
-    "cannot upgrade the metadata to format {}. Either this is not the format that this server supports ({}), or "
-    "an earlier upgrade, which gives each file an id, has not run yet": (
+    "cannot upgrade the metadata to format {}. This server can upgrade only to format {}, and only "
+    "after the earlier upgrade that gives each file an id has run": (
         "format {} cannot be allowed; format {} can, once ids are allowed"
     ),
     "the folder {} in the path {} does not exist": "there is no {} in the path {}",
     "{} goes through more than {} symbolic links": "{} leads over more than {} symbolic links",
-    "{} is read-only, like everything in {}; copy files out with zactor fs cp, or remove a snapshot "
-    "with: zactor fs snapshot --remove NAME": (
+    "{} is read-only, like everything in {}. To get a writable copy, use `zactor fs cp`. To remove a "
+    "whole snapshot, run `zactor fs snapshot --remove NAME`": (
         "{} is read-only, since {} has the snapshots; copy files out with zactor fs cp, or remove a snapshot "
         "with: zactor fs snapshot --remove NAME"
     ),
@@ -137,8 +141,8 @@ OLD_REFUSALS = {
     "a lock cannot begin at {} and end at {}: the start must not be after the end": (
         "a lock cannot begin at {} and end at {}"
     ),
-    "cannot finish the upload: chunk {} is on {}; it must be on at least {} servers, and no server may be listed "
-    "twice": "chunk {} is on {}; it must be on {} different servers",
+    "cannot finish the upload: the request lists the servers {} for chunk {}, but it must list at "
+    "least {} servers, without duplicates": "chunk {1} is on {0}; it must be on {2} different servers",
     "cannot finish the upload: chunk {} is at version {}, but the client reports version {}": (
         "chunk {} is at version {}, not {}"
     ),
@@ -158,5 +162,8 @@ OLD_REFUSALS = {
     "another file": "{} would have more than {} chunks or ranges; write to another file",
     "cannot move chunk {} of inode {}: the request expects the chunk on the file servers {}, but the chunk has "
     "been moved or deleted": "chunk {} of inode {} is not on {} any more",
+    "{} snapshots are already in progress, which is the limit; try again when one has finished": (
+        "{} snapshots are being taken, which is the limit; wait for them"
+    ),
 }
 """Maps each present text to its old text; see `zactor.replication.old_wording`."""

@@ -147,8 +147,9 @@ class Writes:
         keep = tuple([number for number in place.servers if number in wanted])
         if len(keep) != len(wanted):
             raise StaleVersion(
-                "cannot assign new file servers to a chunk: the request's field `keep` names a server that is not "
-                f"assigned to the chunk. The chunk's servers are {', '.join(self._servers.names(place.servers))}"
+                "cannot assign new file servers to a chunk: the request asks to keep a server that is not "
+                "assigned to the chunk. The field `keep` may list only "
+                f"{', '.join(self._servers.names(place.servers))}"
             )
         avoid = [self._servers.numbers[name] for name in change.avoid if name in self._servers.numbers]
         room = place.reserved
@@ -192,8 +193,8 @@ class Writes:
         servers = tuple([self._servers.number(name) for name in chunk.servers])
         if len(set(servers)) != len(servers) or len(servers) < put.copies:
             raise BadCommit(
-                f"cannot finish the upload: chunk {index} is on {chunk.servers}; it must be on at least {put.copies} "
-                "servers, and no server may be listed twice"
+                f"cannot finish the upload: the request lists the servers {chunk.servers} for chunk {index}, but "
+                f"it must list at least {put.copies} servers, without duplicates"
             )
         if any(number not in place.servers for number in servers):
             raise BadCommit(

@@ -70,14 +70,14 @@ class ServerTable:
         for other, server in enumerate(self.table):
             if server.store == report.store and other != number:
                 raise WrongVolume(
-                    f"{report.server} is using the data folder with id {report.store:#x}, "
-                    f"which belongs to {server.name}; "
-                    "give each server its original folder"
+                    f"the file server {report.server} was started with the wrong data folder. That folder (id "
+                    f"{report.store:#x}) belongs to {server.name}. Give each server its original folder"
                 )
             if server.store != report.store and other == number and report.used:
                 raise WrongVolume(
-                    f"{report.server} is using the data folder with id {report.store:#x} instead of {server.store:#x}; "
-                    "give the server its original folder, or an empty one"
+                    f"the file server {report.server} was started with the wrong data folder. That folder has the id "
+                    f"{report.store:#x} instead of {server.store:#x}; give the server its original folder, or an "
+                    "empty one"
                 )
         known = ServerRecord(report.server, report.store, report.zone, report.capacity, report.used, report.room)
         if number is not None:

@@ -212,8 +212,9 @@ def load(namespace: Namespace, head: NamespaceHead, parts: Iterable[bytes]) -> N
     expected = (head.entry_count, head.put_count, head.pin_count, head.orphan_count, head.lock_count)
     if found != expected:
         raise Corrupt(
-            f"a snapshot is damaged: its record counts are {found}, but its header says {expected}. The five numbers "
-            "count file names, uploads, files open for reading, deleted files that are still in use, and locks"
+            "a snapshot is damaged: the numbers of its records do not match its header. The numbers of (file "
+            f"names, uploads, files open for reading, deleted files still in use, locks) are {found}, but the "
+            f"header says {expected}"
         )
 
 
@@ -257,5 +258,7 @@ def decode_head(part: bytes) -> NamespaceHead:
     if not isinstance(head, NamespaceHead):
         raise Corrupt("a snapshot is damaged: it does not begin with a header")
     if head.format > FORMAT:
-        raise Corrupt(f"the snapshot has format {head.format}, but this version reads up to {FORMAT}")
+        raise Corrupt(
+            f"the snapshot has format {head.format}, but this version of zactor reads only formats up to {FORMAT}"
+        )
     return head

@@ -152,7 +152,7 @@ class SpliceChanges:
             offset += joined.size
         edit = ranges.patched(patches, file.size, file.size)
         if not patches or len(edit.ranges) > RANGES_MAX:
-            raise StaleVersion("the file was modified while its chunks were being merged")
+            raise StaleVersion("cannot merge the chunks of a file: the file was modified during the merge")
 
         self._contents.keep_put(change.inode, chunks)
         self._tables.set_leaf(inode, edit.ranges.record(file))
@@ -182,9 +182,9 @@ def _check_splice(change: op.SpliceFile, old_size: int) -> None:
         )
     if change.kept_size > min(old_size, change.size):
         raise BadCommit(
-            f"cannot modify the file in place: the request asks to preserve the first {change.kept_size} bytes, but "
-            f"the file is shorter than that before or after the change (before: {old_size} bytes, after: "
-            f"{change.size} bytes)"
+            f"cannot modify the file in place: the request asks to preserve the first {change.kept_size} "
+            f"bytes. That number must not exceed the file's old size ({old_size} bytes) or its new size "
+            f"({change.size} bytes)"
         )
     end = 0
     for span in change.spans:

@@ -86,8 +86,8 @@ class Superblock(msgspec.Struct):
         """Accept the changes of the latest format from now on. Raises `Refused` for another one, or without ids."""
         if change.number != FORMAT or not self.era:
             raise Refused(
-                f"cannot upgrade the metadata to format {change.number}. Either this is not the format that this "
-                f"server supports ({FORMAT}), or an earlier upgrade, which gives each file an id, has not run yet"
+                f"cannot upgrade the metadata to format {change.number}. This server can upgrade only to format "
+                f"{FORMAT}, and only after the earlier upgrade that gives each file an id has run"
             )
         self.allowed_format = change.number
 

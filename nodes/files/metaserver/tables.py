@@ -725,8 +725,7 @@ class Tables:
         for block in blocks:
             if not len(block.keys) == len(block.inodes) == len(block.records):
                 raise Corrupt(
-                    "a snapshot is damaged: the lists of names, inodes and records in one of its blocks should have "
-                    "the same length, but do not"
+                    "a snapshot is damaged: one of its blocks has unequal numbers of names, inodes and records"
                 )
             entries.update(zip(block.keys, block.inodes, strict=True))
             self.leaves.update(filter(itemgetter(1), zip(block.inodes, block.records, strict=True)))

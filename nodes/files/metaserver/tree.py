@@ -280,8 +280,8 @@ class NameTree:
         read_only = self.tables.read_only
         if resolved.parent in read_only or resolved.inode in read_only:
             raise ReadOnly(
-                f"{path} is read-only, like everything in {SNAPSHOTS}; "
-                "copy files out with zactor fs cp, or remove a snapshot with: zactor fs snapshot --remove NAME"
+                f"{path} is read-only, like everything in {SNAPSHOTS}. To get a writable copy, use `zactor fs "
+                "cp`. To remove a whole snapshot, run `zactor fs snapshot --remove NAME`"
             )
 
     def resolve_new_file(self, path: str, *, replace: bool) -> ResolvedPath:

@@ -659,8 +659,8 @@ class MountedFiles:
     def refuse_split(self, node: Node, call: str) -> OSError:
         """Print why a call on a split node fails, and return its error."""
         self.remote.say(
-            f"{node}: {call} has failed, since two versions of this file are open at once: an older one, and a newer "
-            "one that the mount loaded when a program locked the file"
+            f"{node}: {call} has failed, since two versions of this file are open at once. The mount loaded "
+            "the newer version when a program locked the file, while the older version was still open"
         )
         return refusal(errno.ESTALE, node)
 

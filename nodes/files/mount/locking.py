@@ -355,7 +355,9 @@ class MountLocks:
             if is_same and each.has_changes:
                 async with each.file.lock:
                     if each.has_changes and each.file.has_name:
-                        self._files.discard(each.file, OSError(errno.EIO, "the program has lost its locks"))
+                        self._files.discard(
+                            each.file, OSError(errno.EIO, "the program that made them has lost its file locks")
+                        )
 
     async def _drop_all(self) -> None:
         """Let changes work again, once the servers surely have no lock of this mount."""

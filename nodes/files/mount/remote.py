@@ -174,8 +174,8 @@ class Remote:
             if not await self.metadata.has_format():
                 raise OSError(
                     number,
-                    "to use hard links or extended attributes, all metadata servers must run 0.6 or later, but some "
-                    "are older or have not answered",
+                    "hard links and extended attributes need zactor 0.6 or later on all metadata servers, but some "
+                    "run an older version or have not answered",
                     str(subject),
                 )
 

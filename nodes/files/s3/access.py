@@ -63,7 +63,9 @@ def read_keys(path: Path) -> dict[str, AccessKey]:
     belongs_to_root = status.st_uid == 0 and os.geteuid() != 0
     is_mounted_secret = belongs_to_root or os.statvfs(path).f_flag & os.ST_RDONLY
     if status.st_mode & (0o037 if is_mounted_secret else 0o077):
-        hint = f"chmod 600 {path}" + (", or mount it with defaultMode: 0400" if is_mounted_secret else "")
+        hint = f"chmod 600 {path}" + (
+            ". If the file is a Kubernetes Secret, mount it with defaultMode: 0400" if is_mounted_secret else ""
+        )
         raise UserError(f"{path} contains secrets, but other users can access it; run {hint}")
     return keys_of(text, str(path))
 

@@ -22,8 +22,8 @@ BUCKETS_MAX = 10_000
 """The most buckets in one page of a listing, as in S3."""
 
 ADDRESS_HINT = (
-    "the address of an object is /BUCKET/KEY. If your client uses host names such as BUCKET.DOMAIN, add DOMAIN to the "
-    "gateway's `domains`, or set the client to path style"
+    "the address of an object is /BUCKET/KEY. If your client uses host names such as BUCKET.DOMAIN, "
+    "add DOMAIN to the gateway's setting `domains`, or configure the client for path-style addressing"
 )
 
 
@@ -85,7 +85,7 @@ async def _check_configuration(request: S3Request) -> None:
             raise
         raise S3Error(
             "MalformedXML",
-            f"nothing was stored, since the URL of this request refers to a bucket, not to an object: {ADDRESS_HINT}",
+            f"nothing was stored, since the URL of this request refers to a bucket, but {ADDRESS_HINT}",
         ) from None
     for name in asked:
         if name in ("Tags", "Location", "Bucket"):

@@ -38,7 +38,7 @@ class S3Call(NamedTuple):
         if self.right is not None:
             access.check(self.right, head.bucket, head.query.get("prefix", "") if self.right == "list" else head.key)
         elif head.bucket and not access.sees(head.bucket):
-            raise S3Error("AccessDenied", f"this access key does not allow access to {head.bucket}")
+            raise S3Error("AccessDenied", f"this access key does not allow access to the bucket {head.bucket}")
 
 
 CALLS = {
@@ -145,7 +145,9 @@ def check_headers(head: RequestHead) -> None:
             continue
         if header in _SERVED_VALUES:
             if value.lower() not in _SERVED_VALUES[header]:
-                raise S3Error("NotImplemented", f"the header {header}: {value[:50]} is not supported", Header=header)
+                raise S3Error(
+                    "NotImplemented", f"the value {value[:50]!r} of the header {header} is not supported", Header=header
+                )
         elif _UNSERVED.fullmatch(header) or (header.startswith(CHECKSUM) and header not in _KNOWN_CHECKSUMS):
             raise S3Error("NotImplemented", f"the header {header} is not supported", Header=header)
         elif header.endswith("-expected-bucket-owner") and value != OWNER_ID:

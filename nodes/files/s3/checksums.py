@@ -139,7 +139,10 @@ def announced(headers: Mapping[str, str]) -> dict[str, str]:
         raise S3Error("InvalidRequest", f"{TYPE} needs {ALGORITHM}")
     types = types_of(header_of(found[ALGORITHM]))
     if TYPE in found and found[TYPE] not in types:
-        raise S3Error("InvalidRequest", f"{TYPE}: expected {' or '.join(types)} for {found[ALGORITHM]}")
+        raise S3Error(
+            "InvalidRequest",
+            f"the header {TYPE} must be {' or '.join(types)} when the checksum algorithm is {found[ALGORITHM]}",
+        )
     return found
 
 

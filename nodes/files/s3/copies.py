@@ -47,7 +47,7 @@ def _source_of(request: S3Request) -> tuple[str, str]:
             raise bad_argument(
                 SOURCE,
                 f"?{query}",
-                "only the parameter versionId after the object key (if the '?' is part of the key, write it as %3F)",
+                "only ?versionId=... after the object key (write a '?' in the key itself as %3F)",
             )
         check_version(value)
     bucket, key = place_of(written.encode("latin-1").decode(errors="replace"))
@@ -166,8 +166,8 @@ async def _refuse_same_file(request: S3Request, path: str, found: Stat) -> None:
         if found.links == 1 or await side.place(path, True) == await side.place(path_of(*_source_of(request)), True):
             raise S3Error(
                 "InvalidRequest",
-                "cannot copy an object onto itself: the source and the target are the same file, which is reached "
-                "through a link in the file system",
+                "cannot copy an object onto itself: because of a link in the file system, the source key and the "
+                "target key refer to the same file",
             )
 
 
@@ -180,7 +180,7 @@ def _replaces_headers(headers: Mapping[str, str]) -> bool:
         raise bad_argument(
             f"{SOURCE}-range",
             headers[f"{SOURCE}-range"],
-            "no range in a CopyObject request (to copy a part of an object, use UploadPartCopy)",
+            "this header only in an UploadPartCopy request (CopyObject always copies the whole object)",
         )
     return headers.get("x-amz-metadata-directive") == "REPLACE"
 

@@ -113,8 +113,8 @@ class S3Gateway:
         for name, known in ((call, ["", *(each.name for each in CALLS.values())]), (code, list(STATUS))):
             if name not in known:
                 raise Refused(
-                    "cannot inject the error, since the S3 call or error code is unknown: expected one of "
-                    f"{', '.join(filter(None, known))}; found {name!r}"
+                    f"cannot inject the error: {name!r} is not a known S3 call or error code. Use one of "
+                    f"{', '.join(filter(None, known))}"
                 )
         self._injected_errors[call] = (times, code)
 
@@ -216,8 +216,8 @@ class S3Gateway:
         if is_page and not self._origins.allows(head.headers.get("origin", "")):
             raise S3Error(
                 "AccessDenied",
-                "the request comes from a web page whose origin is not allowed (CORS); add that origin to the "
-                "gateway's setting `origins`, or set up access keys",
+                "the request comes from a web page whose origin is not allowed (CORS). Add that origin to the "
+                "gateway's setting `origins`, or configure access keys and sign the request",
             )
 
     def _raise_injected_error(self, name: str) -> None:

@@ -228,7 +228,7 @@ def _named_parts(asked: Sequence[Element], stored_parts: Mapping[str, Stat], upl
             raise S3Error("InvalidPart", text, UploadId=upload, PartNumber=int(name), ETag=_etag_in(each))
         parts.append(stored_parts[name])
     if not parts:
-        raise S3Error("MalformedXML", "cannot complete the multipart upload: expected at least one part")
+        raise S3Error("MalformedXML", "cannot complete the multipart upload: the request must list at least one part")
     small = next((each for each in parts[:-1] if each.size < PART_SIZE_MIN), None)
     if small is not None:
         raise S3Error(

@@ -85,8 +85,8 @@ class S3Settings(msgspec.Struct, frozen=True):
         host, port = host_and_port(self.listen, LISTEN)
         if not is_loopback(host) and not (self.has_keys and self.certificate):
             raise UserError(
-                f"other computers can reach {host}, so the gateway needs keys and a certificate; give it S3 access "
-                "keys and a TLS certificate, or listen on 127.0.0.1"
+                f"the gateway needs keys and a certificate to listen on {host}, since other computers can reach "
+                "that address. Configure S3 access keys and a TLS certificate, or listen on 127.0.0.1"
             )
         if not self.certificate and (self.private_key or self.listen.startswith("https:")):
             raise UserError("TLS needs a certificate")

@@ -86,7 +86,9 @@ def verify(head: RequestHead, secrets: Secrets, now_s: float) -> tuple[str, Sign
         matched = _HEADER.fullmatch(header)
         if matched is None or "x-amz-content-sha256" not in head.headers:
             raise S3Error(
-                "AuthorizationHeaderMalformed", f"expected an {V4} signature and the header x-amz-content-sha256"
+                "AuthorizationHeaderMalformed",
+                f"the request needs an Authorization header with a well-formed {V4} signature, and also the "
+                "header x-amz-content-sha256",
             )
         timestamp = head.headers.get("x-amz-date", "")
         _check_clock(_parse_time(timestamp), now_s)
@@ -126,7 +128,11 @@ def _check_v4(
     """
     matched = _CREDENTIAL.fullmatch(credential)
     if matched is None or matched["day"] != timestamp[:8]:
-        raise S3Error("AuthorizationHeaderMalformed", "expected a credential such as KEY/DAY/REGION/s3/aws4_request")
+        raise S3Error(
+            "AuthorizationHeaderMalformed",
+            "the signature's credential must have the form ACCESS_KEY/YYYYMMDD/REGION/s3/aws4_request, with "
+            "the date of the request",
+        )
     signed = header_names.split(";")
     unsigned = [name for name in head.headers if (name.startswith("x-amz-") or name == "host") and name not in signed]
     if unsigned:
